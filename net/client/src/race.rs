@@ -1,4 +1,4 @@
-//! Several ways to the same end: the first that gets there counts.
+//! Staggered concurrent connection attempts, as in Happy Eyeballs (RFC 8305).
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -6,22 +6,22 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// An attempt that has not ended after this time has company: as long as RFC 8305 advises.
+/// Delay before the next attempt starts alongside a pending one, as recommended by RFC 8305.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// The first success. Each attempt begins when one before it has failed, or has had its head start; those that are left over are dropped.
-/// Without a success, all failures in the order in which they came.
+/// Returns the first success and drops the remaining attempts. Each attempt starts when an earlier one fails or after
+/// [`HEAD_START`]. If all attempts fail, returns their errors in order of completion.
 pub(crate) async fn first<A, T, E>(mut attempts: impl Iterator<Item = A>) -> Result<T, Vec<E>>
 where
     A: Future<Output = Result<T, E>>,
 {
-    let (mut begun, mut failures) = (Vec::new(), Vec::new());
+    let (mut started, mut failures) = (Vec::new(), Vec::new());
     loop {
-        begun.extend(attempts.next().map(Box::pin));
-        if begun.is_empty() {
+        started.extend(attempts.next().map(Box::pin));
+        if started.is_empty() {
             return Err(failures);
         }
-        match timeout(HEAD_START, next(&mut begun)).await {
+        match timeout(HEAD_START, next(&mut started)).await {
             Ok(Ok(success)) => return Ok(success),
             Ok(Err(failure)) => failures.push(failure),
             Err(_) => {}
@@ -29,18 +29,18 @@ where
     }
 }
 
-/// What the next of these futures to end comes to. It is taken out.
+/// Waits for any of the futures to complete, and removes it.
 async fn next<F: Future + Unpin>(futures: &mut Vec<F>) -> F::Output {
     poll_fn(|context| {
-        let ended = futures.iter_mut().enumerate().find_map(|(at, future)| {
+        let ended = futures.iter_mut().enumerate().find_map(|(index, future)| {
             match Pin::new(future).poll(context) {
-                Poll::Ready(outcome) => Some((at, outcome)),
+                Poll::Ready(outcome) => Some((index, outcome)),
                 Poll::Pending => None,
             }
         });
         match ended {
-            Some((at, outcome)) => {
-                drop(futures.remove(at));
+            Some((index, outcome)) => {
+                drop(futures.remove(index));
                 Poll::Ready(outcome)
             }
             None => Poll::Pending,
@@ -56,19 +56,19 @@ mod tests {
     use tokio::time::sleep;
 
     #[tokio::test]
-    async fn who_is_slow_holds_nobody_up() {
-        let begun = RefCell::new(Vec::new());
+    async fn a_slow_attempt_does_not_block_the_others() {
+        let started = RefCell::new(Vec::new());
         let attempts = |times: &'static [(u64, bool)]| {
             times.iter().map(|&(time, succeeds)| {
-                let begun = &begun;
+                let started = &started;
                 async move {
-                    begun.borrow_mut().push(time);
+                    started.borrow_mut().push(time);
                     sleep(Duration::from_millis(time)).await;
                     if succeeds { Ok(time) } else { Err(time) }
                 }
             })
         };
-        // One that fails makes room at once, a slow one soon; nobody begins without need.
+        // A failure starts the next attempt at once, a slow attempt after the head start. No attempt starts unnecessarily.
         let won = first(attempts(&[
             (1, false),
             (60_000, true),
@@ -76,7 +76,7 @@ mod tests {
             (3, true),
         ]))
         .await;
-        assert_eq!((won, begun.take()), (Ok(2), vec![1, 60_000, 2]));
+        assert_eq!((won, started.take()), (Ok(2), vec![1, 60_000, 2]));
         let lost = first(attempts(&[(2, false), (1, false)])).await;
         assert_eq!(lost, Err(vec![2, 1]));
     }

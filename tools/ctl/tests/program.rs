@@ -1,4 +1,4 @@
-//! The program as a whole, without a server. Its sessions are compared with etcdctl's in `net/tests/end_to_end/session`.
+//! Tests of `reevectl` without a server. Its sessions are compared with etcdctl's in `net/tests/end_to_end/session`.
 #![allow(clippy::unwrap_used)]
 
 use std::ffi::OsStr;
@@ -6,21 +6,21 @@ use std::net::TcpListener;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Command, Output};
 
-fn run(words: &[&str]) -> Output {
+fn run(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reevectl"));
-    command.args(words).output().unwrap()
+    command.args(args).output().unwrap()
 }
 
 #[test]
-fn wrong_arguments_end_with_etcdctls_codes() {
-    for (words, code, text) in [
+fn invalid_arguments_exit_with_etcdctls_codes() {
+    for (args, code, text) in [
         (&["get"][..], 128, "get command needs one argument"),
         (&["get", "a", "--order=x"], 4, "bad sort order x"),
         (&["--order", "x", "get", "a"], 4, "bad sort order x"),
         (&["put"], 128, "put command needs 1 argument"),
         (&["lease", "revoke", "xyz"], 128, "bad lease ID arg"),
         (&["get", "a", "-w", "yaml"], 4, "unsupported output format"),
-        // Of several the last counts.
+        // The last occurrence of a flag wins.
         (
             &["-w=json", "get", "a", "-w=json", "-w=yaml"],
             4,
@@ -34,10 +34,10 @@ fn wrong_arguments_end_with_etcdctls_codes() {
         (&["get", "a", "--nonsense"], 1, "--nonsense"),
         (&["nonsense"], 1, "nonsense"),
     ] {
-        let output = run(words);
-        assert_eq!(output.status.code(), Some(code), "{words:?}");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains(text), "{words:?}: {said}");
+        let output = run(args);
+        assert_eq!(output.status.code(), Some(code), "{args:?}");
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(message.contains(text), "{args:?}: {message}");
     }
     let version = run(&["version"]);
     assert!(
@@ -48,54 +48,54 @@ fn wrong_arguments_end_with_etcdctls_codes() {
 }
 
 #[test]
-fn what_is_no_text_is_refused_and_not_changed() {
+fn non_utf8_arguments_are_rejected() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reevectl"));
     let output = command.arg("del").arg(OsStr::from_bytes(b"a\xff")).output();
     let output = output.unwrap();
     assert_eq!(output.status.code(), Some(128));
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains("is no UTF-8"), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(message.contains("is not valid UTF-8"), "{message}");
 }
 
 #[test]
-fn a_snapshot_takes_no_longer_than_it_may() {
-    // Nobody accepts there.
+fn snapshot_save_honors_the_command_timeout() {
+    // This listener never accepts.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let file = std::env::temp_dir().join(format!("reevectl-{}", std::process::id()));
-    let words = ["--command-timeout=100ms", "--endpoints", &address];
+    let args = ["--command-timeout=100ms", "--endpoints", &address];
     let save = ["snapshot", "save", file.to_str().unwrap()];
-    let output = run(&[&words[..], &save].concat());
+    let output = run(&[&args[..], &save].concat());
     assert_eq!(output.status.code(), Some(5));
     assert!(!file.exists() && !file.with_extension("part").exists());
 }
 
 #[test]
-fn any_of_several_members_is_asked_first() {
-    // Nobody answers there, and the time is over before somebody else is asked.
+fn the_first_endpoint_is_chosen_at_random() {
+    // Neither listener responds, and the command times out before it tries the other endpoint.
     let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = listeners.each_ref().map(|it| {
-        it.set_nonblocking(true).unwrap();
-        it.local_addr().unwrap().to_string()
+    let addresses = listeners.each_ref().map(|listener| {
+        listener.set_nonblocking(true).unwrap();
+        listener.local_addr().unwrap().to_string()
     });
     let endpoints = format!("--endpoints={}", addresses.join(","));
-    let mut was_asked = [false; 2];
+    let mut was_dialed = [false; 2];
     for _ in 0..60 {
         run(&["get", "a", &endpoints, "--command-timeout=100ms"]);
-        for (was_asked, listener) in was_asked.iter_mut().zip(&listeners) {
-            *was_asked |= listener.accept().is_ok();
+        for (was_dialed, listener) in was_dialed.iter_mut().zip(&listeners) {
+            *was_dialed |= listener.accept().is_ok();
         }
-        if was_asked == [true; 2] {
+        if was_dialed == [true; 2] {
             return;
         }
     }
-    panic!("{was_asked:?}");
+    panic!("{was_dialed:?}");
 }
 
 #[test]
-fn manual_pages_and_completion_know_all_commands() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let pages = folder.path().join("man1");
+fn man_pages_and_completion_cover_all_commands() {
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let pages = directory.path().join("man1");
     let written = run(&["man-pages", pages.to_str().unwrap()]);
     assert!(written.status.success(), "{written:?}");
     let page = std::fs::read_to_string(pages.join("reevectl-member-replace.1")).unwrap();
@@ -105,7 +105,7 @@ fn manual_pages_and_completion_know_all_commands() {
     assert!(String::from_utf8_lossy(&help.stdout).contains("Example:\n  reevectl member replace"));
     for shell in ["bash", "zsh", "fish"] {
         let script = String::from_utf8(run(&["completion", shell]).stdout).unwrap();
-        for word in ["doctor", "--dry-run", "replace", "--ttl"] {
+        for word in ["doctor", "dry-run", "replace", "ttl"] {
             assert!(script.contains(word), "{shell} {word}");
         }
     }

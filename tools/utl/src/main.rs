@@ -1,10 +1,10 @@
-//! `reeveutl`: what `etcdutl` does for etcd, on the files of a stopped server and on snapshots.
+//! `reeveutl`: the equivalent of `etcdutl`, for snapshots and the files of a stopped server.
 
 mod defragment;
 mod dump;
 mod follow;
-mod founders;
 mod hash;
+mod initial_cluster;
 mod migrate;
 mod new_directory;
 mod options;
@@ -26,29 +26,29 @@ fn main() -> ExitCode {
         Ok(options) => options,
         Err(error) => {
             let _ = error.print();
-            let is_answer = matches!(
+            let is_help = matches!(
                 error.kind(),
                 ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
             );
-            return ExitCode::from(u8::from(!is_answer));
+            return ExitCode::from(u8::from(!is_help));
         }
     };
     let (text, code) = match run(&options) {
         Ok(text) => (text, ExitCode::SUCCESS),
         Err(failure) => {
-            let text = reeve_utl::harmless(&failure.to_string());
+            let text = reeve_cli::escape_controls(&failure.to_string());
             let _ = writeln!(std::io::stderr(), "Error: {text}");
             return ExitCode::from(failure.code());
         }
     };
     match std::io::stdout().write_all(text.as_bytes()) {
         Ok(()) => code,
-        // A closed pipe is the reader's choice.
+        // A closed pipe is not an error.
         Err(_) => ExitCode::SUCCESS,
     }
 }
 
-/// Carries the command out, and answers what goes to the standard output.
+/// Runs the command and returns its output.
 fn run(options: &Options) -> Result<String, Failure> {
     let format = options.write_out;
     match &options.command {
@@ -67,7 +67,7 @@ fn run(options: &Options) -> Result<String, Failure> {
         Command::Rollback(rollback) => migrate::roll_back(rollback),
         Command::Verify { data_dir, wal_dir } => verify::verify(data_dir, wal_dir.as_deref()),
         Command::Dump { command } => dump::dump(command, format == Format::Json),
-        Command::Completion { shell } => Ok(reeve_utl::completion(&Options::command(), *shell)),
+        Command::Completion { shell } => Ok(reeve_cli::completion(&Options::command(), *shell)),
         Command::Version => Ok(output::version()),
     }
 }

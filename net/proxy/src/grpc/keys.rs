@@ -1,7 +1,7 @@
-//! Keys: reads from the cache or the cluster, writes that tell the cache, and the namespace around both.
+//! The KV service: cached reads, writes that invalidate the cache, and namespace translation.
 
 use super::Proxy;
-use super::cache::{Cache, Interval, Question};
+use super::cache::{Cache, CacheKey, Interval};
 use super::methods::Method;
 use crate::upstream::{Call, Identity};
 use bytes::Bytes;
@@ -17,33 +17,34 @@ use std::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// What every answer begins with. The rest is passed over.
+/// Decodes only the header, which is the first field of every response.
 #[derive(Clone, PartialEq, Message)]
-struct Headed {
+struct HeaderOnly {
     #[prost(message, optional, tag = "1")]
     header: Option<ResponseHeader>,
 }
 
-fn revision_of(answer: &Bytes) -> i64 {
-    let read = Headed::decode(answer.clone()).unwrap_or_default();
+fn revision_of(response: &Bytes) -> i64 {
+    let read = HeaderOnly::decode(response.clone()).unwrap_or_default();
     read.header.map_or(0, |header| header.revision)
 }
 
-/// Reads a message.
+/// Decodes a request.
 pub(super) fn read<T: Message + Default>(bytes: Bytes) -> Result<T, Status> {
     T::decode(bytes)
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
 }
 
-/// Changes an answer, if there is something to change.
-fn change<T: Message + Default>(
+/// Decodes a response, modifies it and encodes it again.
+fn modify<T: Message + Default>(
     bytes: Bytes,
-    change: impl FnOnce(&mut T),
+    modify: impl FnOnce(&mut T),
 ) -> Result<Bytes, Status> {
     let read = T::decode(bytes);
-    let mut message =
-        read.map_err(|error| Status::internal(format!("the server's answer is none: {error}")))?;
-    change(&mut message);
+    let mut message = read.map_err(|error| {
+        Status::internal(format!("failed to decode the server's response: {error}"))
+    })?;
+    modify(&mut message);
     Ok(message.encode_to_vec().into())
 }
 
@@ -52,15 +53,15 @@ impl Proxy {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells the cache, and how many answers it has then.
-    fn with_cache(&self, change: impl FnOnce(&mut Cache)) {
+    /// Modifies the cache and updates its size metric.
+    fn with_cache(&self, modify: impl FnOnce(&mut Cache)) {
         let mut cache = self.cache();
-        change(&mut cache);
+        modify(&mut cache);
         self.metrics.cache_keys.set(cache.len() as u64);
     }
 
-    /// After what may have changed anything.
-    pub(super) fn forget_all(&self) {
+    /// Clears the cache after a request that may have changed any key.
+    pub(super) fn clear_cache(&self) {
         self.with_cache(Cache::clear);
     }
 
@@ -72,16 +73,16 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: RangeRequest = read(message)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
-        // What was read in a stronger way answers weaker questions as well.
-        let question = Question(Identity::of(metadata), request.encode_to_vec().into());
-        let (epoch, kept) = {
+        // The key ignores `serializable`, so a linearizable read also fills the cache for serializable ones.
+        let cache_key = CacheKey(Identity::of(metadata), request.encode_to_vec().into());
+        let (epoch, cached) = {
             let mut cache = self.cache();
-            let kept = is_serializable.then(|| cache.get(&question, Instant::now()));
-            (cache.epoch(), kept.flatten())
+            let cached = is_serializable.then(|| cache.get(&cache_key, Instant::now()));
+            (cache.epoch(), cached.flatten())
         };
-        if let Some(answer) = kept.filter(|answer| self.is_in_order(answer)) {
+        if let Some(response) = cached.filter(|response| self.is_in_order(response)) {
             self.metrics.cache_hits.add(1);
-            return Ok(answer);
+            return Ok(response);
         }
         if is_serializable {
             self.metrics.cache_misses.add(1);
@@ -90,41 +91,42 @@ impl Proxy {
         let is_past = request.revision > 0;
         request.serializable = is_serializable;
         self.namespace
-            .enter_named(&mut request.key, &mut request.range_end)?;
-        let call = Call::new(method.path, metadata).repeatable();
-        let mut answer = self
+            .add_to_request(&mut request.key, &mut request.range_end)?;
+        let call = Call::new(method.path, metadata).retryable();
+        let mut response = self
             .cluster
             .unary(&call, request.encode_to_vec().into())
             .await?;
-        let mut revision = revision_of(&answer);
-        if self.keeps_order {
-            if is_serializable && revision < self.newest.load(Ordering::Relaxed) {
+        let mut revision = revision_of(&response);
+        if self.monotonic_reads {
+            if is_serializable && revision < self.newest_revision.load(Ordering::Relaxed) {
                 request.serializable = false;
-                answer = self
+                response = self
                     .cluster
                     .unary(&call, request.encode_to_vec().into())
                     .await?;
-                revision = revision_of(&answer);
+                revision = revision_of(&response);
             }
-            self.newest.fetch_max(revision, Ordering::Relaxed);
+            self.newest_revision.fetch_max(revision, Ordering::Relaxed);
         }
         if !self.namespace.is_empty() {
-            answer = change(answer, |it: &mut RangeResponse| {
-                self.namespace.leave_all(&mut it.kvs)
+            response = modify(response, |range: &mut RangeResponse| {
+                self.namespace.strip_from_kvs(&mut range.kvs)
             })?;
         }
-        let kept = (revision, answer.clone());
+        let cached = (revision, response.clone());
         self.with_cache(|cache| {
             if cache.epoch() == epoch {
-                cache.add(question, interval, is_past, kept, Instant::now());
+                cache.add(cache_key, interval, is_past, cached, Instant::now());
             }
         });
-        Ok(answer)
+        Ok(response)
     }
 
-    /// Whether an answer is new enough for those who are never to go back.
-    fn is_in_order(&self, answer: &Bytes) -> bool {
-        !self.keeps_order || revision_of(answer) >= self.newest.load(Ordering::Relaxed)
+    /// Whether a cached response is recent enough for `--experimental-serializable-ordering`.
+    fn is_in_order(&self, response: &Bytes) -> bool {
+        !self.monotonic_reads
+            || revision_of(response) >= self.newest_revision.load(Ordering::Relaxed)
     }
 
     pub(super) async fn put(
@@ -135,20 +137,19 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: PutRequest = read(message.clone())?;
         let written = [Interval(request.key.clone(), Bytes::new())];
-        let message = match self.namespace.is_empty() {
-            true => message,
-            false => {
-                self.namespace
-                    .enter_named(&mut request.key, &mut Bytes::new())?;
-                request.encode_to_vec().into()
-            }
+        let message = if self.namespace.is_empty() {
+            message
+        } else {
+            self.namespace
+                .add_to_request(&mut request.key, &mut Bytes::new())?;
+            request.encode_to_vec().into()
         };
-        let answer = self.write(method, metadata, message, &written).await?;
+        let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        change(answer, |it: &mut PutResponse| {
-            self.namespace.leave_all(&mut it.prev_kv)
+        modify(response, |put: &mut PutResponse| {
+            self.namespace.strip_from_kvs(&mut put.prev_kv)
         })
     }
 
@@ -161,14 +162,14 @@ impl Proxy {
         let mut request: DeleteRangeRequest = read(message)?;
         let written = [Interval(request.key.clone(), request.range_end.clone())];
         self.namespace
-            .enter_named(&mut request.key, &mut request.range_end)?;
+            .add_to_request(&mut request.key, &mut request.range_end)?;
         let message = request.encode_to_vec().into();
-        let answer = self.write(method, metadata, message, &written).await?;
+        let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        change(answer, |it: &mut DeleteRangeResponse| {
-            self.namespace.leave_all(&mut it.prev_kvs)
+        modify(response, |delete: &mut DeleteRangeResponse| {
+            self.namespace.strip_from_kvs(&mut delete.prev_kvs)
         })
     }
 
@@ -180,19 +181,20 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: TxnRequest = read(message.clone())?;
         let mut written = Vec::new();
-        written_by(&request, &mut written);
-        let message = match self.namespace.is_empty() {
-            true => message,
-            false => {
-                self.namespace.enter_txn(&mut request)?;
-                request.encode_to_vec().into()
-            }
+        collect_written_ranges(&request, &mut written);
+        let message = if self.namespace.is_empty() {
+            message
+        } else {
+            self.namespace.add_to_txn(&mut request)?;
+            request.encode_to_vec().into()
         };
-        let answer = self.write(method, metadata, message, &written).await?;
+        let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        change(answer, |it: &mut TxnResponse| self.namespace.leave_txn(it))
+        modify(response, |txn: &mut TxnResponse| {
+            self.namespace.strip_from_txn(txn)
+        })
     }
 
     async fn write(
@@ -202,26 +204,26 @@ impl Proxy {
         message: Bytes,
         written: &[Interval],
     ) -> Result<Bytes, Status> {
-        let answer = self
+        let response = self
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await;
-        if self.keeps_order
-            && let Ok(answer) = &answer
+        if self.monotonic_reads
+            && let Ok(response) = &response
         {
-            self.newest
-                .fetch_max(revision_of(answer), Ordering::Relaxed);
+            self.newest_revision
+                .fetch_max(revision_of(response), Ordering::Relaxed);
         }
         self.with_cache(|cache| {
             for interval in written {
-                match &answer {
-                    Ok(answer) => cache.written(interval, revision_of(answer)),
-                    // It may have been carried out, or still be.
-                    Err(_) => cache.forget(interval),
+                match &response {
+                    Ok(response) => cache.record_write(interval, revision_of(response)),
+                    // The write may have been applied, or may still be.
+                    Err(_) => cache.invalidate(interval),
                 }
             }
         });
-        answer
+        response
     }
 
     pub(super) async fn compact(
@@ -231,26 +233,26 @@ impl Proxy {
         message: Bytes,
     ) -> Result<Bytes, Status> {
         read::<CompactionRequest>(message.clone())?;
-        let answer = self
+        let response = self
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await?;
-        // What is kept of past revisions may be gone.
-        self.forget_all();
-        Ok(answer)
+        // Cached reads of past revisions may now be compacted.
+        self.clear_cache();
+        Ok(response)
     }
 
-    /// Ends a lease, with keys that nobody names here.
+    /// Revokes a lease. The proxy does not know its keys, so the whole cache is cleared.
     pub(super) async fn revoke(
         &self,
         method: Method,
         metadata: &MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let call = Call::new(method.path, metadata).repeatable();
-        let answer = self.cluster.unary(&call, message).await;
-        self.forget_all();
-        answer
+        let call = Call::new(method.path, metadata).retryable();
+        let response = self.cluster.unary(&call, message).await;
+        self.clear_cache();
+        response
     }
 
     pub(super) async fn time_to_live(
@@ -259,48 +261,49 @@ impl Proxy {
         metadata: &MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
-        let call = Call::new(method.path, metadata).repeatable();
-        let answer = self.cluster.unary(&call, message).await?;
+        let call = Call::new(method.path, metadata).retryable();
+        let response = self.cluster.unary(&call, message).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        change(answer, |it: &mut LeaseTimeToLiveResponse| {
-            self.namespace.leave_known(&mut it.keys)
+        modify(response, |lease: &mut LeaseTimeToLiveResponse| {
+            self.namespace.filter_and_strip(&mut lease.keys)
         })
     }
 
-    /// A request for a stream of pairs, as the cluster is asked.
-    pub(super) fn enter_range(&self, message: Bytes) -> Result<Bytes, Status> {
+    /// Adds the namespace to a `RangeStream` request.
+    pub(super) fn prefix_range_stream(&self, message: Bytes) -> Result<Bytes, Status> {
         if self.namespace.is_empty() {
             return Ok(message);
         }
         let mut request: RangeRequest = read(message)?;
         self.namespace
-            .enter_named(&mut request.key, &mut request.range_end)?;
+            .add_to_request(&mut request.key, &mut request.range_end)?;
         Ok(request.encode_to_vec().into())
     }
 
-    /// A piece of its answer, as the client knows the keys.
-    pub(super) fn leave_piece(&self, message: Bytes) -> Result<Bytes, Status> {
-        change(message, |it: &mut RangeStreamResponse| {
-            if let Some(answer) = &mut it.range_response {
-                self.namespace.leave_all(&mut answer.kvs);
+    /// Strips the namespace from one `RangeStream` response.
+    pub(super) fn strip_range_stream(&self, message: Bytes) -> Result<Bytes, Status> {
+        modify(message, |chunk: &mut RangeStreamResponse| {
+            if let Some(response) = &mut chunk.range_response {
+                self.namespace.strip_from_kvs(&mut response.kvs);
             }
         })
     }
 }
 
-/// What a transaction may write, in either branch, and what it compares: its outcome may tell that an older answer is wrong.
-fn written_by(txn: &TxnRequest, into: &mut Vec<Interval>) {
+/// Collects the ranges that either branch of a transaction may write. Compared ranges are included, because the outcome may reveal
+/// that a cached response is stale.
+fn collect_written_ranges(txn: &TxnRequest, into: &mut Vec<Interval>) {
     let compared = txn.compare.iter();
-    into.extend(compared.map(|it| Interval(it.key.clone(), it.range_end.clone())));
+    into.extend(compared.map(|compare| Interval(compare.key.clone(), compare.range_end.clone())));
     for RequestOp { request } in txn.success.iter().chain(&txn.failure) {
         match request {
-            Some(Request::RequestPut(it)) => into.push(Interval(it.key.clone(), Bytes::new())),
-            Some(Request::RequestDeleteRange(it)) => {
-                into.push(Interval(it.key.clone(), it.range_end.clone()));
+            Some(Request::RequestPut(put)) => into.push(Interval(put.key.clone(), Bytes::new())),
+            Some(Request::RequestDeleteRange(delete)) => {
+                into.push(Interval(delete.key.clone(), delete.range_end.clone()));
             }
-            Some(Request::RequestTxn(it)) => written_by(it, into),
+            Some(Request::RequestTxn(nested)) => collect_written_ranges(nested, into),
             Some(Request::RequestRange(_)) | None => {}
         }
     }

@@ -1,4 +1,4 @@
-//! `reeve grpc-proxy` in operation: users, TLS, registration, leases, pages, members that come and go.
+//! Tests of `reeve grpc-proxy`: authentication, TLS, registration, leases, HTTP endpoints and failover.
 
 use super::support::{Client, Etcd, etcd, grpc_proxy, page, port, proxy, run, wait_for};
 use reeve_api::etcdserverpb::{
@@ -26,29 +26,32 @@ fn write(key: &'static str, value: &'static str) -> PutRequest {
     }
 }
 
-fn etcdctl(address: &str, words: &[&str]) -> Output {
+fn etcdctl(address: &str, args: &[&str]) -> Output {
     let mut command = Command::new(etcd("etcdctl").unwrap());
     command
         .arg(format!("--endpoints={address}"))
-        .args(words)
+        .args(args)
         .output()
         .unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn stdout(output: &Output) -> String {
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What one user has read is not told to another who may not read it.
+/// A response cached for one user is not served to a user without permission.
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
-fn answers_are_kept_for_those_who_may_read_them() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+#[allow(clippy::too_many_lines, reason = "one scenario")]
+fn the_cache_respects_permissions() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (_proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
+    let (_proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
     run(async {
         let client = Client::new(&address);
         client
@@ -91,18 +94,18 @@ fn answers_are_kept_for_those_who_may_read_them() {
                 name: name.to_owned(),
                 password: "p".to_owned(),
             };
-            let answer: AuthenticateResponse = client
+            let response: AuthenticateResponse = client
                 .call(auth_methods::AUTHENTICATE, &login)
                 .await
                 .unwrap();
-            users.push(client.with_token(&answer.token));
+            users.push(client.with_token(&response.token));
         }
         for _ in 0..2 {
-            let answer: RangeResponse = users[0]
+            let response: RangeResponse = users[0]
                 .call(kv_methods::RANGE, &read("secret"))
                 .await
                 .unwrap();
-            assert_eq!(answer.kvs[0].value, "x");
+            assert_eq!(response.kvs[0].value, "x");
             let refused = users[1]
                 .call::<RangeResponse>(kv_methods::RANGE, &read("secret"))
                 .await;
@@ -127,9 +130,9 @@ fn answers_are_kept_for_those_who_may_read_them() {
 }
 
 #[test]
-fn proxies_register_and_are_forgotten_when_they_end() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+fn proxies_register_and_deregister_on_shutdown() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
     let dead = format!("127.0.0.1:{}", port());
@@ -140,19 +143,19 @@ fn proxies_register_and_are_forgotten_when_they_end() {
         "--resolver-ttl=60",
         "--namespace=ns/",
     ];
-    let (first, address) = grpc_proxy(folder.path(), &flags);
-    let (mut second, other) = grpc_proxy(folder.path(), &flags);
+    let (first, address) = grpc_proxy(directory.path(), &flags);
+    let (mut second, other) = grpc_proxy(directory.path(), &flags);
     let members = || {
         run(async {
             let client = Client::new(&address);
-            let answer: MemberListResponse = client
+            let response: MemberListResponse = client
                 .call(cluster_methods::MEMBER_LIST, &MemberListRequest::default())
                 .await
                 .unwrap();
-            let mut urls: Vec<String> = answer
+            let mut urls: Vec<String> = response
                 .members
                 .into_iter()
-                .flat_map(|it| it.client_ur_ls)
+                .flat_map(|member| member.client_ur_ls)
                 .collect();
             urls.sort();
             urls
@@ -161,14 +164,14 @@ fn proxies_register_and_are_forgotten_when_they_end() {
     let mut both = vec![address.clone(), other];
     both.sort();
     wait_for("two proxies", || (members() == both).then_some(()));
-    // Where etcd's proxies look for them.
-    let keys = said(&etcdctl(
+    // The keys are where etcd's proxies expect them.
+    let keys = stdout(&etcdctl(
         &etcd.address,
         &["get", "ns/proxies/", "--prefix", "--keys-only"],
     ));
     assert!(
         both.iter()
-            .all(|it| keys.contains(&format!("ns/proxies/{it}\n"))),
+            .all(|address| keys.contains(&format!("ns/proxies/{address}\n"))),
         "{keys}"
     );
     second.terminate();
@@ -179,14 +182,17 @@ fn proxies_register_and_are_forgotten_when_they_end() {
 
 #[test]
 fn etcds_client_works_through_the_proxy() {
-    let folder = tempfile::tempdir().unwrap();
-    let Some(etcd) = Etcd::start(folder.path(), &[]) else {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
         return;
     };
-    let (proxy, address) = grpc_proxy(folder.path(), &[&format!("--endpoints={}", etcd.address)]);
-    assert_eq!(said(&etcdctl(&address, &["put", "a", "1"])), "OK\n");
+    let (proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
+    assert_eq!(stdout(&etcdctl(&address, &["put", "a", "1"])), "OK\n");
     assert_eq!(
-        said(&etcdctl(&address, &["get", "a", "--print-value-only"])),
+        stdout(&etcdctl(&address, &["get", "a", "--print-value-only"])),
         "1\n"
     );
     run(async {
@@ -196,20 +202,20 @@ fn etcds_client_works_through_the_proxy() {
             .await
             .unwrap();
     });
-    let kept = said(&etcdctl(&address, &["lease", "keep-alive", "--once", "1f"]));
+    let kept = stdout(&etcdctl(&address, &["lease", "keep-alive", "--once", "1f"]));
     assert!(kept.contains("keepalived with TTL(100)"), "{kept}");
     let gone = etcdctl(&address, &["lease", "keep-alive", "--once", "20"]);
     assert!(
         String::from_utf8_lossy(&gone.stderr).contains("requested lease not found"),
         "{gone:?}"
     );
-    // In a lock a command runs while the lease is renewed.
+    // `etcdctl lock` runs a command while it renews the lease.
     assert_eq!(
-        said(&etcdctl(&address, &["lock", "l", "echo", "held"])),
+        stdout(&etcdctl(&address, &["lock", "l", "echo", "held"])),
         "held\n"
     );
-    let file = folder.path().join("snapshot");
-    said(&etcdctl(
+    let file = directory.path().join("snapshot");
+    stdout(&etcdctl(
         &address,
         &["snapshot", "save", file.to_str().unwrap()],
     ));
@@ -238,13 +244,13 @@ fn etcds_client_works_through_the_proxy() {
     drop(proxy);
 }
 
-/// Certificates: an authority, and what it vouches for.
-fn certificates(folder: &Path) -> impl Fn(&str) -> String {
+/// Generates a CA and certificates signed by it.
+fn certificates(directory: &Path) -> impl Fn(&str) -> String {
     let authority_key = rcgen::KeyPair::generate().unwrap();
     let mut authority = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap();
     authority.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let own = authority.self_signed(&authority_key).unwrap();
-    std::fs::write(folder.join("ca.pem"), own.pem()).unwrap();
+    std::fs::write(directory.join("ca.pem"), own.pem()).unwrap();
     let issuer = rcgen::Issuer::new(authority, authority_key);
     for name in ["", "somebody"] {
         let key = rcgen::KeyPair::generate().unwrap();
@@ -256,17 +262,21 @@ fn certificates(folder: &Path) -> impl Fn(&str) -> String {
                 .push(rcgen::DnType::CommonName, name);
         }
         let certificate = parameters.signed_by(&key, &issuer).unwrap();
-        std::fs::write(folder.join(format!("{name}cert.pem")), certificate.pem()).unwrap();
-        std::fs::write(folder.join(format!("{name}key.pem")), key.serialize_pem()).unwrap();
+        std::fs::write(directory.join(format!("{name}cert.pem")), certificate.pem()).unwrap();
+        std::fs::write(
+            directory.join(format!("{name}key.pem")),
+            key.serialize_pem(),
+        )
+        .unwrap();
     }
-    let folder = folder.to_owned();
-    move |name| folder.join(name).to_str().unwrap().to_owned()
+    let directory = directory.to_owned();
+    move |name| directory.join(name).to_str().unwrap().to_owned()
 }
 
 #[test]
-fn both_sides_may_speak_tls_with_certificates() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = certificates(folder.path());
+fn mutual_tls_works_on_both_sides() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = certificates(directory.path());
     let flag = |name: &str, file: &str| format!("--{name}={}", path(file));
     let files = [
         flag("cert-file", "cert.pem"),
@@ -274,7 +284,7 @@ fn both_sides_may_speak_tls_with_certificates() {
         flag("trusted-ca-file", "ca.pem"),
     ];
     let server = [&*files[0], &files[1], &files[2], "--client-cert-auth"];
-    let Some(etcd) = Etcd::start(folder.path(), &server) else {
+    let Some(etcd) = Etcd::start(directory.path(), &server) else {
         return;
     };
     let endpoints = format!("--endpoints={}", etcd.address);
@@ -292,15 +302,15 @@ fn both_sides_may_speak_tls_with_certificates() {
         &files[1],
         &files[2],
     ];
-    let (_proxy, address) = grpc_proxy(folder.path(), &flags);
+    let (_proxy, address) = grpc_proxy(directory.path(), &flags);
     let url = format!("https://{address}");
     assert_eq!(
-        said(&etcdctl(&url, &[&ca, &cert, &key, "put", "a", "1"])),
+        stdout(&etcdctl(&url, &[&ca, &cert, &key, "put", "a", "1"])),
         "OK\n"
     );
     let without = etcdctl(&url, &[&ca, "--command-timeout=1s", "get", "a"]);
     assert!(!without.status.success(), "{without:?}");
-    // A server that goes by names would take every client for this one.
+    // A server that authenticates by common name would treat every client as this user.
     let named = [
         flag("cert", "somebodycert.pem"),
         flag("key", "somebodykey.pem"),

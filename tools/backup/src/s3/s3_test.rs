@@ -49,7 +49,7 @@ fn contents(size: usize) -> Vec<u8> {
 async fn upload(bucket: &Bucket, size: usize) -> Result<(), BackupError> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, contents(size)).unwrap();
-    bucket.take(file.path(), &name(size)).await
+    bucket.store_backup(file.path(), &name(size)).await
 }
 
 async fn assert_uploads(mock: &Mock, bucket: &Bucket) {
@@ -129,7 +129,7 @@ async fn every_request_is_retried_after_a_transient_error() {
         mock.inject(move |request| {
             // Only the completion of an upload reports errors with status 200.
             let is_completion = request.method == "POST" && request.query.contains_key("uploadId");
-            // RequestTimeout is told from other 400s by the body, which a response to HEAD does not have.
+            // Only the body distinguishes RequestTimeout from other 400s, and a response to HEAD has no body.
             let can_fail = match status {
                 200 => is_completion,
                 400 => request.method != "HEAD",
@@ -232,10 +232,10 @@ async fn an_instance_role_is_used_without_keys() {
 #[tokio::test]
 async fn a_web_identity_is_exchanged_over_verified_tls() {
     let (mock, certificate) = Mock::start_tls();
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let [bundle, token] = [("ca.pem", &*certificate), ("token", "jwt")].map(|(name, text)| {
-        std::fs::write(folder.path().join(name), text).unwrap();
-        folder.path().join(name).display().to_string()
+        std::fs::write(directory.path().join(name), text).unwrap();
+        directory.path().join(name).display().to_string()
     });
     let variables = [
         ("AWS_WEB_IDENTITY_TOKEN_FILE", &*token),

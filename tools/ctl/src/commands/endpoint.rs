@@ -1,16 +1,15 @@
-//! `endpoint` and `defrag`: each endpoint is asked by itself.
+//! The `endpoint` and `defrag` commands, which address each endpoint separately.
 
 use super::Context;
-use crate::client::{Answer, Client};
-use crate::duration;
-use crate::failure::{Failure, described};
-use crate::go_json::{self, Ordered};
+use crate::client::{Client, RawResponse};
+use crate::failure::{Failure, describe_status};
+use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
 use crate::options::{EndpointCommand, Format};
-use crate::output::{Text, header, print, say, table};
+use crate::output::{Text, header, print, print_stderr, table};
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_api::schema::method;
-use reeve_utl::{human_bytes, together};
+use reeve_cli::{human_bytes, join_all};
 use std::time::Instant;
 
 const STATUS_HEADER: [&str; 16] = [
@@ -44,30 +43,30 @@ pub(super) async fn run(
     }
 }
 
-/// The endpoints of the flags, or those of all members.
+/// The endpoints from the flags, or those of all members with `--cluster`.
 async fn endpoints(context: &Context, cluster: bool) -> Result<Vec<String>, Failure> {
     if !cluster {
         return Ok(context.globals.endpoints.clone());
     }
     let (client, _) = context.connect().await?;
     let request = pb::MemberListRequest { linearizable: true };
-    let answer = client.call(cluster_methods::MEMBER_LIST, &request).await;
-    let answer = answer.map_err(|failure| {
+    let response = client.call(cluster_methods::MEMBER_LIST, &request).await;
+    let response = response.map_err(|failure| {
         let text = "failed to fetch endpoints from etcd cluster member list";
         Failure::error(format!("{text}: {}", failure.text))
     })?;
-    let list: pb::MemberListResponse = answer.read()?;
+    let list: pb::MemberListResponse = response.read()?;
     let members = list.members.into_iter();
     Ok(members.flat_map(|member| member.client_ur_ls).collect())
 }
 
-/// A client of one endpoint, which may well be down.
+/// A client of one endpoint, with a short connection timeout because it may be down.
 async fn client(context: &Context, endpoint: &str) -> Result<Client, Failure> {
     let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
-    Ok(client.reached_within(context.globals.dial_timeout.0))
+    Ok(client.with_connect_timeout(context.globals.dial_timeout.0))
 }
 
-/// How an endpoint is.
+/// The result of one endpoint's health check.
 struct Health {
     endpoint: String,
     took: String,
@@ -77,36 +76,47 @@ struct Health {
 async fn health(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let endpoints = endpoints(context, cluster).await?;
-    let all = together(endpoints.into_iter().map(|it| asked(context, it))).await;
-    display.written(|text| {
+    let all = join_all(
+        endpoints
+            .into_iter()
+            .map(|endpoint| check_health(context, endpoint)),
+    )
+    .await;
+    display.render(|text| {
         write_health(display.format, &all, text).map_err(|()| display.unsupported())
     })?;
-    match all.iter().any(|it| !it.error.is_empty()) {
-        true => Err(Failure::error("unhealthy cluster")),
-        false => Ok(()),
+    if all.iter().any(|health| !health.error.is_empty()) {
+        Err(Failure::error("unhealthy cluster"))
+    } else {
+        Ok(())
     }
 }
 
-async fn asked(context: &Context, endpoint: String) -> Health {
-    let begun = Instant::now();
+async fn check_health(context: &Context, endpoint: String) -> Health {
+    let started = Instant::now();
     let outcome = async {
-        let client = client(context, &endpoint).await.map_err(|it| it.text)?;
+        let client = client(context, &endpoint)
+            .await
+            .map_err(|failure| failure.text)?;
         let request = pb::RangeRequest {
             key: "health".into(),
             ..pb::RangeRequest::default()
         };
-        // Who may not read it has got an answer all the same.
-        let answer = client.try_call(kv_methods::RANGE, &request).await;
-        let took = duration::format(begun.elapsed());
-        match answer {
+        // A permission error still proves that the endpoint responds.
+        let response = client.try_call(kv_methods::RANGE, &request).await;
+        let took = reeve_duration::format_duration(started.elapsed());
+        match response {
             Err(status) if status.code() != tonic::Code::PermissionDenied => {
-                return Ok((took, described(&status)));
+                return Ok((took, describe_status(&status)));
             }
             _ => {}
         }
         let request = pb::AlarmRequest::default();
         let alarms = client.call(maintenance_methods::ALARM, &request);
-        let Ok(alarms) = alarms.await.and_then(|it| it.read::<pb::AlarmResponse>()) else {
+        let Ok(alarms) = alarms
+            .await
+            .and_then(|response| response.read::<pb::AlarmResponse>())
+        else {
             return Ok((took, "Unable to fetch the alarm list".to_owned()));
         };
         let name = |alarm: &pb::AlarmMember| match pb::AlarmType::try_from(alarm.alarm) {
@@ -115,9 +125,10 @@ async fn asked(context: &Context, endpoint: String) -> Health {
             _ => "UNKNOWN ",
         };
         let names: Vec<&str> = alarms.alarms.iter().map(name).collect();
-        let error = match names.is_empty() {
-            true => String::new(),
-            false => format!("Active Alarm(s): {}", names.concat()),
+        let error = if names.is_empty() {
+            String::new()
+        } else {
+            format!("Active Alarm(s): {}", names.concat())
         };
         Ok((took, error))
     };
@@ -132,53 +143,59 @@ async fn asked(context: &Context, endpoint: String) -> Health {
 }
 
 fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), ()> {
-    let is_well = |it: &Health| it.error.is_empty();
+    let is_healthy = |health: &Health| health.error.is_empty();
     match format {
         Format::Simple => {
-            for it in all {
-                let endpoint = &it.endpoint;
-                match is_well(it) {
-                    true => text.line(format!(
+            for health in all {
+                let endpoint = &health.endpoint;
+                if is_healthy(health) {
+                    text.line(format!(
                         "{endpoint} is healthy: successfully committed proposal: took = {}",
-                        it.took
-                    )),
-                    false => say(&format!(
+                        health.took
+                    ))
+                } else {
+                    print_stderr(&format!(
                         "{endpoint} is unhealthy: failed to commit proposal: {}",
-                        it.error
-                    )),
+                        health.error
+                    ))
                 }
             }
         }
         Format::Fields => {
-            for it in all {
-                text.line(format!("\"Endpoint\" : {}", quoted(it.endpoint.as_bytes())));
-                text.line(format!("\"Health\" : {}", is_well(it)));
-                text.line(format!("\"Took\" : {}", it.took));
-                text.line(format!("\"Error\" : {}", it.error));
+            for health in all {
+                text.line(format!(
+                    "\"Endpoint\" : {}",
+                    quoted(health.endpoint.as_bytes())
+                ));
+                text.line(format!("\"Health\" : {}", is_healthy(health)));
+                text.line(format!("\"Took\" : {}", health.took));
+                text.line(format!("\"Error\" : {}", health.error));
                 text.line("");
             }
         }
         Format::Json => {
-            let json = |it: &Health| {
-                let object = Ordered::default()
-                    .with("endpoint", go_json::escaped(&it.endpoint.as_str().into()))
-                    .with("health", is_well(it))
-                    .with("took", go_json::escaped(&it.took.as_str().into()));
-                match is_well(it) {
-                    true => object.to_string(),
-                    false => {
-                        let error = go_json::escaped(&it.error.as_str().into());
-                        object.with("error", error).to_string()
-                    }
+            let json = |health: &Health| {
+                let object = OrderedObject::default()
+                    .with(
+                        "endpoint",
+                        go_json::escaped(&health.endpoint.as_str().into()),
+                    )
+                    .with("health", is_healthy(health))
+                    .with("took", go_json::escaped(&health.took.as_str().into()));
+                if is_healthy(health) {
+                    object.to_string()
+                } else {
+                    let error = go_json::escaped(&health.error.as_str().into());
+                    object.with("error", error).to_string()
                 }
             };
             let objects: Vec<String> = all.iter().map(json).collect();
             text.line(format!("[{}]", objects.join(",")));
         }
         Format::Table => {
-            let row = |it: &Health| {
-                let parts = [it.endpoint.clone(), is_well(it).to_string()];
-                [&parts[..], &[it.took.clone(), it.error.clone()]].concat()
+            let row = |health: &Health| {
+                let parts = [health.endpoint.clone(), is_healthy(health).to_string()];
+                [&parts[..], &[health.took.clone(), health.error.clone()]].concat()
             };
             let rows: Vec<Vec<String>> = all.iter().map(row).collect();
             let header = ["endpoint", "health", "took", "error"];
@@ -189,63 +206,64 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
     Ok(())
 }
 
-/// What an endpoint answers. That the flags make no sense is another kind of failure.
-async fn ask(
+/// Sends a request to one endpoint. The outer error is a client setup failure; the inner one is the request's.
+async fn call_endpoint(
     context: &Context,
     endpoint: &str,
     path: &'static str,
     request: &impl prost::Message,
-) -> Result<Result<Answer, Failure>, Failure> {
+) -> Result<Result<RawResponse, Failure>, Failure> {
     let client = client(context, endpoint).await?;
     Ok(client.call(path, request).await)
 }
 
-/// Asks each endpoint, and says which has failed; gives the answers and the last failure.
-async fn each(
+/// Sends a request to each endpoint and reports failures on stderr. Returns the responses and the last failure.
+async fn call_each(
     context: &Context,
     cluster: bool,
     path: &'static str,
     request: &impl prost::Message,
     what: &str,
-) -> Result<(Vec<(String, Answer)>, Option<Failure>), Failure> {
-    let (mut answers, mut failed) = (Vec::new(), None);
+) -> Result<(Vec<(String, RawResponse)>, Option<Failure>), Failure> {
+    let (mut responses, mut failed) = (Vec::new(), None);
     let endpoints = endpoints(context, cluster).await?;
-    let questions = endpoints
+    let calls = endpoints
         .iter()
-        .map(|endpoint| ask(context, endpoint, path, request));
-    let told = together(questions).await;
-    for (endpoint, answer) in endpoints.into_iter().zip(told) {
-        match answer? {
-            Ok(answer) => answers.push((endpoint, answer)),
+        .map(|endpoint| call_endpoint(context, endpoint, path, request));
+    let results = join_all(calls).await;
+    for (endpoint, response) in endpoints.into_iter().zip(results) {
+        match response? {
+            Ok(response) => responses.push((endpoint, response)),
             Err(failure) => {
                 let text = &failure.text;
-                say(&format!(
+                print_stderr(&format!(
                     "Failed to get the {what} of endpoint {endpoint} ({text})"
                 ));
                 failed = Some(failure);
             }
         }
     }
-    Ok((answers, failed))
+    Ok((responses, failed))
 }
 
-/// The answers as a list of objects.
-fn json(answers: &[(String, Answer)], name: &str) -> Result<String, Failure> {
+/// Formats the responses as a JSON array.
+fn json(responses: &[(String, RawResponse)], name: &str) -> Result<String, Failure> {
     let mut objects = Vec::new();
-    for (endpoint, answer) in answers {
-        let object = go_json::answer(answer.path, &answer.bytes)?;
-        let Some(method) = method(answer.path) else {
+    for (endpoint, response) in responses {
+        let object = go_json::decode_response(response.path, &response.bytes)?;
+        let Some(method) = method(response.path) else {
             continue;
         };
-        let object = Ordered::default()
+        let object = OrderedObject::default()
             .with("Endpoint", go_json::escaped(&endpoint.as_str().into()))
             .with(name, go_json::text(&object, method.response));
         objects.push(object.to_string());
     }
-    // Go writes a list that was never made like this.
-    Ok(match objects.is_empty() {
-        true => "null".to_owned(),
-        false => format!("[{}]", objects.join(",")),
+    // Go encodes a nil slice as `null`.
+    Ok(if objects.is_empty() {
+        "null".to_owned()
+    } else {
+        format!("[{}]", objects.join(","))
     })
 }
 
@@ -253,16 +271,16 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
     let display = context.display()?;
     let path = maintenance_methods::STATUS;
     let request = pb::StatusRequest::default();
-    let (answers, failed) = each(context, cluster, path, &request, "status").await?;
+    let (responses, failed) = call_each(context, cluster, path, &request, "status").await?;
     let mut rows = Vec::new();
-    for (endpoint, answer) in &answers {
-        rows.push((endpoint, answer.read::<pb::StatusResponse>()?));
+    for (endpoint, response) in &responses {
+        rows.push((endpoint, response.read::<pb::StatusResponse>()?));
     }
     let cells = || {
         rows.iter()
             .map(|(endpoint, status)| status_row(endpoint, status))
     };
-    display.written(|text| {
+    display.render(|text| {
         match display.format {
             Format::Simple => cells().for_each(|row| text.line(row.join(", "))),
             Format::Table => {
@@ -270,20 +288,20 @@ async fn status(context: &Context, cluster: bool) -> Result<(), Failure> {
                 text.0
                     .extend_from_slice(table(&STATUS_HEADER, &rows).as_bytes());
             }
-            Format::Json => text.line(json(&answers, "Status")?),
+            Format::Json => text.line(json(&responses, "Status")?),
             Format::Fields => {
                 for (endpoint, status) in &rows {
                     header(&display, &status.header, text);
                     status_fields(endpoint, status)
                         .iter()
-                        .for_each(|it| text.line(it));
+                        .for_each(|field| text.line(field));
                 }
             }
             Format::Protobuf => return Err(display.unsupported()),
         }
         Ok(())
     })?;
-    failed.map_or(Ok(()), |_| Err(Failure::said(1)))
+    failed.map_or(Ok(()), |_| Err(Failure::silent(1)))
 }
 
 fn status_row(endpoint: &str, status: &pb::StatusResponse) -> Vec<String> {
@@ -340,24 +358,26 @@ async fn hash(context: &Context, cluster: bool, revision: i64) -> Result<(), Fai
     let display = context.display()?;
     let path = maintenance_methods::HASH_KV;
     let request = pb::HashKvRequest { revision };
-    let (answers, failed) = each(context, cluster, path, &request, "hash").await?;
+    let (responses, failed) = call_each(context, cluster, path, &request, "hash").await?;
     let mut hashes = Vec::new();
-    for (endpoint, answer) in &answers {
-        hashes.push((endpoint, answer.read::<pb::HashKvResponse>()?));
+    for (endpoint, response) in &responses {
+        hashes.push((endpoint, response.read::<pb::HashKvResponse>()?));
     }
     let row = |(endpoint, hash): &(&String, pb::HashKvResponse)| {
         let numbers = [hash.hash.to_string(), hash.hash_revision.to_string()];
         [&[endpoint.to_string()][..], &numbers].concat()
     };
-    display.written(|text| {
+    display.render(|text| {
         match display.format {
-            Format::Simple => hashes.iter().for_each(|it| text.line(row(it).join(", "))),
+            Format::Simple => hashes
+                .iter()
+                .for_each(|hash| text.line(row(hash).join(", "))),
             Format::Table => {
                 let rows: Vec<_> = hashes.iter().map(row).collect();
                 let header = ["endpoint", "hash", "hash_revision"];
                 text.0.extend_from_slice(table(&header, &rows).as_bytes());
             }
-            Format::Json => text.line(json(&answers, "HashKV")?),
+            Format::Json => text.line(json(&responses, "HashKV")?),
             Format::Fields => {
                 for (endpoint, hash) in &hashes {
                     header(&display, &hash.header, text);
@@ -378,17 +398,17 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
     let mut failures = 0;
     for endpoint in endpoints(context, cluster).await? {
         let client = client(context, &endpoint).await?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let request = pb::DefragmentRequest::default();
         let done = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-        let took = duration::format(begun.elapsed());
+        let took = reeve_duration::format_duration(started.elapsed());
         match done {
             Ok(_) => print(format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"
             )),
             Err(failure) => {
                 let text = failure.text;
-                say(&format!(
+                print_stderr(&format!(
                     "Failed to defragment etcd member[{endpoint}]. took {took}. ({text})"
                 ));
                 failures += 1;
@@ -397,39 +417,39 @@ pub(super) async fn defragment(context: &Context, cluster: bool) -> Result<(), F
     }
     match failures {
         0 => Ok(()),
-        _ => Err(Failure::said(1)),
+        _ => Err(Failure::silent(1)),
     }
 }
 
-/// Which of the endpoints leads, with its client.
+/// Finds the leader among the configured endpoints. Returns a client for it and its member ID.
 pub(super) async fn leader(context: &Context) -> Result<Option<(Client, u64)>, Failure> {
     for endpoint in &context.globals.endpoints {
         let client = client(context, endpoint).await?;
-        if let Some(member) = led_by(&client).await? {
+        if let Some(member) = id_if_leader(&client).await? {
             return Ok(Some((client, member)));
         }
     }
     Ok(None)
 }
 
-/// The same for other endpoints, of which some may not answer.
+/// Like [`leader`], for the given endpoints, skipping those that are unreachable.
 pub(super) async fn leader_of(context: &Context, endpoints: &[String]) -> Option<(Client, u64)> {
     for endpoint in endpoints {
         let Ok(client) = client(context, endpoint).await else {
             continue;
         };
-        if let Ok(Some(member)) = led_by(&client).await {
+        if let Ok(Some(member)) = id_if_leader(&client).await {
             return Some((client, member));
         }
     }
     None
 }
 
-/// The id of the member that answers, if it leads.
-async fn led_by(client: &Client) -> Result<Option<u64>, Failure> {
+/// The member's ID, if it is the leader.
+async fn id_if_leader(client: &Client) -> Result<Option<u64>, Failure> {
     let request = pb::StatusRequest::default();
-    let answer = client.call(maintenance_methods::STATUS, &request).await?;
-    let status: pb::StatusResponse = answer.read()?;
+    let response = client.call(maintenance_methods::STATUS, &request).await?;
+    let status: pb::StatusResponse = response.read()?;
     let member = status.header.map_or(0, |header| header.member_id);
     Ok((member == status.leader).then_some(member))
 }

@@ -1,9 +1,9 @@
-//! `lease`.
+//! The `lease` commands.
 
 use super::{Context, lease_id, only};
-use crate::client::{Answer, Client};
+use crate::client::{Client, RawResponse};
 use crate::failure::Failure;
-use crate::go_json::Ordered;
+use crate::go_json::OrderedObject;
 use crate::go_text::quoted;
 use crate::options::{Format, LeaseCommand};
 use crate::output::{Display, Text, header, lease_id as shown_id, print};
@@ -22,15 +22,18 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
             let id = read_id(only(&words, "lease revoke command needs 1 argument")?)?;
             let (client, display) = context.connect().await?;
             let request = pb::LeaseRevokeRequest { id };
-            let answer = client.call(lease_methods::LEASE_REVOKE, &request).await;
-            let answer = answer.map_err(|it| it.within("failed to revoke lease"))?;
+            let response = client.call(lease_methods::LEASE_REVOKE, &request).await;
+            let response =
+                response.map_err(|failure| failure.with_context("failed to revoke lease"))?;
             if display.format == Format::Protobuf {
                 return Err(Failure::feature(
                     "marshal unsupported for type *clientv3.LeaseRevokeResponse",
                 ));
             }
-            display
-                .show_done::<pb::LeaseRevokeResponse>(&answer, &format!("lease {id:016x} revoked"))
+            display.show_message::<pb::LeaseRevokeResponse>(
+                &response,
+                &format!("lease {id:016x} revoked"),
+            )
         }
         LeaseCommand::Timetolive { keys, words } => time_to_live(context, keys, &words).await,
         LeaseCommand::List { .. } => list(context).await,
@@ -39,20 +42,20 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
 }
 
 fn read_id(word: &str) -> Result<i64, Failure> {
-    let text = |why| format!("bad lease ID arg ({why}), expecting ID in Hex");
-    lease_id(word).map_err(|why| Failure::arguments(text(why)))
+    let text = |reason| format!("bad lease ID arg ({reason}), expecting ID in Hex");
+    lease_id(word).map_err(|reason| Failure::arguments(text(reason)))
 }
 
-/// The header's fields as the first ones of an object.
-fn object(header: &Option<pb::ResponseHeader>) -> Ordered {
-    let shape = method(lease_methods::LEASE_GRANT).and_then(|it| it.response.field(1));
-    let Some(Kind::Message(shape)) = shape.map(|field| field.kind) else {
-        return Ordered::default();
+/// Starts a JSON object with the header's fields.
+fn object(header: &Option<pb::ResponseHeader>) -> OrderedObject {
+    let schema = method(lease_methods::LEASE_GRANT).and_then(|method| method.response.field(1));
+    let Some(Kind::Message(schema)) = schema.map(|field| field.kind) else {
+        return OrderedObject::default();
     };
     let bytes = header.unwrap_or_default().encode_to_vec();
-    let shape: &'static Message = shape;
-    let object = crate::go_json::message(shape, &bytes).unwrap_or_default();
-    Ordered::default().with_all(&object, shape)
+    let schema: &'static Message = schema;
+    let object = crate::go_json::message(schema, &bytes).unwrap_or_default();
+    OrderedObject::default().with_all(&object, schema)
 }
 
 fn show(
@@ -60,9 +63,9 @@ fn show(
     own_header: &Option<pb::ResponseHeader>,
     simple: String,
     fields: &[String],
-    json: impl FnOnce(Ordered) -> Ordered,
+    json: impl FnOnce(OrderedObject) -> OrderedObject,
 ) -> Result<(), Failure> {
-    display.written(|text: &mut Text| {
+    display.render(|text: &mut Text| {
         match display.format {
             Format::Simple => text.line(simple),
             Format::Fields => {
@@ -70,7 +73,7 @@ fn show(
                 fields.iter().for_each(|field| text.line(field));
             }
             Format::Json => text.line(json(object(own_header)).to_string()),
-            // That is all of the answer that is a message for etcdctl.
+            // In etcdctl, the header is the only protobuf message in these responses.
             Format::Protobuf => text
                 .0
                 .extend(own_header.unwrap_or_default().encode_to_vec()),
@@ -81,33 +84,36 @@ fn show(
 }
 
 /// Grants a lease.
-pub(super) async fn granted(client: &Client, ttl: i64) -> Result<pb::LeaseGrantResponse, Failure> {
+pub(super) async fn grant_lease(
+    client: &Client,
+    ttl: i64,
+) -> Result<pb::LeaseGrantResponse, Failure> {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let answer = client.call(lease_methods::LEASE_GRANT, &request).await;
-    let answer = answer.map_err(|it| it.within("failed to grant lease"))?;
-    answer.read()
+    let response = client.call(lease_methods::LEASE_GRANT, &request).await;
+    let response = response.map_err(|failure| failure.with_context("failed to grant lease"))?;
+    response.read()
 }
 
-/// What is said of a new lease.
-pub(super) fn told(granted: &pb::LeaseGrantResponse) -> String {
+/// The message printed for a new lease.
+pub(super) fn grant_message(granted: &pb::LeaseGrantResponse) -> String {
     let (id, ttl) = (granted.id, granted.ttl);
     format!("lease {id:016x} granted with TTL({ttl}s)")
 }
 
-async fn grant(context: &Context, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "lease grant command needs TTL argument")?;
+async fn grant(context: &Context, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "lease grant command needs TTL argument")?;
     let ttl: i64 = word.parse().map_err(|_| {
-        let why = format!("strconv.ParseInt: parsing {word:?}: invalid syntax");
-        Failure::arguments(format!("bad TTL ({why})"))
+        let reason = format!("strconv.ParseInt: parsing {word:?}: invalid syntax");
+        Failure::arguments(format!("bad TTL ({reason})"))
     })?;
     let (client, display) = context.connect().await?;
-    let granted = granted(&client, ttl).await?;
+    let granted = grant_lease(&client, ttl).await?;
     let (id, ttl) = (granted.id, granted.ttl);
     let error = quoted(granted.error.as_bytes());
     show(
         &display,
         &granted.header,
-        told(&granted),
+        grant_message(&granted),
         &[
             format!("\"ID\" : {}", shown_id(&display, id)),
             format!("\"TTL\" : {ttl}"),
@@ -116,21 +122,22 @@ async fn grant(context: &Context, words: &[String]) -> Result<(), Failure> {
     )
 }
 
-async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "lease timetolive command needs lease ID as argument")?;
+async fn time_to_live(context: &Context, keys: bool, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "lease timetolive command needs lease ID as argument")?;
     let request = pb::LeaseTimeToLiveRequest {
         id: read_id(word)?,
         keys,
     };
     let (client, display) = context.connect().await?;
-    let answer = client
+    let response = client
         .call(lease_methods::LEASE_TIME_TO_LIVE, &request)
         .await;
-    let answer: pb::LeaseTimeToLiveResponse = answer.map_err(Failure::of_connection)?.read()?;
-    let (id, ttl, granted) = (answer.id, answer.ttl, answer.granted_ttl);
+    let response: pb::LeaseTimeToLiveResponse =
+        response.map_err(Failure::into_connection_error)?.read()?;
+    let (id, ttl, granted) = (response.id, response.ttl, response.granted_ttl);
     let mut simple = format!("lease {id:016x} granted with TTL({granted}s), remaining({ttl}s)");
     if keys {
-        let keys = answer.keys.iter().map(|key| String::from_utf8_lossy(key));
+        let keys = response.keys.iter().map(|key| String::from_utf8_lossy(key));
         let keys: Vec<_> = keys.collect();
         simple += &format!(", attached keys([{}])", keys.join(" "));
     }
@@ -143,12 +150,12 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
         format!("\"GrantedTTL\" : {granted}"),
     ];
     fields.extend(
-        answer
+        response
             .keys
             .iter()
             .map(|key| format!("\"Key\" : {}", quoted(key))),
     );
-    let encoded = answer
+    let encoded = response
         .keys
         .iter()
         .map(|key| format!("\"{}\"", STANDARD.encode(key)));
@@ -156,7 +163,7 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
         keys if keys.is_empty() => "null".to_owned(),
         keys => format!("[{}]", keys.join(",")),
     };
-    show(&display, &answer.header, simple, &fields, |object| {
+    show(&display, &response.header, simple, &fields, |object| {
         let object = object.with("id", id).with("ttl", ttl);
         object.with("granted-ttl", granted).with("keys", keys)
     })
@@ -165,10 +172,11 @@ async fn time_to_live(context: &Context, keys: bool, words: &[String]) -> Result
 async fn list(context: &Context) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
     let request = pb::LeaseLeasesRequest {};
-    let answer = client.call(lease_methods::LEASE_LEASES, &request).await;
-    let answer: pb::LeaseLeasesResponse = answer.map_err(Failure::of_connection)?.read()?;
-    let leases = answer.leases.iter();
-    let mut simple = vec![format!("found {} leases", answer.leases.len())];
+    let response = client.call(lease_methods::LEASE_LEASES, &request).await;
+    let response: pb::LeaseLeasesResponse =
+        response.map_err(Failure::into_connection_error)?.read()?;
+    let leases = response.leases.iter();
+    let mut simple = vec![format!("found {} leases", response.leases.len())];
     simple.extend(leases.clone().map(|lease| format!("{:016x}", lease.id)));
     let fields = leases.clone();
     let fields = fields.map(|lease| format!("\"ID\" : {}", shown_id(&display, lease.id)));
@@ -178,33 +186,35 @@ async fn list(context: &Context) -> Result<(), Failure> {
         .collect();
     show(
         &display,
-        &answer.header,
+        &response.header,
         simple.join("\n"),
         &fields,
         |object| object.with("leases", format!("[{}]", json.join(","))),
     )
 }
 
-async fn keep_alive(context: &Context, once: bool, words: &[String]) -> Result<(), Failure> {
-    let word = only(words, "lease keep-alive command needs lease ID as argument")?;
+async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<(), Failure> {
+    let word = only(args, "lease keep-alive command needs lease ID as argument")?;
     let id = read_id(word)?;
     let (client, display) = context.connect().await?;
     loop {
-        let answer = renewed(&client, id).await.map_err(Failure::of_connection)?;
-        if answer.ttl <= 0 {
+        let response = renew(&client, id)
+            .await
+            .map_err(Failure::into_connection_error)?;
+        if response.ttl <= 0 {
             if once {
                 let text = "etcdserver: requested lease not found";
-                return Err(Failure::error(text).of_connection());
+                return Err(Failure::error(text).into_connection_error());
             }
             if display.format == Format::Simple {
                 print(format!("lease {id:016x} expired or revoked."));
             }
             return Ok(());
         }
-        let ttl = answer.ttl;
+        let ttl = response.ttl;
         show(
             &display,
-            &answer.header,
+            &response.header,
             format!("lease {id:016x} keepalived with TTL({ttl})"),
             &[
                 format!("\"ID\" : {}", shown_id(&display, id)),
@@ -220,18 +230,15 @@ async fn keep_alive(context: &Context, once: bool, words: &[String]) -> Result<(
 }
 
 /// Renews a lease once.
-pub(super) async fn renewed(
-    client: &Client,
-    id: i64,
-) -> Result<pb::LeaseKeepAliveResponse, Failure> {
+pub(super) async fn renew(client: &Client, id: i64) -> Result<pb::LeaseKeepAliveResponse, Failure> {
     let path = lease_methods::LEASE_KEEP_ALIVE;
     let (requests, receiver) = tokio::sync::mpsc::unbounded_channel();
     let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
     let _ = requests.send(Bytes::from(request));
     let requests_stream = UnboundedReceiverStream::new(receiver);
-    let mut answers = client.stream(path, requests_stream).await?;
-    let bytes = answers.message().await?;
+    let mut responses = client.stream(path, requests_stream).await?;
+    let bytes = responses.message().await?;
     let bytes = bytes.ok_or_else(|| Failure::error("the server has ended the stream"))?;
     drop(requests);
-    Answer { path, bytes }.read()
+    RawResponse { path, bytes }.read()
 }

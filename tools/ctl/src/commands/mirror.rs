@@ -1,6 +1,6 @@
-//! `make-mirror`: everything below a prefix, and then each change, goes to another cluster.
+//! `make-mirror`: copies the keys under a prefix to another cluster, then replicates each change.
 
-use super::watch::Follower;
+use super::watch::ResumingWatch;
 use super::{Context, prefix_end};
 use crate::client::Client;
 use crate::failure::Failure;
@@ -13,7 +13,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pairs that are read at once.
+/// Keys per range request.
 const BATCH: i64 = 1000;
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
@@ -33,11 +33,11 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
         password: mirror.dest_password.clone(),
         auth_jwt_token: None,
         discovery_srv: String::new(),
-        asked: Rc::default(),
+        prompted_password: Rc::default(),
         prompt: "Destination Password: ",
         ..context.globals.clone()
     };
-    let copy = Copy {
+    let copy = Replicator {
         destination: Client::new(&globals, &[destination.to_owned()]).await?,
         total: Cell::new(0),
         mirror: &mirror,
@@ -49,13 +49,13 @@ pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Fail
     }
 }
 
-struct Copy<'a> {
+struct Replicator<'a> {
     destination: Client,
     total: Cell<u64>,
     mirror: &'a Mirror,
 }
 
-impl Copy<'_> {
+impl Replicator<'_> {
     async fn report(&self, interval: Duration) {
         loop {
             tokio::time::sleep(interval).await;
@@ -69,7 +69,7 @@ impl Copy<'_> {
             prefix => (prefix.to_vec(), prefix_end(prefix)),
         };
         let revision = match self.mirror.rev {
-            // What is there at one revision, and then what follows it.
+            // Copy the keys at one revision, then watch from the next.
             ..=1 => self.copy_all(source, &key, &range_end).await? + 1,
             revision => revision,
         };
@@ -79,14 +79,14 @@ impl Copy<'_> {
             start_revision: revision,
             ..pb::WatchCreateRequest::default()
         };
-        let mut follower = Follower::new(source, request);
+        let mut watcher = ResumingWatch::new(source, request);
         loop {
-            let news = follower.next().await?;
-            if news.compact_revision != 0 {
+            let update = watcher.next().await?;
+            if update.compact_revision != 0 {
                 let text = "etcdserver: mvcc: required revision has been compacted";
                 return Err(Failure::error(text));
             }
-            for events in news
+            for events in update
                 .events
                 .chunk_by(|one, other| revision_of(one) == revision_of(other))
             {
@@ -97,7 +97,7 @@ impl Copy<'_> {
         }
     }
 
-    /// Answers the revision at which everything was read.
+    /// Copies all keys and returns the revision at which they were read.
     async fn copy_all(&self, source: &Client, key: &[u8], end: &[u8]) -> Result<i64, Failure> {
         let (mut from, mut revision) = (key.to_vec(), 0);
         loop {
@@ -108,13 +108,13 @@ impl Copy<'_> {
                 revision,
                 ..pb::RangeRequest::default()
             };
-            let answer = source.call(kv_methods::RANGE, &request).await?;
-            let found: pb::RangeResponse = answer.read()?;
+            let response = source.call(kv_methods::RANGE, &request).await?;
+            let found: pb::RangeResponse = response.read()?;
             if revision == 0 {
                 revision = found.header.map_or(0, |header| header.revision);
             }
-            for pair in &found.kvs {
-                let request = self.put(pair);
+            for kv in &found.kvs {
+                let request = self.put(kv);
                 self.destination.call(kv_methods::PUT, &request).await?;
                 self.total.set(self.total.get() + 1);
             }
@@ -127,11 +127,11 @@ impl Copy<'_> {
 
     async fn apply(&self, events: &[Event]) -> Result<(), Failure> {
         let operation = |event: &Event| {
-            let pair = event.kv.clone().unwrap_or_default();
+            let kv = event.kv.clone().unwrap_or_default();
             let request = match event.r#type() {
-                EventType::Put => Request::RequestPut(self.put(&pair)),
+                EventType::Put => Request::RequestPut(self.put(&kv)),
                 EventType::Delete => Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                    key: self.renamed(&pair.key),
+                    key: self.renamed(&kv.key),
                     ..pb::DeleteRangeRequest::default()
                 }),
             };
@@ -148,15 +148,15 @@ impl Copy<'_> {
         Ok(())
     }
 
-    fn put(&self, pair: &KeyValue) -> pb::PutRequest {
+    fn put(&self, kv: &KeyValue) -> pb::PutRequest {
         pb::PutRequest {
-            key: self.renamed(&pair.key),
-            value: pair.value.clone(),
+            key: self.renamed(&kv.key),
+            value: kv.value.clone(),
             ..pb::PutRequest::default()
         }
     }
 
-    /// A key under the prefix of the destination, which is the same unless the flags say something.
+    /// Maps a key to the destination prefix, which defaults to the source prefix.
     fn renamed(&self, key: &Bytes) -> Bytes {
         let Mirror {
             prefix,
@@ -174,5 +174,5 @@ impl Copy<'_> {
 }
 
 fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |pair| pair.mod_revision)
+    event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }

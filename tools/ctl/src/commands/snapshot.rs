@@ -1,4 +1,4 @@
-//! `snapshot save`. The file gets its name when it is whole and durable.
+//! `snapshot save`. The file appears only when it is complete and durable.
 
 use super::Context;
 use crate::client::UNLIMITED;
@@ -6,23 +6,26 @@ use crate::failure::Failure;
 use crate::options::SnapshotCommand;
 use crate::output::print;
 use crate::progress::{Progress, Unit};
-use reeve_utl::client::save_snapshot;
+use reeve_cli::client::save_snapshot;
 use std::path::Path;
 
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
     let SnapshotCommand::Save { words } = command;
     let path = super::only(&words, "snapshot save expects one argument <filename>")?;
     let (client, _) = context.connect().await?;
-    let client = client.patient();
+    let client = client.without_timeout();
     let mut progress: Option<Progress> = None;
     let received = move |bytes: u64, remaining: u64| {
         let total = Some(bytes.saturating_add(remaining));
         let new = || Progress::new("Saving", Unit::Bytes, total);
         progress.get_or_insert_with(new).add(bytes);
     };
-    let saving = save_snapshot(client.plain(), Path::new(path), received);
-    // Only a limit that was asked for counts.
-    let limit = context.globals.command_timeout.map_or(UNLIMITED, |it| it.0);
+    let saving = save_snapshot(client.inner(), Path::new(path), received);
+    // There is no timeout unless `--command-timeout` is set.
+    let limit = context
+        .globals
+        .command_timeout
+        .map_or(UNLIMITED, |timeout| timeout.0);
     let saved = tokio::time::timeout(limit, saving).await;
     let saved = saved.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
     let version = saved.map_err(Failure::interrupted)?;

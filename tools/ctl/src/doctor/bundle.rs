@@ -1,32 +1,37 @@
-//! One archive for a bug report. There are no keys, values, passwords or tokens in what members tell here.
+//! The diagnostics archive for bug reports. It contains no keys, values, passwords or tokens.
 
 use crate::output::Text;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use reeve_doctor::{Member, Picture};
-use reeve_utl::WholeFile;
+use reeve_cli::AtomicFile;
+use reeve_doctor::{ClusterState, Member};
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tar::{Builder, Header};
 
-/// Writes the archive; it appears when it is whole.
+/// Writes the archive atomically.
 pub(super) fn write(
     path: &Path,
-    picture: &Picture,
+    cluster_state: &ClusterState,
     report: &Text,
     json: &str,
 ) -> Result<(), String> {
-    let mut file = WholeFile::create(path)?;
-    let written = archive(&mut file, picture, report, json);
+    let mut file = AtomicFile::create(path)?;
+    let written = archive(&mut file, cluster_state, report, json);
     written.map_err(|error| file.named(&error))?;
     file.finish()
 }
 
-fn archive(file: &mut WholeFile, picture: &Picture, report: &Text, json: &str) -> io::Result<()> {
+fn archive(
+    file: &mut AtomicFile,
+    cluster_state: &ClusterState,
+    report: &Text,
+    json: &str,
+) -> io::Result<()> {
     let mut archive = Builder::new(GzEncoder::new(file, Compression::default()));
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |it| it.as_secs());
+    let now = now.map_or(0, |elapsed| elapsed.as_secs());
     let mut add = |name: &str, content: &[u8]| {
         let mut header = Header::new_gnu();
         header.set_size(content.len() as u64);
@@ -38,7 +43,7 @@ fn archive(file: &mut WholeFile, picture: &Picture, report: &Text, json: &str) -
     add("report.json", json.as_bytes())?;
     let own = format!("reevectl {}\n", env!("CARGO_PKG_VERSION"));
     add("version.txt", own.as_bytes())?;
-    for Member { id, pages, .. } in &picture.members {
+    for Member { id, pages, .. } in &cluster_state.members {
         for (name, page) in pages {
             match page {
                 Ok(page) => add(&format!("{id:x}/{name}"), page.as_bytes())?,

@@ -1,7 +1,7 @@
 //! The commands that etcdctl does not have.
 
-use crate::duration::GoDuration;
 use clap::Args;
+use reeve_duration::GoDuration;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ pub(crate) struct Copy {
     pub(crate) to: String,
 }
 
-/// How keys are put together under the prefixes that they share.
+/// Flags that group keys by prefix.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Grouping {
     /// Number of key segments to group by

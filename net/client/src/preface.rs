@@ -1,0 +1,113 @@
+//! Detects the server's HTTP/2 preface. The kernel completes TCP handshakes even for a hung or stopped process, but a running
+//! server sends its preface immediately (RFC 9113, section 3.4). A connection therefore counts as established only when the first
+//! bytes arrive.
+
+use crate::tls::Tls;
+use hyper_util::client::legacy::connect::HttpConnector;
+use std::io::{self, IoSlice};
+use std::path::Path;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::UnixStream;
+use tokio::sync::oneshot::Sender;
+use tonic::codegen::StdError;
+use tonic::codegen::http::Uri;
+use tower::ServiceExt as _;
+
+/// A TCP, Unix socket or TLS connection.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// A connection that reports when the server's first bytes arrive.
+pub(crate) struct PrefaceStream {
+    stream: Box<dyn Stream>,
+    /// Receives the outcome of the first read. In TLS 1.3, that is where the rejection of a client certificate arrives.
+    preface_sender: Option<Sender<io::Result<()>>>,
+}
+
+impl PrefaceStream {
+    /// Connects to this socket, or else to the host of `uri` within `limit`. Then performs the TLS handshake, if any.
+    pub(crate) async fn new(
+        uri: Uri,
+        socket: Option<&Path>,
+        tls: Option<Tls>,
+        limit: Duration,
+        preface_sender: Option<Sender<io::Result<()>>>,
+    ) -> Result<Self, StdError> {
+        let stream: Box<dyn Stream> = match socket {
+            Some(socket) => Box::new(UnixStream::connect(socket).await?),
+            None => {
+                let mut connector = HttpConnector::new();
+                connector.enforce_http(false);
+                connector.set_nodelay(true);
+                connector.set_connect_timeout(Some(limit));
+                Box::new(connector.oneshot(uri).await?.into_inner())
+            }
+        };
+        let stream = match tls {
+            Some(tls) => Box::new(tls.handshake(stream).await?),
+            None => stream,
+        };
+        Ok(PrefaceStream {
+            stream,
+            preface_sender,
+        })
+    }
+}
+
+impl AsyncRead for PrefaceStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
+        let read = read.map_err(reeve_tls::with_description);
+        let outcome = match &read {
+            Ok(()) if buffer.filled().len() > before => Ok(()),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                Err(io::Error::new(error.kind(), error.to_string()))
+            }
+            _ => return Poll::Ready(read),
+        };
+        if let Some(preface_sender) = self.preface_sender.take() {
+            // The caller may have moved on to another endpoint.
+            let _ = preface_sender.send(outcome);
+        }
+        Poll::Ready(read)
+    }
+}
+
+impl AsyncWrite for PrefaceStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        chunks: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, chunks)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}

@@ -1,0 +1,122 @@
+//! Collects the state of each member.
+
+use super::certificates;
+use super::http::{Http, Page};
+use crate::client::Client;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::go_text::readable;
+use reeve_api::etcdserverpb::{self as pb, cluster_methods, maintenance_methods};
+use reeve_doctor::{ClusterState, Member};
+use std::time::{Duration, Instant, SystemTime};
+
+pub(super) async fn survey(context: &Context) -> Result<ClusterState, Failure> {
+    let (client, _) = context.connect().await?;
+    // A serializable request, so that a cluster without a leader can respond.
+    let request = pb::MemberListRequest::default();
+    let response = client.call(cluster_methods::MEMBER_LIST, &request).await;
+    let response =
+        response.map_err(|failure| failure.with_context("no endpoint returned the member list"))?;
+    let list: pb::MemberListResponse = response.read()?;
+    // Prefer the configured endpoints, because advertised URLs may be unreachable from here, as with containers.
+    let mut known = Vec::new();
+    for endpoint in &context.globals.endpoints {
+        if let Ok(status) = status(context, endpoint).await {
+            let id = status.header.map_or(0, |header| header.member_id);
+            known.push((id, endpoint.clone(), status));
+        }
+    }
+    let mut members = Vec::new();
+    for member in list.members {
+        let known = known.iter().find(|(id, _, _)| *id == member.id);
+        members.push(query_member(context, member, known).await);
+    }
+    // Query the followers again after the leader, so that entries committed in between do not count as lag.
+    for member in &mut members {
+        if member
+            .status
+            .as_ref()
+            .is_ok_and(|status| status.leader != member.id)
+        {
+            member.status = status(context, &member.endpoint).await;
+        }
+    }
+    let request = pb::AlarmRequest::default();
+    let alarms = client.call(maintenance_methods::ALARM, &request).await;
+    let alarms = alarms.and_then(|response| response.read::<pb::AlarmResponse>());
+    Ok(ClusterState {
+        members,
+        alarms: alarms.map(|response| response.alarms).unwrap_or_default(),
+        own_certificates: certificates::own(&context.globals),
+    })
+}
+
+async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse, String> {
+    let response = async {
+        let client = Client::new(&context.globals, &[endpoint.to_owned()]).await?;
+        let client = client.with_connect_timeout(context.globals.dial_timeout.0);
+        let request = pb::StatusRequest::default();
+        let response = client.call(maintenance_methods::STATUS, &request).await?;
+        response.read::<pb::StatusResponse>()
+    };
+    response.await.map_err(|failure| failure.text)
+}
+
+async fn query_member(
+    context: &Context,
+    member: pb::Member,
+    known: Option<&(u64, String, pb::StatusResponse)>,
+) -> Member {
+    let mut observed = Member::new(member.id, &member.name, member.is_learner);
+    observed.label = readable(member.name.as_bytes());
+    if let Some((_, endpoint, status)) = known {
+        (observed.endpoint, observed.status) = (endpoint.clone(), Ok(status.clone()));
+    } else {
+        for url in member.client_ur_ls {
+            observed.status = status(context, &url).await;
+            observed.endpoint = url;
+            if observed.status.is_ok() {
+                break;
+            }
+        }
+    }
+    if observed.status.is_ok() {
+        let http = Http::new(&context.globals, &observed.endpoint);
+        read_pages(http, &["version", "health", "metrics"], &mut observed).await;
+    }
+    observed
+}
+
+/// Reads a member's certificates, its clock and the named HTTP endpoints.
+pub(crate) async fn read_pages(
+    http: Result<Http, String>,
+    names: &[&'static str],
+    member: &mut Member,
+) {
+    let http = match http {
+        Ok(http) => http,
+        Err(reason) => return member.pages.push(("metrics", Err(reason))),
+    };
+    member.certificates = http.certificates().await;
+    for &name in names {
+        let started = (SystemTime::now(), Instant::now());
+        let page = http.get(&format!("/{name}")).await;
+        if let Ok(Page {
+            date: Some(date), ..
+        }) = &page
+        {
+            member.clock = Some(clock_offset(*date, started.0, started.1.elapsed()));
+        }
+        member.pages.push((name, page.map(|page| page.body)));
+    }
+}
+
+/// The offset of a remote clock, which reported `reported` (truncated to seconds) at some point during the request.
+fn clock_offset(reported: SystemTime, sent: SystemTime, took: Duration) -> f64 {
+    let middle = sent + took / 2;
+    let reported = reported + Duration::from_millis(500);
+    match reported.duration_since(middle) {
+        Ok(ahead) => ahead.as_secs_f64(),
+        Err(behind) => -behind.duration().as_secs_f64(),
+    }
+}

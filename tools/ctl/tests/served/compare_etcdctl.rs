@@ -1,0 +1,367 @@
+//! Runs every etcdctl command with both clients against the same server, and compares output and exit codes. The commands are
+//! listed in `commands.txt`.
+
+use crate::servers::{CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command};
+use prost::Message as _;
+use reeve_api::etcdserverpb::ResponseHeader;
+use regex::Regex;
+use std::io::Read as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+const COMMANDS: &str = include_str!("commands.txt");
+
+/// Additional output formats in which commands are compared.
+const FORMATS: [&str; 3] = ["-w fields", "-w json", "-w protobuf"];
+const HEXADECIMAL: [&str; 3] = ["--hex", "-w fields --hex", "-w json --hex"];
+
+/// A long-running command is stopped after this long without output.
+const QUIET_PERIOD: Duration = Duration::from_millis(150);
+
+/// Intentional differences: the command's prefix and the reason.
+const KNOWN_DIFFERENCES: [(&str, &str); 1] = [(
+    "member list --consistency=x",
+    "etcdctl reports a different value than the one passed",
+)];
+
+/// One line of `commands.txt`.
+#[derive(Clone, Debug, Default)]
+struct Case {
+    words: String,
+    input: String,
+    /// Setup commands to run before each client's turn.
+    before: Vec<String>,
+    formats: Vec<&'static str>,
+    is_first: bool,
+    /// Whether the command runs until it is interrupted.
+    is_stopped: bool,
+}
+
+fn cases() -> Vec<Case> {
+    let mut cases: Vec<Case> = Vec::new();
+    let mut before = Vec::new();
+    for line in COMMANDS.lines().filter(|line| !line.starts_with('#')) {
+        if let Some(input) = line.strip_prefix('|') {
+            let case = cases.last_mut().unwrap();
+            case.input += input.strip_prefix(' ').unwrap_or(input);
+            case.input.push('\n');
+        } else if let Some(words) = line.strip_prefix("before ") {
+            before.push(words.to_owned());
+        } else if !line.trim().is_empty() {
+            let mut case = Case {
+                words: line.to_owned(),
+                before: std::mem::take(&mut before),
+                formats: vec![""],
+                ..Case::default()
+            };
+            while let Some((mark, rest)) = case.words.split_once(' ') {
+                match mark {
+                    "first" => case.is_first = true,
+                    "stopped" => case.is_stopped = true,
+                    "all" => case.formats.extend(FORMATS),
+                    "hex" => case.formats.extend(HEXADECIMAL),
+                    "table" => case.formats.push("-w table"),
+                    _ => break,
+                }
+                case.words = rest.to_owned();
+            }
+            cases.push(case);
+        }
+    }
+    cases
+}
+
+/// Splits a line at spaces outside quotes.
+fn words(line: &str) -> Vec<String> {
+    let (mut words, mut rest) = (Vec::new(), line.trim());
+    while !rest.is_empty() {
+        let (word, behind) = match rest.strip_prefix('"') {
+            Some(quoted) => quoted.split_once('"').unwrap(),
+            None => rest.split_once(' ').unwrap_or((rest, "")),
+        };
+        words.push(word.to_owned());
+        rest = behind.trim_start();
+    }
+    words
+}
+
+/// Patterns for output that legitimately differs between two runs.
+struct Mask(Vec<(Regex, &'static str)>);
+
+impl Mask {
+    fn new() -> Mask {
+        let patterns = [
+            (
+                r#""(revision|\w+_revision|authRevision|raftIndex|raftAppliedIndex|dbSize\w*|ttl|TTL|lease|version)":\d+"#,
+                r#""$1":#"#,
+            ),
+            (
+                r#""(\w*Revision|Raft\w*Index|DBSize\w*|TTL|\w*Version|\w*Lease)" : [0-9a-f]+"#,
+                r#""$1" : #"#,
+            ),
+            (r#""(ID|id)":"?[0-9a-f]+"?"#, r#""$1":#"#),
+            (r#""(ID|Key)" : ("\w+/)?[0-9a-f]{9,}"#, r#""$1" : $2#"#),
+            (r"[0-9.]+(µs|ms|s)\b", "<time>"),
+            (r"(remaining|TTL)\(\w+\)", "$1(#)"),
+            (r"(AuthRevision:|revision) \d+", "$1 #"),
+            (r"\b[0-9a-f]{12,16}\b", "<id>"),
+            // Members are sorted by their IDs, which are random.
+            (r#"(ETCD_INITIAL_CLUSTER=|"members":).*"#, "$1#"),
+            (r"^Member +[0-9a-f]+", "Member #"),
+            // Column widths depend on the measured durations.
+            (r"─+", "─"),
+            (r" {2,}", " "),
+            (r"(127\.0\.0\.1:70)\d\d\b", "$1#"),
+            // Only reevectl appends the connection error.
+            (r"(deadline exceeded) \([^)]*\)", "$1"),
+            // etcdctl prints the response struct, including memory addresses.
+            (r"(marshal unsupported for type \S+) \(.*", "$1"),
+        ];
+        let compiled = patterns.map(|(pattern, shown)| (Regex::new(pattern).unwrap(), shown));
+        Mask(compiled.into())
+    }
+
+    fn hide(&self, text: &str) -> String {
+        let hide = |text: String, (pattern, shown): &(Regex, &str)| {
+            pattern.replace_all(&text, *shown).into_owned()
+        };
+        self.0.iter().fold(text.to_owned(), hide)
+    }
+}
+
+/// A program's output and exit code, with variable parts masked.
+#[derive(Debug, PartialEq, Eq)]
+struct MaskedOutput {
+    stdout: String,
+    error: String,
+    code: Option<i32>,
+}
+
+impl MaskedOutput {
+    fn new(response: &CommandOutput, mask: &Mask) -> MaskedOutput {
+        // etcdctl also writes its log and usage text to stderr.
+        let is_log = |line: &&str| line.starts_with('{') || line.starts_with("stty: ");
+        let mut lines = response.stderr.lines().filter(|line| !is_log(line));
+        let is_error = |line: &&str| line.starts_with("Error: ");
+        let error = lines.clone().find(is_error).or_else(|| lines.next());
+        MaskedOutput {
+            stdout: mask.hide(&response.stdout),
+            error: mask.hide(error.unwrap_or_default()),
+            code: response.code,
+        }
+    }
+}
+
+/// Whether two messages are equal apart from revisions and IDs. These also occur after the header, so only that part's length is
+/// compared.
+fn are_alike(one: &[u8], other: &[u8]) -> bool {
+    let (one, other) = (message(one), message(other));
+    one.0 == other.0 && one.1.abs_diff(other.1) <= 4
+}
+
+/// The header without its revision, and the length of the rest.
+fn message(bytes: &[u8]) -> (ResponseHeader, usize) {
+    let (header, rest) = match bytes {
+        [0x0a, length, rest @ ..] => rest.split_at(usize::from(*length).min(rest.len())),
+        bytes => (bytes, &[][..]),
+    };
+    let mut header = ResponseHeader::decode(header).unwrap_or_default();
+    header.revision = 0;
+    (header, rest.len())
+}
+
+struct Pair<'a> {
+    server: &'a Server,
+    etcdctl: &'a Path,
+    mask: Mask,
+    /// The last lease or member ID printed, and the pattern that finds it.
+    id: String,
+    ids: Regex,
+    /// The last number that was used.
+    number: u32,
+    /// The number of lines that a long-running command must print before it is stopped.
+    min_lines: usize,
+}
+
+impl Pair<'_> {
+    fn run(&mut self, program: &Path, words: &[String], case: &Case) -> CommandOutput {
+        let mut command = command(program);
+        // Reduces the overhead of Go's runtime for these short runs.
+        command.env("GOGC", "off").env("GOMAXPROCS", "1");
+        if !words.iter().any(|word| word.starts_with("--endpoints")) {
+            command.arg(format!("--endpoints={}", self.server.client));
+        }
+        for word in words {
+            if word.contains("$next") {
+                self.number += 1;
+            }
+            let word = word.replace("$next", &self.number.to_string());
+            let word = word.replace("$server", self.server.client.trim_start_matches("http://"));
+            let word = word.replace("$port", self.server.client.rsplit(':').next().unwrap());
+            command.arg(word.replace("$id", &self.id));
+        }
+        let response = if case.is_stopped {
+            run_until_quiet(command, self.min_lines)
+        } else {
+            run_command(command, case.input.as_bytes())
+        };
+        if let Some(found) = self.ids.captures(&response.stdout) {
+            found[1].clone_into(&mut self.id);
+        }
+        response
+    }
+
+    /// Runs a setup step, which is not compared.
+    fn prepare(&mut self, line: &str) -> CommandOutput {
+        let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
+        if line == "no leases" {
+            let leases = self.server.run(&["lease", "list"]);
+            for lease in leases.stdout.lines().skip(1) {
+                // It may have expired meanwhile.
+                self.server.run(&["lease", "revoke", lease]);
+            }
+            return leases;
+        }
+        if line != "no learners" {
+            return self.run(own, &words(line), &Case::default());
+        }
+        let members = self.server.run(&["member", "list"]);
+        let learners = members
+            .stdout
+            .lines()
+            .filter(|line| line.ends_with(", true"));
+        for learner in learners {
+            let id = learner.split(',').next().unwrap();
+            self.server.ctl(&format!("member remove {id}"));
+        }
+        members
+    }
+
+    fn compare(&mut self, case: &Case, format: &str, differences: &mut Vec<String>) {
+        let all = [words(&case.words), words(format)].concat();
+        let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
+        let run = |kv: &mut Self, program: &Path, min_lines: usize| {
+            for step in &case.before {
+                kv.prepare(step);
+            }
+            kv.min_lines = min_lines;
+            kv.run(program, &all, case)
+        };
+        // On a busy machine, a pause does not mean that the output is complete, so each client must print as many lines as the
+        // other.
+        let etcdctl = self.etcdctl;
+        let mut theirs = run(self, etcdctl, 0);
+        let ours = run(self, own, line_count(&theirs.bytes));
+        if case.is_stopped && line_count(&ours.bytes) > line_count(&theirs.bytes) {
+            theirs = run(self, etcdctl, line_count(&ours.bytes));
+        }
+        if (&theirs.bytes, &theirs.stderr, theirs.code) == (&ours.bytes, &ours.stderr, ours.code) {
+            return;
+        }
+        let (mut theirs_shown, mut ours_shown) = (
+            MaskedOutput::new(&theirs, &self.mask),
+            MaskedOutput::new(&ours, &self.mask),
+        );
+        if format.contains("protobuf") && are_alike(&theirs.bytes, &ours.bytes) {
+            (theirs_shown.stdout, ours_shown.stdout) = Default::default();
+        }
+        if theirs_shown != ours_shown {
+            differences.push(format!(
+                "{} {format}\n- {theirs_shown:?}\n+ {ours_shown:?}",
+                case.words
+            ));
+        }
+    }
+}
+
+fn line_count(output: &[u8]) -> usize {
+    output.split(|byte| *byte == b'\n').count() - 1
+}
+
+/// Runs a program, and terminates it once it has printed `min_lines` lines and gone quiet.
+fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> CommandOutput {
+    let piped = command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut process = piped.spawn().unwrap();
+    let mut stdout = process.stdout.take().unwrap();
+    let (sender, chunks) = std::sync::mpsc::channel();
+    let reading = std::thread::spawn(move || {
+        let mut buffer = vec![0; 64 << 10];
+        while let Ok(length @ 1..) = stdout.read(&mut buffer) {
+            let _ = sender.send(buffer[..length].to_vec());
+        }
+    });
+    let mut bytes = chunks.recv_timeout(TIMEOUT).unwrap_or_default();
+    let wait = |bytes: &[u8]| {
+        if line_count(bytes) < min_lines {
+            TIMEOUT
+        } else {
+            QUIET_PERIOD
+        }
+    };
+    while let Ok(chunk) = chunks.recv_timeout(wait(&bytes)) {
+        bytes.extend(chunk);
+    }
+    let id = i32::try_from(process.id()).unwrap();
+    let id = rustix::process::Pid::from_raw(id).unwrap();
+    let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
+    let output = process.wait_with_output().unwrap();
+    reading.join().unwrap();
+    bytes.extend(chunks.try_iter().flatten());
+    CommandOutput {
+        stdout: String::from_utf8_lossy(&bytes).into_owned(),
+        bytes,
+        stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
+        code: output.status.code(),
+    }
+}
+
+#[test]
+fn every_command_matches_etcdctl() {
+    let Some(etcdctl) = oracle("etcdctl") else {
+        return;
+    };
+    let Some(reeve) = programs()
+        .into_iter()
+        .find(|program| program.name == "reeve")
+    else {
+        return;
+    };
+    let server = Server::start(&reeve, &[]);
+    let mut kv = Pair {
+        server: &server,
+        etcdctl: &etcdctl,
+        mask: Mask::new(),
+        id: String::new(),
+        ids: Regex::new(r"^(?:lease|Member) +([0-9a-f]{8,16}) (?:granted|added)").unwrap(),
+        number: 10,
+        min_lines: 0,
+    };
+    let mut differences = Vec::new();
+    for case in cases() {
+        if case.is_first {
+            let response = kv.prepare(&case.words);
+            assert_eq!(response.code, Some(0), "{}: {response:?}", case.words);
+            continue;
+        }
+        if KNOWN_DIFFERENCES
+            .iter()
+            .any(|(words, _)| case.words.starts_with(words))
+        {
+            continue;
+        }
+        for format in &case.formats {
+            kv.compare(&case, format, &mut differences);
+        }
+    }
+    let count = differences.len();
+    assert_eq!(
+        count,
+        0,
+        "- etcdctl, + reevectl\n\n{}",
+        differences.join("\n\n")
+    );
+}

@@ -1,0 +1,103 @@
+//! The record of a migration in progress: the source cluster's ID and the new member's identity.
+
+use crate::failure::Failure;
+use crate::new_directory::sync;
+use crate::options::Membership;
+use serde_json::{Value, json};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct MigrationRecord {
+    /// The ID of the source cluster.
+    pub(super) cluster: u64,
+    pub(super) membership: Membership,
+}
+
+fn record_path(directory: &Path) -> PathBuf {
+    directory.join("migration.json")
+}
+
+impl MigrationRecord {
+    pub(super) fn read(directory: &Path) -> Result<Option<Self>, Failure> {
+        let path = record_path(directory);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| Failure::at(&path, error))?,
+        };
+        let record = serde_json::from_slice(&bytes).ok();
+        let record = record.as_ref().and_then(MigrationRecord::of);
+        let damaged = || {
+            Failure::at(
+                &path,
+                "corrupt migration record: remove its directory to start over",
+            )
+        };
+        record.map(Some).ok_or_else(damaged)
+    }
+
+    fn of(record: &Value) -> Option<Self> {
+        let text = |name: &str| Some(record[name].as_str()?.to_owned());
+        Some(MigrationRecord {
+            cluster: u64::from_str_radix(record["cluster"].as_str()?, 16).ok()?,
+            membership: Membership {
+                name: text("name")?,
+                initial_cluster: text("initial-cluster")?,
+                initial_cluster_token: text("initial-cluster-token")?,
+                initial_advertise_peer_urls: text("initial-advertise-peer-urls")?,
+            },
+        })
+    }
+
+    pub(super) fn write(&self, directory: &Path) -> Result<(), Failure> {
+        let membership = &self.membership;
+        let record = json!({
+            "cluster": format!("{:x}", self.cluster),
+            "name": membership.name,
+            "initial-cluster": membership.initial_cluster,
+            "initial-cluster-token": membership.initial_cluster_token,
+            "initial-advertise-peer-urls": membership.initial_advertise_peer_urls,
+        });
+        let path = record_path(directory);
+        let part = path.with_extension("part");
+        let written = File::create(&part).and_then(|mut file| {
+            file.write_all(format!("{record}\n").as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&part, &path)?;
+            sync(directory)
+        });
+        written.map_err(|error| Failure::at(&path, error))
+    }
+
+    /// Removes the record after the migration.
+    pub(super) fn remove(directory: &Path) -> Result<(), Failure> {
+        let path = record_path(directory);
+        fs::remove_file(&path).map_err(|error| Failure::at(&path, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn record_round_trips() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(MigrationRecord::read(directory.path()).unwrap(), None);
+        let record = MigrationRecord {
+            cluster: u64::MAX,
+            membership: Membership::default(),
+        };
+        record.write(directory.path()).unwrap();
+        assert_eq!(
+            MigrationRecord::read(directory.path()).unwrap(),
+            Some(record)
+        );
+        fs::write(record_path(directory.path()), "{}").unwrap();
+        let refused = MigrationRecord::read(directory.path())
+            .unwrap_err()
+            .to_string();
+        assert!(refused.contains("remove its directory"), "{refused}");
+    }
+}
