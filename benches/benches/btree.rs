@@ -1,8 +1,6 @@
-//! What the trees cost by themselves: a put's two rows in batches of several sizes, a lookup, a page of 500
-//! records, a count.
+//! B+tree microbenchmarks: inserting a put's two rows in batches of several sizes, a lookup, a page of 500 records and a count.
 //!
-//! The store holds a million keys of 64 bytes and as many revisions with values of 256 bytes, or as many as
-//! `REEVE_BENCH_KEYS` says.
+//! The store holds `REEVE_BENCH_KEYS` keys (default 1 million) of 64 bytes, each with one revision and a 256-byte value.
 #![allow(missing_docs)]
 #![allow(clippy::unwrap_used)]
 
@@ -11,8 +9,8 @@ use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId, View};
 use std::hint::black_box;
 
 const VALUE: [u8; 256] = [b'v'; 256];
-/// What a row holds besides key and value, about.
-const FACTS: [u8; 24] = [7; 24];
+/// Approximately the size of the metadata that a row stores with its key and value.
+const METADATA: [u8; 24] = [7; 24];
 
 struct Loaded {
     store: Store,
@@ -24,7 +22,7 @@ struct Loaded {
 
 fn key(number: u64) -> [u8; 64] {
     let mut key = [b'k'; 64];
-    // The keys come in an order of their own, like hashed names.
+    // Hash the number so that keys are inserted in random order.
     let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     key[..16].copy_from_slice(format!("{mixed:016x}").as_bytes());
     key
@@ -55,12 +53,12 @@ impl Loaded {
     fn put(&mut self, number: u64) {
         self.revision += 1;
         let (key, revision) = (key(number), self.revision.to_be_bytes());
-        let inline = [&FACTS[..], &key].concat();
+        let inline = [&METADATA[..], &key].concat();
         self.store
             .insert(TreeId::Revisions, &revision, &inline, Some(&VALUE), true)
             .unwrap();
         self.store
-            .insert(TreeId::Keys, &key, &FACTS, None, true)
+            .insert(TreeId::Keys, &key, &METADATA, None, true)
             .unwrap();
     }
 

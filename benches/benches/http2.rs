@@ -1,5 +1,5 @@
-//! What the server side of HTTP/2 costs, without sockets: a read full of unary calls taken apart and answered, header
-//! blocks of several kinds decoded, events sent on a stream that stays open.
+//! Microbenchmarks of server-side HTTP/2 without sockets: parsing and responding to batches of unary calls, decoding several styles
+//! of header block, and sending events on an open stream.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use std::hint::black_box;
@@ -12,19 +12,19 @@ use reeve_http2::{Config, Connection, Event, PREFACE, StreamHandle};
 
 /// Calls per connection.
 const CALLS: u32 = 2_000;
-/// Largest message taken, in bytes.
+/// Maximum message size in bytes.
 const LIMIT: usize = 1 << 20;
 
-/// How a client writes the headers of its calls.
+/// How a client encodes its request headers.
 #[derive(Clone, Copy, PartialEq)]
 enum Style {
-    /// Everything in the table: grpc-go, h2load.
+    /// Every field is indexed, as by grpc-go and h2load.
     Indexed,
-    /// The path as a literal in each request: Rust's h2.
+    /// The path is a literal in every request, as with Rust's h2.
     LiteralPath,
-    /// Besides, a deadline that differs each time and enters the table: grpc-go with timeouts.
+    /// Like `Indexed`, plus a unique `grpc-timeout` that is added to the table, as by grpc-go with deadlines.
     Timeouts,
-    /// Nothing in the table: every string is decoded from Huffman code each time.
+    /// No field is indexed, so every string is Huffman-decoded in every request.
     Literals,
 }
 
@@ -45,16 +45,16 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 fn block(encoder: &mut Encoder<'_>, style: Style, call: u32) -> Vec<u8> {
     const HUFFMAN: u8 = Encoder::HUFFMAN_NAME | Encoder::HUFFMAN_VALUE;
-    const REMEMBERED: u8 = Encoder::BEST_FORMAT | Encoder::WITH_INDEXING | HUFFMAN;
+    const INDEXED: u8 = Encoder::BEST_FORMAT | Encoder::WITH_INDEXING | HUFFMAN;
     let (all, path) = match style {
-        Style::LiteralPath => (REMEMBERED, REMEMBERED & !Encoder::WITH_INDEXING),
+        Style::LiteralPath => (INDEXED, INDEXED & !Encoder::WITH_INDEXING),
         Style::Literals => (HUFFMAN, HUFFMAN),
-        _ => (REMEMBERED, REMEMBERED),
+        _ => (INDEXED, INDEXED),
     };
     let timeout = format!("{}u", 1_000_000 - call);
     let mut fields = vec![
-        (":method", "POST", REMEMBERED),
-        (":scheme", "http", REMEMBERED),
+        (":method", "POST", INDEXED),
+        (":scheme", "http", INDEXED),
         (":path", "/etcdserverpb.KV/Range", path),
         (":authority", "127.0.0.1:2379", all),
         ("content-type", "application/grpc", all),
@@ -62,7 +62,7 @@ fn block(encoder: &mut Encoder<'_>, style: Style, call: u32) -> Vec<u8> {
         ("te", "trailers", all),
     ];
     if style == Style::Timeouts {
-        fields.push(("grpc-timeout", &timeout, REMEMBERED));
+        fields.push(("grpc-timeout", &timeout, INDEXED));
     }
     let mut block = Vec::new();
     for (name, value, flags) in fields {
@@ -72,7 +72,7 @@ fn block(encoder: &mut Encoder<'_>, style: Style, call: u32) -> Vec<u8> {
     block
 }
 
-/// The first that a client sends, with windows that never run out.
+/// The client's connection preface, with flow-control windows large enough never to be exhausted.
 fn hello() -> Vec<u8> {
     let window = 1_u32 << 30;
     let wide = [&[0, 4][..], &window.to_be_bytes()].concat();
@@ -84,7 +84,7 @@ fn hello() -> Vec<u8> {
     parts.concat()
 }
 
-/// What a client sends, read by read: `per_read` calls at a time, with messages of `payload` bytes.
+/// The client's bytes, split into socket reads of `per_read` calls with `payload`-byte messages.
 fn calls(style: Style, payload: usize, per_read: u32) -> Vec<Vec<u8>> {
     let mut encoder = Encoder::with_dynamic_size(4_096);
     let message = [&[0][..], &(payload as u32).to_be_bytes(), &vec![7; payload]].concat();
@@ -115,7 +115,7 @@ fn drain(connection: &mut Connection) {
     output.written(output.len());
 }
 
-/// The calls whose last byte came with `input`: their messages are cut out, and each is handed to `each`.
+/// Extracts the message of every request that `input` completed and calls `each` with its stream. Returns the number of requests.
 fn complete(events: &mut Vec<Event>, input: &[u8], mut each: impl FnMut(StreamHandle)) -> u32 {
     let mut count = 0;
     for event in events.drain(..) {
@@ -135,14 +135,14 @@ fn complete(events: &mut Vec<Event>, input: &[u8], mut each: impl FnMut(StreamHa
     count
 }
 
-/// Unary calls, taken apart and answered.
+/// Parses unary calls and responds to them.
 fn unary(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("http2/unary call");
     group.throughput(Throughput::Elements(u64::from(CALLS)));
     let shapes = [(0, 10), (256, 1), (256, 10), (256, 100)];
     for (name, style) in STYLES {
         for (payload, per_read) in shapes {
-            // How many come at once matters little to how headers are decoded.
+            // The number of calls per read has little effect on header decoding.
             if style != Style::Indexed && per_read != 10 {
                 continue;
             }
@@ -175,7 +175,7 @@ fn unary(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The half of it before the answer: frames, headers, messages.
+/// Only the request side: parsing frames, headers and messages.
 fn requests(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("http2/request");
     group.throughput(Throughput::Elements(u64::from(CALLS)));
@@ -202,7 +202,7 @@ fn requests(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// A connection with one call whose answer is a stream.
+/// A connection with one open streaming call.
 fn watching() -> (Connection, StreamHandle) {
     let mut connection = connected();
     let mut encoder = Encoder::with_dynamic_size(4_096);
@@ -221,7 +221,7 @@ fn watching() -> (Connection, StreamHandle) {
     (connection, stream.unwrap())
 }
 
-/// Events of a watch: messages on a stream that stays open, ten before each write.
+/// Sends watch events on an open stream, ten per socket write.
 fn stream(criterion: &mut Criterion) {
     const PER_WRITE: u32 = 10;
     let mut group = criterion.benchmark_group("http2/message on a stream");

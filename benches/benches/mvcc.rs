@@ -1,7 +1,7 @@
-//! What a put, a page of keys and a count cost in the engine, without disk and network.
+//! Engine microbenchmarks without disk or network: puts, range pages and counts.
 //!
-//! The store holds a million keys of 64 bytes with values of 256 bytes, or as many as
-//! `REEVE_BENCH_KEYS` says, and ten thousand more puts.
+//! The store holds `REEVE_BENCH_KEYS` keys (default 1 million) of 64 bytes with 256-byte values, plus the history of 10,000 more
+//! puts.
 #![allow(missing_docs)]
 #![allow(clippy::unwrap_used)]
 
@@ -30,7 +30,7 @@ struct Loaded {
 
 fn key(number: u64) -> [u8; 64] {
     let mut key = [b'k'; 64];
-    // The keys come in an order of their own, like hashed names.
+    // Hash the number so that keys are inserted in random order.
     let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     key[..16].copy_from_slice(format!("{mixed:016x}").as_bytes());
     key

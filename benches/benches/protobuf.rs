@@ -1,4 +1,4 @@
-//! What the messages of the etcd v3 API cost: requests decoded, answers encoded.
+//! Microbenchmarks for decoding requests and encoding responses of the etcd v3 API.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 use std::hint::black_box;
@@ -23,7 +23,7 @@ fn put() -> PutRequest {
     }
 }
 
-/// An update as Kubernetes makes it: a put if the key has not changed, else a read.
+/// A Kubernetes update: put the key if it is unchanged, otherwise read it.
 fn update() -> TxnRequest {
     let range = RangeRequest {
         key: KEY.into(),
@@ -80,12 +80,12 @@ fn decoding(criterion: &mut Criterion) {
 
 fn encoding(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("protobuf/encode");
-    let answer = PutResponse {
+    let response = PutResponse {
         header: Some(header()),
         prev_kv: None,
     };
     group.bench_function("answer to a put", |bencher| {
-        bencher.iter(|| black_box(&answer).encode_to_vec());
+        bencher.iter(|| black_box(&response).encode_to_vec());
     });
     let page = RangeResponse {
         header: Some(header()),
@@ -108,7 +108,7 @@ fn encoding(criterion: &mut Criterion) {
     group.bench_function("page of 500, from messages", |bencher| {
         bencher.iter(|| black_box(&page).encode_to_vec());
     });
-    // What the server does: pairs go from the tree to the answer without a message between.
+    // The server's method: encode key-values directly from the tree, without building a message first.
     let stored = mvcc::KeyValue {
         key: KEY,
         create_revision: 1_000,

@@ -1,6 +1,7 @@
-//! The whole server over loopback: a put and a get of one client, and a put that a thousand watchers
-//! are told of. Needs the server beside this program: `cargo build --release --bin reeve`. The data is
-//! kept in `REEVE_BENCH_DIRECTORY`, or the system's temporary directory.
+//! End-to-end benchmarks over loopback: a put and a get from one client, and a put with 1,000 watchers.
+//!
+//! Requires `cargo build --release --bin reeve`. The data directory is created in `REEVE_BENCH_DIRECTORY` or the system's temporary
+//! directory.
 #![allow(missing_docs, clippy::unwrap_used, clippy::print_stdout)]
 
 use std::io::{Read, Write};
@@ -12,44 +13,44 @@ use std::time::Duration;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use reeve_bench::client::Client;
 use reeve_bench::http2::{Connection, Event};
-use reeve_bench::messages::{answers, requests};
+use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 
 const KEY: &[u8] = b"watched";
 const VALUE: [u8; 256] = [b'v'; 256];
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Connections, watch streams of each, and watchers of each stream.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Number of connections, watch streams per connection, and watchers per stream.
 const SHAPE: (usize, u32, usize) = (10, 10, 10);
 
-/// The server; ended when dropped.
+/// The server process, killed on drop.
 struct Server {
     process: Child,
     target: Target,
-    _place: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Server {
-    /// Starts the server; `None` where it has not been built.
+    /// Starts the server, or returns `None` if it has not been built.
     fn start() -> Option<Self> {
         let own = std::env::current_exe().unwrap();
-        // This program lies in the folder `deps` beside it.
+        // This benchmark's binary is in `deps`, one level below the server's.
         let program: PathBuf = own.parent()?.parent()?.join("reeve");
         if !program.is_file() {
             println!("skipped: there is no {}", program.display());
             return None;
         }
-        let place = match std::env::var_os("REEVE_BENCH_DIRECTORY") {
+        let directory = match std::env::var_os("REEVE_BENCH_DIRECTORY") {
             Some(directory) => tempfile::tempdir_in(directory).unwrap(),
             None => tempfile::tempdir().unwrap(),
         };
-        // Both are free at this moment, and held until both are known.
+        // Keep both sockets bound until both ports are known, so that the ports differ.
         let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [client, peer] = sockets.map(|socket| socket.local_addr().unwrap().to_string());
         let (client_url, peer_url) = (format!("http://{client}"), format!("http://{peer}"));
         let process = Command::new(program)
             .arg("--data-dir")
-            .arg(place.path().join("data"))
+            .arg(directory.path().join("data"))
             .args(["--listen-client-urls", &client_url])
             .args(["--advertise-client-urls", &client_url])
             .args(["--listen-peer-urls", &peer_url])
@@ -61,8 +62,8 @@ impl Server {
             .unwrap();
         let server = Self {
             process,
-            target: Target::new(&[client], &TlsFiles::default(), PATIENCE).unwrap(),
-            _place: place,
+            target: Target::new(&[client], &TlsFiles::default(), TIMEOUT).unwrap(),
+            _directory: directory,
         };
         for _ in 0..600 {
             let count = server
@@ -73,11 +74,11 @@ impl Server {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
-        panic!("the server does not answer");
+        panic!("the server did not become ready");
     }
 
     fn try_client(&self) -> Option<Client> {
-        Client::connect(&self.target, &self.target.endpoints[0], PATIENCE).ok()
+        Client::connect(&self.target, &self.target.endpoints[0], TIMEOUT).ok()
     }
 
     fn client(&self) -> Client {
@@ -104,7 +105,7 @@ impl Watchers {
         let endpoint = &server.target.endpoints[0];
         let socket = TcpStream::connect(endpoint.address).unwrap();
         socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut connection = Connection::new(false, endpoint.authority.clone(), None);
         let create = |out: &mut Vec<u8>| requests::watch_create(out, KEY, b"", 0, false);
         let (_, streams, per_stream) = SHAPE;
@@ -121,12 +122,12 @@ impl Watchers {
         };
         let wanted = streams as usize * per_stream;
         watchers.wait(wanted, |message| {
-            usize::from(answers::watch_head(message).created)
+            usize::from(responses::watch_head(message).created)
         });
         watchers
     }
 
-    /// Reads until `count` of the messages has come to `wanted`.
+    /// Reads messages until the sum of `count` over them reaches `wanted`.
     fn wait(&mut self, wanted: usize, count: impl Fn(&[u8]) -> usize) {
         let mut seen = 0;
         let mut chunk = vec![0; 64 << 10];
@@ -186,7 +187,7 @@ fn fan_out(criterion: &mut Criterion, server: &Server) {
         bencher.iter(|| {
             put(&mut client);
             for watchers in &mut all {
-                watchers.wait(on_each, |message| answers::watch_events(message).count());
+                watchers.wait(on_each, |message| responses::watch_events(message).count());
             }
         });
     });

@@ -1,5 +1,5 @@
-//! What the write-ahead log costs: the CPU of an append, and the time of a durable write through
-//! io_uring. The files are made in `REEVE_BENCH_DIRECTORY`, or the system's temporary directory.
+//! WAL microbenchmarks: the CPU cost of an append, and the latency of a durable write through io_uring. The files are created in
+//! `REEVE_BENCH_DIRECTORY` or the system's temporary directory.
 #![allow(missing_docs, clippy::unwrap_used, clippy::print_stdout)]
 
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use reeve_engine::disk::{
 };
 use reeve_engine::wal::{Entry, Identity, Record, Wal, WalOptions};
 
-fn place() -> tempfile::TempDir {
+fn directory() -> tempfile::TempDir {
     match std::env::var_os("REEVE_BENCH_DIRECTORY") {
         Some(directory) => tempfile::tempdir_in(PathBuf::from(directory)).unwrap(),
         None => tempfile::tempdir().unwrap(),
@@ -23,26 +23,26 @@ struct Log {
     wal: Wal,
     disk: UringDisk,
     next: u64,
-    _place: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Log {
     fn new() -> Self {
-        let place = place();
+        let directory = directory();
         let mut disk = UringDisk::new().unwrap();
         let identity = Identity {
             cluster_id: 1,
             member_id: 2,
         };
         let options = WalOptions::new(identity);
-        let wal = Wal::open(&mut disk, &place.path().join("wal"), options)
+        let wal = Wal::open(&mut disk, &directory.path().join("wal"), options)
             .unwrap()
             .wal;
         let mut log = Self {
             wal,
             disk,
             next: 1,
-            _place: place,
+            _directory: directory,
         };
         log.quiesce();
         log
@@ -72,7 +72,7 @@ impl Log {
         }
     }
 
-    /// Waits for the background as well, and lets old segments go.
+    /// Like `flush`, but also releases old segments and waits for background I/O.
     fn quiesce(&mut self) {
         self.flush();
         self.wal.truncate_before(self.next.saturating_sub(10_000));
@@ -88,7 +88,7 @@ impl Log {
     }
 }
 
-/// Appending alone: into groups of 1,000 entries, whose flush is not measured.
+/// Measures only the appends, in groups of 1,000 entries. The fsync is excluded.
 fn append(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wal_append");
     group.throughput(Throughput::Elements(1));
@@ -111,7 +111,7 @@ fn append(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// One entry appended and made durable, again and again.
+/// Appends a group of entries and waits until it is durable.
 fn durable(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("wal_durable");
     group.throughput(Throughput::Elements(1));
@@ -131,17 +131,17 @@ fn durable(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The disk below, by each way to it.
+/// Measures raw writes through each disk backend.
 fn device(criterion: &mut Criterion) {
     write_blocks(criterion, "uring_disk", Access::Ring);
     write_blocks(criterion, "thread_disk", Access::Threads);
 }
 
-/// A durable 4 KiB write over preallocated, zeroed blocks, and a plain one.
-fn write_blocks(criterion: &mut Criterion, way: &str, access: Access) {
+/// A 4 KiB write over preallocated, zeroed blocks, with and without durability.
+fn write_blocks(criterion: &mut Criterion, backend: &str, access: Access) {
     const BLOCKS: u64 = 4096;
-    let mut group = criterion.benchmark_group(way);
-    let place = place();
+    let mut group = criterion.benchmark_group(backend);
+    let directory = directory();
     let mut disk = FileDisk::new(access).unwrap();
     let mut run = |operation| {
         disk.submit(0, operation);
@@ -152,7 +152,7 @@ fn write_blocks(criterion: &mut Criterion, way: &str, access: Access) {
     };
     let options = OpenOptions::read_write().create_new().direct();
     let open = Operation::Open {
-        path: place.path().join("file"),
+        path: directory.path().join("file"),
         options,
     };
     let (Outcome::Opened { file, .. }, _) = run(open) else {
@@ -180,17 +180,18 @@ fn write_blocks(criterion: &mut Criterion, way: &str, access: Access) {
                 at = (at + 1) % BLOCKS;
                 let (offset, buffer) = (at * 4096, spare.take().unwrap());
                 let start = Instant::now();
-                let (_, buffer) = run(match durable {
-                    true => Operation::WriteDurable {
+                let (_, buffer) = run(if durable {
+                    Operation::WriteDurable {
                         file,
                         offset,
                         buffer,
-                    },
-                    false => Operation::Write {
+                    }
+                } else {
+                    Operation::Write {
                         file,
                         offset,
                         buffer,
-                    },
+                    }
                 });
                 if durable {
                     times.push(start.elapsed());
@@ -200,10 +201,14 @@ fn write_blocks(criterion: &mut Criterion, way: &str, access: Access) {
         });
     }
     group.finish();
+    print_percentiles(backend, times);
+}
+
+fn print_percentiles(backend: &str, mut times: Vec<Duration>) {
     times.sort();
     let at = |share: f64| times[(times.len() as f64 * share) as usize];
     println!(
-        "{way}: durable 4 KiB writes: p50 {:?}, p90 {:?}, p99 {:?}, {} of them",
+        "{backend}: durable 4 KiB writes: p50 {:?}, p90 {:?}, p99 {:?}, {} of them",
         at(0.5),
         at(0.9),
         at(0.99),

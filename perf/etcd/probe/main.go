@@ -1,9 +1,9 @@
-// Probe makes the requests that etcd's benchmark cannot: the first read after a start, pages at a revision, and
-// connections that do nothing.
+// Probe covers cases that etcd's benchmark tool does not: the first read after startup, paginated reads at a revision,
+// and idle connections.
 //
 //	probe first-read ENDPOINT
-//	probe read ENDPOINT TOTAL LIMIT REVISION   (limit 0 counts; revision 0 is the current one)
-//	probe idle ENDPOINT CONNECTIONS            (until its standard input ends)
+//	probe read ENDPOINT TOTAL LIMIT REVISION   (limit 0 means count only; revision 0 means the current one)
+//	probe idle ENDPOINT CONNECTIONS            (runs until standard input is closed)
 package main
 
 import (
@@ -68,10 +68,10 @@ func connect(endpoint string) *clientv3.Client {
 	return client
 }
 
-// firstRead tries until a linearizable read is answered, and prints the time then in seconds since 1970.
+// firstRead retries until a linearizable read succeeds, then prints the Unix time in seconds.
 func firstRead(endpoint string) {
 	for {
-		// A client that finds no listener waits a second before it tries again, so the port is tried first.
+		// The client backs off for a second after a refused connection, so poll the port first.
 		connection, err := net.DialTimeout("tcp", endpoint, time.Second)
 		if err != nil {
 			time.Sleep(2 * time.Millisecond)
@@ -91,7 +91,7 @@ func firstRead(endpoint string) {
 	}
 }
 
-// read sends total reads one after the other and prints the median latency in seconds.
+// read sends total reads sequentially and prints the median latency in seconds.
 func read(endpoint string, total, limit, revision int64) {
 	client := connect(endpoint)
 	defer client.Close()
@@ -117,7 +117,7 @@ func read(endpoint string, total, limit, revision int64) {
 	fmt.Printf("%.9f\n", latencies[len(latencies)/2])
 }
 
-// idle opens connections, uses each once, says so and holds them.
+// idle opens connections, sends one request on each, prints "connected" and keeps them open.
 func idle(endpoint string, connections int64) {
 	for range connections {
 		client := connect(endpoint)

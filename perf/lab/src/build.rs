@@ -1,15 +1,15 @@
-//! Builds what is measured: etcd through the Go module proxy, reeve and the generator by cargo.
+//! Builds the binaries: etcd from the Go module proxy, and Reeve and the load generator with Cargo.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::error::{LabError, LabResult};
-use crate::say;
+use crate::print_line;
 
-/// The etcd that reeve is measured against.
+/// The etcd version that Reeve is compared with.
 pub(crate) const ETCD_VERSION: &str = "v3.7.3";
 
-/// Runs a command to its end; its output is shown only if it fails.
+/// Runs a command to completion and returns its stdout. On failure, the error includes the end of its stderr.
 pub(crate) fn run(command: &mut Command) -> LabResult<String> {
     let shown = format!("{command:?}");
     let output = command
@@ -28,12 +28,12 @@ pub(crate) fn run(command: &mut Command) -> LabResult<String> {
     )))
 }
 
-/// The etcd binary, which `perf/etcd/build` makes unless it is there, from pinned sources.
+/// The path of the etcd binary. `perf/etcd/build` builds it from pinned sources if it is missing or out of date.
 pub(crate) fn etcd() -> LabResult<PathBuf> {
     let folder = target_folder().join("oracle");
     let binary = folder.join("etcd");
     if !binary.exists() {
-        say(format!("building etcd {ETCD_VERSION}"));
+        print_line(format!("building etcd {ETCD_VERSION}"));
     }
     run(Command::new("perf/etcd/build").arg(&folder))?;
     Ok(binary)
@@ -43,7 +43,7 @@ fn target_folder() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| "target".into(), PathBuf::from)
 }
 
-/// A binary of this workspace, built with optimisation.
+/// Builds a binary of this workspace in release mode and returns its path.
 pub(crate) fn workspace_binary(name: &str) -> LabResult<PathBuf> {
     run(Command::new("cargo").args(["build", "--release", "--workspace", "--bin", name]))?;
     let binary = target_folder().join("release").join(name);

@@ -1,12 +1,11 @@
-//! A memory cgroup for a server: to limit it, and to read what it uses in all, page cache included.
-//! Both versions of the interface are known.
+//! A memory cgroup (v1 or v2) that limits a server's memory and reports its total usage, including the page cache.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::error::{LabError, LabResult};
 
-/// Where a version keeps its groups, and how it calls their files.
+/// The mount point and file names of one cgroup version.
 struct Layout {
     root: &'static str,
     limit: &'static str,
@@ -24,38 +23,38 @@ const LEGACY: Layout = Layout {
     used: "memory.usage_in_bytes",
 };
 
-/// A cgroup of our own; removed when dropped.
+/// A cgroup created by this process, and removed on drop.
 pub(crate) struct Cgroup {
     layout: Layout,
     path: PathBuf,
 }
 
-fn impossible(what: &str, error: impl std::fmt::Display) -> LabError {
-    LabError::Impossible(format!("no memory cgroup here: {what}: {error}"))
+fn unsupported(what: &str, error: impl std::fmt::Display) -> LabError {
+    LabError::Unsupported(format!("cannot use a memory cgroup: {what}: {error}"))
 }
 
 impl Cgroup {
-    /// Makes a cgroup, with a memory limit in bytes if one is given.
+    /// Creates a cgroup with an optional memory limit in bytes.
     ///
     /// # Errors
-    /// [`LabError::Impossible`] where this machine does not let us.
+    /// [`LabError::Unsupported`] if cgroups are unavailable or not writable.
     pub(crate) fn new(name: &str, limit: Option<u64>) -> LabResult<Self> {
         let layout = if Path::new(UNIFIED.root).join("cgroup.controllers").exists() {
-            // The controller may be on already; then this changes nothing.
+            // Has no effect if the controller is already enabled.
             let _ = fs::write("/sys/fs/cgroup/cgroup.subtree_control", "+memory");
             UNIFIED
         } else if Path::new(LEGACY.root).join("cgroup.procs").exists() {
             LEGACY
         } else {
-            return Err(impossible("mount", "neither version is mounted"));
+            return Err(unsupported("mount", "neither version is mounted"));
         };
         let name = format!("reeve-lab-{name}-{}", std::process::id());
         let path = Path::new(layout.root).join(name);
-        fs::create_dir_all(&path).map_err(|error| impossible("mkdir", error))?;
+        fs::create_dir_all(&path).map_err(|error| unsupported("mkdir", error))?;
         let group = Self { layout, path };
         if let Some(limit) = limit {
             fs::write(group.path.join(group.layout.limit), limit.to_string())
-                .map_err(|error| impossible(group.layout.limit, error))?;
+                .map_err(|error| unsupported(group.layout.limit, error))?;
         }
         group.used()?;
         Ok(group)
@@ -71,14 +70,16 @@ impl Cgroup {
     pub(crate) fn used(&self) -> LabResult<u64> {
         let file = self.layout.used;
         let text =
-            fs::read_to_string(self.path.join(file)).map_err(|error| impossible(file, error))?;
-        text.trim().parse().map_err(|error| impossible(file, error))
+            fs::read_to_string(self.path.join(file)).map_err(|error| unsupported(file, error))?;
+        text.trim()
+            .parse()
+            .map_err(|error| unsupported(file, error))
     }
 }
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        // Fails while a process is left in it; an empty group costs nothing.
+        // Fails if the cgroup still has a process. A leftover empty cgroup is harmless.
         let _ = fs::remove_dir(&self.path);
     }
 }

@@ -1,4 +1,4 @@
-//! Pictures of the results: for each figure a bar of etcd and one of reeve.
+//! Bar charts of the results, with one bar for etcd and one for Reeve per figure.
 
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
@@ -9,22 +9,22 @@ const ETCD: RGBColor = RGBColor(150, 150, 150);
 const REEVE: RGBColor = RGBColor(31, 119, 180);
 const WIDTH: u32 = 720;
 /// Height of a figure's two bars with their gap.
-const PAIR: u32 = 52;
+const PAIR_HEIGHT: u32 = 52;
 /// Height of title and legend.
-const HEAD: u32 = 84;
-/// Width of the field, in widths of the longest bar: the rest is for the value behind it.
-const ROOM: f64 = 1.38;
+const HEADER_HEIGHT: u32 = 84;
+/// Length of the x axis relative to the longest bar. The extra space holds the value label.
+const AXIS_SCALE: f64 = 1.38;
 
-/// A figure of both servers; a value that is not known has no bar.
+/// One figure for both servers. A missing value has no bar.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Bars {
-    /// What it is.
+    /// Label on the y axis.
     pub(crate) label: String,
     /// etcd's median.
     pub(crate) etcd: Option<f64>,
-    /// reeve's median.
+    /// Reeve's median.
     pub(crate) reeve: Option<f64>,
-    /// reeve to etcd, in the median of the rounds.
+    /// Median of the per-round ratios of Reeve to etcd.
     pub(crate) ratio: Option<f64>,
 }
 
@@ -37,17 +37,17 @@ pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
     }
     let mut svg = String::new();
     {
-        let size = (WIDTH, HEAD + PAIR * all.len() as u32);
+        let size = (WIDTH, HEADER_HEIGHT + PAIR_HEIGHT * all.len() as u32);
         let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
         root.fill(&WHITE).ok()?;
-        // Figures go from above down, so the axis runs against them; room to the right for values.
+        // The y axis is inverted so that the figures are listed from top to bottom.
         let mut chart = ChartBuilder::on(&root)
             .caption(title, (FONT, 18))
             .margin(10)
             .margin_top(6)
             .x_label_area_size(0)
             .y_label_area_size(230)
-            .build_cartesian_2d(0.0..most * ROOM, all.len() as f64..-0.45)
+            .build_cartesian_2d(0.0..most * AXIS_SCALE, all.len() as f64..-0.45)
             .ok()?;
         for (index, bars) in all.iter().enumerate() {
             let top = index as f64 + 0.1;
@@ -79,7 +79,7 @@ pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
 
 fn text(side: HPos) -> TextStyle<'static> {
     (FONT, 13)
-        .into_text_style(&(WIDTH, HEAD))
+        .into_text_style(&(WIDTH, HEADER_HEIGHT))
         .pos(Pos::new(side, VPos::Center))
 }
 
@@ -112,7 +112,7 @@ mod tests {
     fn every_known_value_has_a_bar() {
         let all = [pair(Some(20.0), Some(5.0)), pair(Some(7.0), None)];
         let svg = bars("CPU", &all).unwrap_or_default();
-        // The ground, three bars and two swatches.
+        // The background, three bars and two legend swatches.
         assert_eq!(svg.matches("<rect").count(), 6, "{svg}");
         for value in ["20.0", "5.00 (x 0.25)", "7.00"] {
             assert!(svg.contains(&format!("\n{value}\n")), "{value} in {svg}");
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_no_picture() {
+    fn no_values_produce_no_chart() {
         assert_eq!(bars("CPU", &[]), None);
         assert_eq!(bars("CPU", &[pair(None, None)]), None);
     }

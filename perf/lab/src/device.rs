@@ -1,8 +1,7 @@
-//! What is written to the disk below a server's data.
+//! Counts the bytes written to the block device that holds a server's data.
 //!
-//! The device's own counter tells it, for all ways of writing alike. `write_bytes` in `/proc/PID/io`
-//! does not: of direct writes through io_uring it counts more than arrive, and to buffered ones the
-//! file system adds its journal.
+//! The device's counter treats all kinds of write equally. `write_bytes` in `/proc/PID/io` does not: it overcounts direct writes
+//! through io_uring, and the file system adds its journal to buffered writes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
@@ -13,11 +12,11 @@ use crate::error::{LabError, LabResult};
 use crate::server::Server;
 
 const TABLE: &str = "/proc/diskstats";
-/// What the table counts in.
+/// The unit of `/proc/diskstats`, in bytes.
 const SECTOR: u64 = 512;
 
-/// Bytes written so far to the device that holds the server's data, by all processes. What the
-/// kernel still keeps back is written before, so that it counts for what came before.
+/// Bytes that all processes have written so far to the device that holds the server's data. Calls `syncfs` first, so that dirty
+/// pages are attributed to the period in which they were written.
 pub(crate) fn written(server: &Server) -> LabResult<u64> {
     let directory = server.directory();
     let opened = File::open(directory).map_err(LabError::file(directory))?;
@@ -28,7 +27,7 @@ pub(crate) fn written(server: &Server) -> LabResult<u64> {
     sectors_written(&text, major(device), minor(device)).map(|sectors| sectors * SECTOR)
 }
 
-/// The sectors written to a device, by the table's text.
+/// Extracts a device's count of written sectors from the text of `/proc/diskstats`.
 fn sectors_written(text: &str, major: u64, minor: u64) -> LabResult<u64> {
     let device = [major.to_string(), minor.to_string()];
     for line in text.lines() {
@@ -36,10 +35,10 @@ fn sectors_written(text: &str, major: u64, minor: u64) -> LabResult<u64> {
         if fields.len() > 9 && fields[..2] == device {
             return fields[9]
                 .parse()
-                .map_err(|_| LabError::Impossible(format!("{TABLE}: {line:?}")));
+                .map_err(|_| LabError::Unsupported(format!("{TABLE}: {line:?}")));
         }
     }
-    Err(LabError::Impossible(format!(
+    Err(LabError::Unsupported(format!(
         "device {major}:{minor} is not in {TABLE}"
     )))
 }

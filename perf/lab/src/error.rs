@@ -1,10 +1,10 @@
-//! What can go wrong in the laboratory.
+//! Errors of the benchmark harness.
 
 use std::path::PathBuf;
 
 use reeve_bench::error::BenchError;
 
-/// An error of the laboratory.
+/// An error that ends a measurement or the program.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LabError {
     /// There is no such row.
@@ -13,23 +13,23 @@ pub(crate) enum LabError {
     /// A command could not be run, or failed.
     #[error("{0}")]
     Command(String),
-    /// A server did not come up or went away.
+    /// A server failed to start or exited unexpectedly.
     #[error("{0}")]
     Server(String),
-    /// A file.
+    /// A file operation failed.
     #[error("{}: {source}", path.display())]
     File {
-        /// Which.
+        /// The file's path.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The generator's library.
+    /// An error from the `reeve-bench` library.
     #[error(transparent)]
     Bench(#[from] BenchError),
-    /// This machine or server cannot do what the row needs.
+    /// This host or server does not support what the row requires.
     #[error("{0}")]
-    Impossible(String),
+    Unsupported(String),
 }
 
 impl LabError {
@@ -40,5 +40,5 @@ impl LabError {
     }
 }
 
-/// Result of the laboratory's operations.
+/// A result with a [`LabError`].
 pub(crate) type LabResult<T> = Result<T, LabError>;

@@ -1,4 +1,4 @@
-//! Runs reeve-bench as a process of its own, so that its cost and its processor are apart from ours.
+//! Runs `reeve-bench` as a separate process, so that its CPU usage and affinity are independent of the harness's.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -8,13 +8,13 @@ use reeve_bench::result::{OperationResult, RunResult};
 use crate::error::{LabError, LabResult};
 use crate::server::Server;
 
-/// The generator.
+/// The `reeve-bench` binary and the directory for its result files.
 pub(crate) struct Generator {
     pub(crate) binary: PathBuf,
     pub(crate) output: PathBuf,
 }
 
-/// A run that is under way.
+/// A run in progress.
 pub(crate) struct Running {
     child: Child,
     json: PathBuf,
@@ -22,12 +22,12 @@ pub(crate) struct Running {
 }
 
 impl Generator {
-    /// Runs a workload (words separated by spaces) against `server` to its end.
+    /// Runs a workload (space-separated arguments) against `server` to completion.
     pub(crate) fn run(&self, server: &Server, workload: &str) -> LabResult<RunResult> {
         self.start(server, workload, None)?.finish()
     }
 
-    /// The same with all clients at one `endpoint` of the server.
+    /// Like [`Generator::run`], with all clients connected to one `endpoint`.
     pub(crate) fn run_at(
         &self,
         server: &Server,
@@ -37,7 +37,7 @@ impl Generator {
         self.launch(server, endpoint, workload, None)?.finish()
     }
 
-    /// The same with the generator bound to a processor.
+    /// Like [`Generator::run`], with the load generator pinned to one CPU.
     pub(crate) fn run_on(
         &self,
         server: &Server,
@@ -47,7 +47,7 @@ impl Generator {
         self.start(server, workload, Some(processor))?.finish()
     }
 
-    /// Starts a workload, its clients spread over the server's members.
+    /// Starts a workload with its clients spread over all members.
     pub(crate) fn start(
         &self,
         server: &Server,
@@ -116,7 +116,7 @@ fn read(path: &Path) -> LabResult<RunResult> {
         .map_err(|error| LabError::Command(format!("{}: {error}", path.display())))
 }
 
-/// The operation called `name`.
+/// The results of the operation called `name`. Fails if none completed.
 pub(crate) fn operation<'a>(result: &'a RunResult, name: &str) -> LabResult<&'a OperationResult> {
     result
         .operations
@@ -125,7 +125,7 @@ pub(crate) fn operation<'a>(result: &'a RunResult, name: &str) -> LabResult<&'a 
         .ok_or_else(|| LabError::Command(format!("no {name} completed: {:?}", result.errors)))
 }
 
-/// Server CPU per completion, in microseconds.
+/// Server CPU time per completed request, in microseconds.
 pub(crate) fn server_cpu(result: &RunResult) -> f64 {
     result.server_cpu_us().unwrap_or(0.0)
 }

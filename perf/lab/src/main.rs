@@ -1,14 +1,14 @@
-//! The laboratory: measures etcd and reeve side by side on this machine.
+//! The benchmark harness: compares etcd and Reeve on this host.
 //!
-//! `table` runs every row, `row N` some of them; each row is measured in rounds that alternate
-//! between the servers, each time on a fresh server with its default durability. Medians, ratios
-//! and their spread go to standard output and to `perf/results/`. `profile` makes a flame graph.
+//! `table` runs every row and `row N` selected rows. Each row is measured in rounds that alternate between the servers, always on a
+//! fresh server with default durability. Medians, ratios and their ranges go to stdout and to `perf/results/`. `profile` draws a
+//! flame graph.
 
 mod build;
-mod calm;
 mod cgroup;
 mod charts;
 mod device;
+mod disk_settle;
 mod error;
 mod generator;
 mod maintenance;
@@ -107,7 +107,7 @@ struct RunArguments {
 }
 
 /// Writes a line to standard output.
-fn say(text: impl std::fmt::Display) {
+fn print_line(text: impl std::fmt::Display) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{text}");
     let _ = out.flush();
@@ -136,7 +136,7 @@ fn execute(command: Command) -> LabResult<()> {
                 let each = 2 * (row.seconds)(&Scale::FULL);
                 let number = index + 1;
                 let title = row.title;
-                say(format!(
+                print_line(format!(
                     "{number:>2}  {title} ({} of about {})",
                     rounds_text(rounds),
                     duration(each)
@@ -153,7 +153,7 @@ fn execute(command: Command) -> LabResult<()> {
     }
 }
 
-/// Seconds in words.
+/// Formats a number of seconds for display.
 fn duration(seconds: u64) -> String {
     match (seconds / 3600, seconds / 60 % 60) {
         (0, 0) => format!("{seconds} s"),
@@ -166,20 +166,20 @@ fn rounds_text(rounds: usize) -> String {
     format!("{rounds} round{}", if rounds == 1 { "" } else { "s" })
 }
 
-/// Says beforehand how long the rows will take.
-fn say_estimate(lab: &Lab, chosen: &[(usize, &Row)], rounds: Option<usize>) {
+/// Prints the estimated duration of the chosen rows.
+fn print_estimate(lab: &Lab, chosen: &[(usize, &Row)], rounds: Option<usize>) {
     let mut all = 0;
     for (number, row) in chosen {
         let seconds = lab.estimate(row, rounds);
         all += seconds;
         let made = Lab::rounds(row, rounds);
-        say(format!(
+        print_line(format!(
             "row {number}: {}, about {}",
             rounds_text(made),
             duration(seconds)
         ));
     }
-    say(format!("in all about {}\n", duration(all)));
+    print_line(format!("total: about {}\n", duration(all)));
 }
 
 fn run_rows(numbers: &[usize], run: &RunArguments) -> LabResult<()> {
@@ -193,17 +193,17 @@ fn run_rows(numbers: &[usize], run: &RunArguments) -> LabResult<()> {
     scale.compactions = run.compactions.unwrap_or(scale.compactions);
     let lab = Lab::new(run, scale)?;
     let mut table = results::Table::begin(&lab, &run.results, run.quick)?;
-    say_estimate(&lab, &chosen, run.rounds);
+    print_estimate(&lab, &chosen, run.rounds);
     for (number, row) in chosen {
-        say(format!("row {number}: {}", row.title));
+        print_line(format!("row {number}: {}", row.title));
         let measured = lab.measure(row, run.rounds);
         table.add(number, row.title, measured);
-        say(table.row(number));
-        // After every row, so that a run that is cut short leaves what it has.
+        print_line(table.row(number));
+        // Write after every row, so that an interrupted run keeps its results.
         table.write(&run.results)?;
     }
-    say(format!("\n{}", table.markdown()));
-    say(format!(
+    print_line(format!("\n{}", table.markdown()));
+    print_line(format!(
         "written to {}",
         table.directory(&run.results).display()
     ));

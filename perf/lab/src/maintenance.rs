@@ -1,4 +1,4 @@
-//! Maintenance calls, made beside a load.
+//! Maintenance requests that run concurrently with a workload.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -8,7 +8,7 @@ use reeve_bench::method::Method;
 use crate::error::LabResult;
 use crate::server::Server;
 
-/// Reads one snapshot through to its end; gives its bytes.
+/// Streams a complete snapshot and returns its size in bytes.
 pub(crate) fn snapshot(server: &Server) -> LabResult<u64> {
     let mut bytes = 0;
     server.client()?.call_stream(
@@ -19,7 +19,7 @@ pub(crate) fn snapshot(server: &Server) -> LabResult<u64> {
     Ok(bytes)
 }
 
-/// Compacts at the current revision, and waits for the space to be free.
+/// Runs a physical compaction at the current revision.
 pub(crate) fn compact(server: &Server) -> LabResult<()> {
     let mut client = server.client()?;
     let (_, revision) = client.count(b"x", b"")?;
@@ -29,15 +29,14 @@ pub(crate) fn compact(server: &Server) -> LabResult<()> {
     Ok(())
 }
 
-/// Defragments.
+/// Defragments the first member.
 pub(crate) fn defragment(server: &Server) -> LabResult<()> {
     server.client()?.call(Method::Defragment, |_| {})?;
     Ok(())
 }
 
-/// Repeats `work` on a thread of its own while `load` runs; gives the load's answer and how often
-/// the work was done.
-pub(crate) fn beside<T>(
+/// Repeats `work` on another thread while `load` runs. Returns the load's result and the number of repetitions.
+pub(crate) fn repeat_during<T>(
     mut work: impl FnMut() -> LabResult<()> + Send,
     load: impl FnOnce() -> LabResult<T>,
 ) -> LabResult<(T, u64)> {

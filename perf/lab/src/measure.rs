@@ -1,4 +1,4 @@
-//! Rounds: each row is measured on both servers in turn, on fresh data each time.
+//! Measures a row in rounds, alternating between the servers and starting from empty data each time.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -11,45 +11,45 @@ use serde::{Deserialize, Serialize};
 
 use crate::RunArguments;
 use crate::build;
-use crate::calm;
 use crate::cgroup::Cgroup;
+use crate::disk_settle;
 use crate::error::{LabError, LabResult};
 use crate::generator::{Generator, operation};
-use crate::say;
+use crate::print_line;
 use crate::server::{Kind, Server, Setup};
 
-/// Rounds unless told.
+/// Default number of rounds.
 const DEFAULT_ROUNDS: usize = 5;
 
-/// How much is done per row.
+/// The durations and data sizes that the rows use.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scale {
-    /// Seconds of an ordinary run.
+    /// Duration of an ordinary run, in seconds.
     pub(crate) seconds: u64,
-    /// Seconds of a run that looks for rare stalls, or at the first minute of a server.
+    /// Duration of a run that measures rare stalls or a server's first minute, in seconds.
     pub(crate) stall_seconds: u64,
-    /// Seconds of a run that counts written bytes.
+    /// Duration of a run that measures write amplification, in seconds.
     pub(crate) write_seconds: u64,
-    /// Keys of a large store.
+    /// Number of keys in a large store.
     pub(crate) keys: u64,
-    /// Bytes to make and compact before a defragmentation.
+    /// Bytes of history to write and compact before a defragmentation.
     pub(crate) garbage_bytes: u64,
-    /// Bytes of a store larger than its memory, and that memory.
+    /// Size of the store that exceeds the memory limit, in bytes.
     pub(crate) large_bytes: u64,
-    /// Limit of memory for the large store.
+    /// Memory limit for that store, in bytes.
     pub(crate) memory_limit: u64,
-    /// Writes that an old revision lies back.
+    /// Age of the revision for historical reads, in writes.
     pub(crate) old_writes: u64,
-    /// Stores of a given number of keys have one in so many.
-    pub(crate) store_part: u64,
-    /// Compactions beside the mixed load of such a store.
+    /// Divisor for the key counts of rows 11 to 14.
+    pub(crate) store_divisor: u64,
+    /// Number of compactions during the mixed workload of rows 11 to 14.
     pub(crate) compactions: u64,
-    /// Seconds between two of them.
-    pub(crate) compaction_pause: u64,
+    /// Interval between those compactions, in seconds.
+    pub(crate) compaction_interval: u64,
 }
 
 impl Scale {
-    /// What is quoted.
+    /// The scale of published results.
     pub(crate) const FULL: Self = Self {
         seconds: 10,
         stall_seconds: 60,
@@ -59,11 +59,11 @@ impl Scale {
         large_bytes: 4 << 30,
         memory_limit: 512 << 20,
         old_writes: 10_000,
-        store_part: 1,
+        store_divisor: 1,
         compactions: 3,
-        compaction_pause: 10,
+        compaction_interval: 10,
     };
-    /// To see that all works.
+    /// The scale of a smoke test.
     pub(crate) const QUICK: Self = Self {
         seconds: 2,
         stall_seconds: 3,
@@ -73,34 +73,34 @@ impl Scale {
         large_bytes: 64 << 20,
         memory_limit: 256 << 20,
         old_writes: 1_000,
-        store_part: 100,
+        store_divisor: 100,
         compactions: 3,
-        compaction_pause: 1,
+        compaction_interval: 1,
     };
 }
 
-/// A row.
+/// One benchmark: a row of the results table.
 pub(crate) struct Row {
-    /// What it measures.
+    /// Description of what it measures.
     pub(crate) title: &'static str,
-    /// Rounds at most, unless told: a long row varies less, and costs more.
-    pub(crate) most_rounds: usize,
-    /// About how many seconds one round takes on one server.
+    /// Upper limit on the default number of rounds. Long rows vary less and cost more.
+    pub(crate) max_rounds: usize,
+    /// Estimated duration of one round on one server, in seconds.
     pub(crate) seconds: fn(&Scale) -> u64,
-    /// Measures it once. What was measured before an error counts.
+    /// Runs one measurement. Figures collected before an error are kept.
     pub(crate) measure: fn(&Lab, Kind, &mut Vec<Figure>) -> LabResult<()>,
 }
 
-/// A figure of one measurement.
+/// One measured value.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Figure {
-    /// What it is, with its unit.
+    /// Name, including the unit.
     pub(crate) name: String,
-    /// How much.
+    /// The measured value.
     pub(crate) value: f64,
 }
 
-/// Makes a figure.
+/// Creates a [`Figure`].
 pub(crate) fn figure(name: &str, value: f64) -> Figure {
     Figure {
         name: name.to_owned(),
@@ -108,19 +108,19 @@ pub(crate) fn figure(name: &str, value: f64) -> Figure {
     }
 }
 
-/// Both servers' values of one figure, over the rounds.
+/// The per-round values of one figure for both servers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Compared {
-    /// What it is, with its unit.
+    /// Name, including the unit.
     pub(crate) name: String,
     /// etcd's values.
     pub(crate) etcd: Vec<f64>,
-    /// reeve's values.
+    /// Reeve's values.
     pub(crate) reeve: Vec<f64>,
 }
 
 impl Compared {
-    /// Median, least and greatest of the rounds' ratios of reeve to etcd.
+    /// Median, minimum and maximum of the per-round ratios of Reeve to etcd.
     pub(crate) fn ratio(&self) -> Option<(f64, f64, f64)> {
         let pairs = self
             .etcd
@@ -134,20 +134,20 @@ impl Compared {
     }
 }
 
-/// A measured row.
+/// The results of a row.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Measured {
-    /// Its figures.
+    /// The figures of both servers.
     pub(crate) figures: Vec<Compared>,
     /// Why a server could not run the row.
     pub(crate) remarks: Vec<String>,
-    /// How many rounds there were.
+    /// Number of rounds.
     pub(crate) rounds: usize,
-    /// How long they took in all.
+    /// Total duration of all rounds, in seconds.
     pub(crate) seconds: u64,
 }
 
-/// The laboratory: binaries, directories, scale.
+/// The binaries, directories and scale shared by all rows.
 pub(crate) struct Lab {
     pub(crate) scale: Scale,
     pub(crate) generator: Generator,
@@ -159,7 +159,7 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// Builds what is missing.
+    /// Builds every binary that was not given on the command line.
     pub(crate) fn new(run: &RunArguments, scale: Scale) -> LabResult<Self> {
         fs::create_dir_all(&run.data).map_err(LabError::file(&run.data))?;
         let wanted = |kind: Kind| run.only.is_none_or(|only| only == kind);
@@ -194,15 +194,15 @@ impl Lab {
         };
         found
             .as_ref()
-            .map_err(|why| LabError::Impossible(why.clone()))
+            .map_err(|why| LabError::Unsupported(why.clone()))
     }
 
-    /// Starts a server of one member.
+    /// Starts a single-member server with default settings.
     pub(crate) fn server(&self, kind: Kind) -> LabResult<Server> {
         self.server_with(kind, Setup::default(), None)
     }
 
-    /// Starts a server.
+    /// Starts a server once the disk has settled.
     pub(crate) fn server_with(
         &self,
         kind: Kind,
@@ -210,11 +210,11 @@ impl Lab {
         cgroup: Option<&Cgroup>,
     ) -> LabResult<Server> {
         let binary = self.binary(kind)?;
-        calm::wait(&self.data)?;
+        disk_settle::wait(&self.data)?;
         Server::start(kind, binary, &self.data, setup, cgroup)
     }
 
-    /// etcd's highest rate of puts here, measured once.
+    /// etcd's maximum put rate on this host, measured on first use.
     pub(crate) fn etcd_maximum(&self) -> LabResult<f64> {
         if let Some(rate) = self.etcd_maximum.get() {
             return Ok(*rate);
@@ -226,19 +226,19 @@ impl Lab {
         Ok(*self.etcd_maximum.get_or_init(|| rate))
     }
 
-    /// The rounds that are made of a row: those that are `wanted`, or by default fewer of a long one.
+    /// The number of rounds for a row: `wanted` if set, otherwise the default capped by the row's limit.
     pub(crate) fn rounds(row: &Row, wanted: Option<usize>) -> usize {
-        wanted.unwrap_or_else(|| DEFAULT_ROUNDS.min(row.most_rounds))
+        wanted.unwrap_or_else(|| DEFAULT_ROUNDS.min(row.max_rounds))
     }
 
-    /// About how many seconds a row will take.
+    /// Estimated duration of a row, in seconds.
     pub(crate) fn estimate(&self, row: &Row, wanted: Option<usize>) -> u64 {
         let servers = [&self.etcd, &self.reeve];
         let measured = servers.into_iter().filter(|server| server.is_ok()).count();
         (row.seconds)(&self.scale) * Self::rounds(row, wanted) as u64 * measured as u64
     }
 
-    /// Measures a row on both servers in turn, in as many rounds as [`Lab::rounds`] says.
+    /// Measures a row on both servers, alternating their order, for [`Lab::rounds`] rounds.
     pub(crate) fn measure(&self, row: &Row, wanted: Option<usize>) -> Measured {
         let began = Instant::now();
         let rounds = Self::rounds(row, wanted);
@@ -263,11 +263,11 @@ impl Lab {
                 } else {
                     "part of this row"
                 };
-                say(progress(round, kind, &figures));
+                print_line(progress(round, kind, &figures));
                 measured.add(kind, figures);
                 if let Err(error) = outcome {
                     let remark = format!("{} was not measured in {part}: {error}", kind.name());
-                    say(format!("  {remark}"));
+                    print_line(format!("  {remark}"));
                     if !measured.remarks.contains(&remark) {
                         measured.remarks.push(remark);
                     }

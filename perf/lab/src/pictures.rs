@@ -6,17 +6,17 @@ use crate::charts::Bars;
 use crate::measure::Compared;
 use crate::results::Table;
 
-/// Which way is good.
+/// Whether higher or lower values are better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Better {
-    /// A higher figure.
+    /// Higher is better.
     More,
-    /// A lower one.
+    /// Lower is better.
     Less,
 }
 
 impl Better {
-    /// As a title says it.
+    /// The phrase used in chart titles.
     pub(crate) fn words(self) -> &'static str {
         match self {
             Self::More => "higher is better",
@@ -25,15 +25,15 @@ impl Better {
     }
 }
 
-/// A picture, and a part of the table.
+/// A chart and its section of the table.
 pub(crate) struct Picture {
-    /// Name of its file, without the extension.
+    /// File name without the extension.
     pub(crate) file: &'static str,
-    /// What it shows, with the unit.
+    /// Title, including the unit.
     pub(crate) title: &'static str,
-    /// Which way is good.
+    /// Whether higher or lower values are better.
     pub(crate) better: Better,
-    /// Its figures: the row, the name there, the name here.
+    /// For each figure: its row, its name in that row, and its label in the chart.
     figures: &'static [(usize, &'static str, &'static str)],
 }
 
@@ -244,12 +244,12 @@ pub(crate) const PICTURES: [Picture; 12] = [
 ];
 
 impl Picture {
-    /// Its title with the way that is good.
+    /// The title, followed by which direction is better.
     pub(crate) fn full_title(&self) -> String {
         format!("{} ({})", self.title, self.better.words())
     }
 
-    /// The figures that `table` has, each with its name here and the rounds it was measured in.
+    /// This chart's figures that are present in `table`, each with its label and number of rounds.
     pub(crate) fn compared<'a>(
         &self,
         table: &'a Table,
@@ -266,7 +266,7 @@ impl Picture {
         known.collect()
     }
 
-    /// Its bars.
+    /// The chart's bars.
     pub(crate) fn bars(&self, table: &Table) -> Vec<Bars> {
         let compared = self.compared(table).into_iter();
         compared

@@ -12,14 +12,13 @@ use inferno::flamegraph::{Options, from_reader};
 use crate::build::{etcd, run, workspace_binary};
 use crate::error::{LabError, LabResult};
 use crate::generator::Generator;
-use crate::say;
+use crate::print_line;
 use crate::server::{Kind, Server, Setup};
 
 /// Samples per second: not a divisor of common timer rates.
 const FREQUENCY: &str = "499";
 
-/// How perf finds the callers: Go keeps frame pointers, an optimised Rust program only what its debug
-/// information says.
+/// The unwinding method for perf. Go keeps frame pointers, whereas optimized Rust needs DWARF.
 fn call_graph(kind: Kind) -> &'static str {
     match kind {
         Kind::Etcd => "fp",
@@ -27,7 +26,7 @@ fn call_graph(kind: Kind) -> &'static str {
     }
 }
 
-/// Says what to do where `perf` does not run.
+/// Fails with installation instructions if `perf` cannot run.
 fn check_perf(perf: &str) -> LabResult<()> {
     let problem = match Command::new(perf).arg("--version").output() {
         Ok(output) if output.status.success() => return Ok(()),
@@ -39,13 +38,13 @@ fn check_perf(perf: &str) -> LabResult<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => format!("{perf} is not installed"),
         Err(error) => format!("{perf} does not run: {error}"),
     };
-    Err(LabError::Impossible(format!(
-        "{problem}; a profile needs Linux's perf: package linux-perf of Debian, linux-tools-generic of \
-         Ubuntu, perf of Fedora"
+    Err(LabError::Unsupported(format!(
+        "{problem}; profiling requires Linux perf: install linux-perf on Debian, linux-tools-generic on \
+         Ubuntu or perf on Fedora"
     )))
 }
 
-/// Profiles a fresh server under `workload` and writes the picture to `perf/out/`.
+/// Profiles a fresh server under `workload` and writes the flame graph to `perf/out/`.
 pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResult<()> {
     check_perf("perf")?;
     let output = PathBuf::from("perf/out");
@@ -67,7 +66,7 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
         output: output.clone(),
     };
     let server = Server::start(kind, &binary, &output.join("data"), Setup::default(), None)?;
-    // The load lasts longer than the sampling, which begins when the load has settled.
+    // The workload runs longer than the sampling, which starts once the load is steady.
     let words = format!("{} --duration {}s", workload.join(" "), seconds + 3);
     let load = generator.start(&server, &words, None)?;
     std::thread::sleep(std::time::Duration::from_secs(2));
@@ -80,7 +79,7 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
         .arg(&data)
         .args(["--", "sleep", &seconds.to_string()]))?;
     let result = load.finish()?;
-    // To resolve inlined functions takes perf minutes.
+    // perf takes minutes to resolve inlined functions.
     let script = ["script", "--no-inline", "-i"];
     let script = run(Command::new("perf").args(script).arg(&data))?;
     let mut folded = Vec::new();
@@ -95,11 +94,11 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
     from_reader(&mut options, folded.as_slice(), BufWriter::new(file))
         .map_err(|error| LabError::Command(format!("flame graph: {error}")))?;
     let cpu = result.server_cpu_us().unwrap_or(0.0);
-    say(format!(
-        "{:.0}/s at {cpu:.1} us of server CPU a request",
+    print_line(format!(
+        "{:.0}/s at {cpu:.1} us of server CPU per request",
         result.total_rate()
     ));
-    say(format!("{}", picture.display()));
+    print_line(format!("{}", picture.display()));
     Ok(())
 }
 
@@ -108,15 +107,10 @@ mod tests {
     use super::check_perf;
 
     #[test]
-    fn what_is_missing_is_named_with_its_package() {
-        let error = check_perf("perf-that-nobody-has")
-            .err()
-            .map(|e| e.to_string());
+    fn missing_perf_error_names_the_package() {
+        let error = check_perf("missing-perf").err().map(|e| e.to_string());
         let text = error.unwrap_or_default();
-        assert!(
-            text.contains("perf-that-nobody-has is not installed"),
-            "{text}"
-        );
+        assert!(text.contains("missing-perf is not installed"), "{text}");
         assert!(text.contains("linux-perf"), "{text}");
         assert!(check_perf("false").is_err());
     }

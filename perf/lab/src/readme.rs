@@ -14,8 +14,8 @@ use crate::charts::bars;
 use crate::error::{LabError, LabResult};
 use crate::measure::Compared;
 use crate::pictures::PICTURES;
+use crate::print_line;
 use crate::results::{RESULTS, Table};
-use crate::say;
 
 const BEGIN: &str = "<!-- figures: written by perf/run readme -->";
 const END: &str = "<!-- end of figures -->";
@@ -55,7 +55,7 @@ pub(crate) fn refresh(results: &Path, readme: &Path) -> LabResult<()> {
     ];
     for (path, text) in updated {
         fs::write(path, text).map_err(LabError::file(path))?;
-        say(format!("{}: {}", path.display(), directory.display()));
+        print_line(format!("{}: {}", path.display(), directory.display()));
     }
     Ok(())
 }
@@ -74,7 +74,7 @@ fn newest(results: &Path) -> LabResult<(PathBuf, Table)> {
         .filter(|(_, table)| !table.quick && compares_both(table))
         .max_by(|(_, one), (_, other)| one.date.cmp(&other.date))
         .ok_or_else(|| {
-            LabError::Impossible(format!(
+            LabError::Unsupported(format!(
                 "no full-length run of both servers in {}; run `perf/run table`",
                 results.display()
             ))
@@ -200,7 +200,7 @@ fn with_section(path: &Path, section: &str) -> LabResult<String> {
     });
     replaced.ok_or_else(|| {
         let path = path.display();
-        LabError::Impossible(format!("{path} lacks the markers {BEGIN} and {END}"))
+        LabError::Unsupported(format!("{path} lacks the markers {BEGIN} and {END}"))
     })
 }
 
@@ -238,7 +238,7 @@ mod tests {
             fs::read_to_string(self.path(name)).unwrap()
         }
 
-        /// Stores a run with one figure, for which Reeve has 10.
+        /// Stores a run with one figure, whose value for Reeve is 10.
         fn add_run(&self, day: u32, figure: (usize, &str), etcd: &[f64], quick: bool) {
             let mut table = Table {
                 date: format!("2026-01-0{day} 03:04"),

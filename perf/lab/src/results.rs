@@ -1,4 +1,4 @@
-//! Results: the table, and the files it is kept in.
+//! The results table and its Markdown and JSON files.
 
 use std::fmt::Write;
 use std::fs;
@@ -24,21 +24,21 @@ pub(crate) struct TableRow {
     pub(crate) measured: Measured,
 }
 
-/// All that was measured of one commit on one day.
+/// All results for one commit on one day.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Table {
-    /// UTC date and time of the beginning.
+    /// Start date and time, in UTC.
     pub(crate) date: String,
-    /// Commit of the tree, with a mark when it was changed.
+    /// The commit, with the suffix `+changes` if the working tree was modified.
     pub(crate) commit: String,
     pub(crate) etcd: String,
-    /// Short runs: not to be quoted.
+    /// Whether this is a smoke test, whose results must not be published.
     pub(crate) quick: bool,
     pub(crate) environment: Environment,
     pub(crate) rows: Vec<TableRow>,
 }
 
-/// The file of a run's directory that holds every round.
+/// The file in a run's directory that holds the values of every round.
 pub(crate) const RESULTS: &str = "results.json";
 
 fn output(program: &str, arguments: &[&str]) -> LabResult<String> {
@@ -48,7 +48,7 @@ fn output(program: &str, arguments: &[&str]) -> LabResult<String> {
 }
 
 impl Table {
-    /// The table of this commit and day below `results`: empty, or with the rows measured before.
+    /// Loads the table for this commit and day from `results`, or starts an empty one.
     pub(crate) fn begin(lab: &Lab, results: &Path, quick: bool) -> LabResult<Self> {
         let mut commit = output("git", &["rev-parse", "--short=12", "HEAD"])?;
         if !output("git", &["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
@@ -68,7 +68,7 @@ impl Table {
         }
     }
 
-    /// The table kept in `directory`.
+    /// Reads the table stored in `directory`.
     pub(crate) fn read(directory: &Path) -> LabResult<Self> {
         let path = directory.join(RESULTS);
         let text = fs::read_to_string(&path).map_err(LabError::file(&path))?;
@@ -76,7 +76,7 @@ impl Table {
             .map_err(|error| LabError::Command(format!("{}: {error}", path.display())))
     }
 
-    /// Adds a measured row, in the place of what was measured of it before.
+    /// Adds a row, replacing any earlier measurement of it.
     pub(crate) fn add(&mut self, number: usize, title: &str, measured: Measured) {
         self.rows.retain(|row| row.number != number);
         self.rows.push(TableRow {
@@ -118,17 +118,17 @@ impl Table {
             );
         }
         if self.quick {
-            text += "\n**Short runs over few keys: not to be quoted.**\n";
+            text += "\n**Smoke test with short runs over few keys. Do not quote these figures.**\n";
         }
         text += "\nFigures are medians over the rounds. Ratios are reeve to etcd, the median of the \
-                 rounds' ratios with the least and the greatest.\n";
+                 rounds' ratios with their minimum and maximum.\n";
         for row in &self.rows {
             row.write(&mut text);
         }
         text
     }
 
-    /// Where this table is kept below `results`.
+    /// This table's directory under `results`.
     pub(crate) fn directory(&self, results: &Path) -> PathBuf {
         let day = self.date.split(' ').next().unwrap_or_default();
         let quick = if self.quick { "-quick" } else { "" };

@@ -1,4 +1,4 @@
-//! Servers under measurement: started fresh, stopped or killed, started again on their data.
+//! Starts, stops, kills and restarts the servers under test.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -13,24 +13,25 @@ use nix::unistd::Pid;
 use reeve_bench::client::Client;
 use reeve_bench::messages::requests;
 use reeve_bench::method::Method;
+use reeve_bench::process::ProcessSample;
 use reeve_bench::target::{Target, TlsFiles};
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::Cgroup;
 use crate::error::{LabError, LabResult};
 
-/// Which server.
+/// The server implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Kind {
     /// etcd.
     Etcd,
-    /// reeve.
+    /// Reeve.
     Reeve,
 }
 
 impl Kind {
-    /// Its name.
+    /// The lower-case name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Etcd => "etcd",
@@ -39,25 +40,25 @@ impl Kind {
     }
 }
 
-/// How a server is started beside its defaults.
+/// Settings that differ from the defaults.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Setup {
-    /// Members, 0 meaning one.
+    /// Number of members; 0 means 1.
     pub(crate) members: usize,
-    /// Processor it is bound to.
+    /// The CPU to pin the server to.
     pub(crate) processor: Option<usize>,
-    /// Bytes of data it may hold, [`QUOTA`] unless told.
+    /// Storage quota in bytes; defaults to [`QUOTA`].
     pub(crate) quota: Option<u64>,
-    /// Further flags.
+    /// Additional flags.
     pub(crate) flags: Vec<String>,
 }
 
-/// Bytes of data a server may hold, unless told.
+/// Default storage quota in bytes.
 const QUOTA: u64 = 8 << 30;
-/// Longest a server may take to answer its first read.
-const START: Duration = Duration::from_secs(120);
-/// Longest a server may take to stop.
-const STOP: Duration = Duration::from_secs(60);
+/// Time allowed for a server to serve its first read.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time allowed for a server to exit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One member's process.
 struct Member {
@@ -66,7 +67,7 @@ struct Member {
     peer_port: u16,
 }
 
-/// A server of one or more members; killed, and its data removed, when dropped.
+/// A cluster of one or more members. Dropping it kills them and deletes their data.
 pub(crate) struct Server {
     kind: Kind,
     binary: PathBuf,
@@ -76,7 +77,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts a server on empty data below `data`, and waits until it answers.
+    /// Starts a server in an empty directory under `data` and waits until it is ready.
     pub(crate) fn start(
         kind: Kind,
         binary: &Path,
@@ -101,18 +102,18 @@ impl Server {
         Ok(server)
     }
 
-    /// Starts every member's process and waits for the first answer; gives how long that took.
+    /// Starts every member and returns the time until all of them have served a read.
     pub(crate) fn launch(&mut self, cgroup: Option<&Cgroup>) -> LabResult<Duration> {
         let count = self.setup.members.max(1);
-        let ports: Vec<(u16, u16)> = match self.members.is_empty() {
-            true => (0..count)
+        let ports: Vec<(u16, u16)> = if self.members.is_empty() {
+            (0..count)
                 .map(|_| Ok((free_port()?, free_port()?)))
-                .collect::<LabResult<_>>()?,
-            false => self
-                .members
+                .collect::<LabResult<_>>()?
+        } else {
+            self.members
                 .iter()
                 .map(|one| (one.client_port, one.peer_port))
-                .collect(),
+                .collect()
         };
         self.members.clear();
         let began = Instant::now();
@@ -127,7 +128,7 @@ impl Server {
                 peer_port,
             });
         }
-        self.wait_for_answer(began)?;
+        self.wait_until_ready(began)?;
         Ok(began.elapsed())
     }
 
@@ -183,19 +184,19 @@ impl Server {
             })
     }
 
-    /// Waits until every member has answered a linearizable read.
-    fn wait_for_answer(&mut self, began: Instant) -> LabResult<()> {
+    /// Waits until every member has served a linearizable read.
+    fn wait_until_ready(&mut self, began: Instant) -> LabResult<()> {
         let mut last = String::new();
         let mut answered = 0;
-        while began.elapsed() < START {
+        while began.elapsed() < START_TIMEOUT {
             for index in 0..self.members.len() {
                 if let Ok(Some(status)) = self.members[index].child.try_wait() {
                     let log = self.directory.join(format!("m{index}.log"));
                     let text = fs::read_to_string(log).unwrap_or_default();
-                    let words = last_words(&text);
+                    let reason = last_error(&text);
                     let name = self.kind.name();
                     return Err(LabError::Server(format!(
-                        "{name} ended with {status}: {words}"
+                        "{name} exited with {status}: {reason}"
                     )));
                 }
             }
@@ -215,13 +216,13 @@ impl Server {
             std::thread::sleep(Duration::from_millis(5));
         }
         Err(LabError::Server(format!(
-            "{} did not answer: {last}",
+            "{} did not become ready: {last}",
             self.kind.name()
         )))
     }
 
-    /// What is written through the first member must be read through every other: three servers
-    /// side by side would else pass for a cluster.
+    /// Checks that a key written through the first member is readable through all others. Otherwise three independent servers could
+    /// be mistaken for a cluster.
     fn check_one_cluster(&self) -> LabResult<()> {
         const KEY: &[u8] = b"lab/one-cluster";
         if self.members.len() < 2 {
@@ -233,7 +234,7 @@ impl Server {
             if self.client_of(member)?.count(KEY, b"")?.0 != 1 {
                 let name = self.kind.name();
                 let text = format!("the {name} members do not form one cluster");
-                return Err(LabError::Impossible(text));
+                return Err(LabError::Unsupported(text));
             }
         }
         Ok(())
@@ -266,23 +267,24 @@ impl Server {
         format!("127.0.0.1:{}", self.members[member].client_port)
     }
 
-    /// The client endpoints of the leader, and of a member that follows it.
+    /// The client endpoints of the leader and of one follower.
     pub(crate) fn leader_and_follower(&self) -> LabResult<(String, String)> {
         let (mut leader, mut follower) = (None, None);
         for member in 0..self.members.len() {
-            let place = match self.client_of(member)?.status()?.leads() {
-                true => &mut leader,
-                false => &mut follower,
+            let slot = if self.client_of(member)?.status()?.leads() {
+                &mut leader
+            } else {
+                &mut follower
             };
-            place.get_or_insert(self.endpoint_of(member));
+            slot.get_or_insert(self.endpoint_of(member));
         }
         leader.zip(follower).ok_or_else(|| {
             let name = self.kind.name();
-            LabError::Impossible(format!("the {name} members name no leader"))
+            LabError::Unsupported(format!("the {name} members report no leader"))
         })
     }
 
-    /// Processes.
+    /// The members' process IDs.
     pub(crate) fn pids(&self) -> Vec<u32> {
         self.members
             .iter()
@@ -290,7 +292,14 @@ impl Server {
             .collect()
     }
 
-    /// Stops every member: by `SIGTERM`, or by `SIGKILL` when `kill_hard`.
+    /// CPU time that all members have used so far, in seconds.
+    pub(crate) fn cpu_seconds(&self) -> LabResult<f64> {
+        let samples = self.pids().into_iter().map(ProcessSample::read);
+        let total: Option<f64> = samples.map(|sample| Some(sample?.cpu_seconds)).sum();
+        total.ok_or_else(|| LabError::Server(format!("{} has exited", self.kind.name())))
+    }
+
+    /// Stops every member with `SIGTERM`, or with `SIGKILL` if `kill_hard` is set.
     pub(crate) fn stop(&mut self, kill_hard: bool) -> LabResult<()> {
         let signal = if kill_hard {
             Signal::SIGKILL
@@ -302,7 +311,7 @@ impl Server {
         }
         let began = Instant::now();
         for member in &mut self.members {
-            while began.elapsed() < STOP {
+            while began.elapsed() < STOP_TIMEOUT {
                 if matches!(member.child.try_wait(), Ok(Some(_))) {
                     break;
                 }
@@ -318,18 +327,18 @@ impl Server {
         Ok(())
     }
 
-    /// Bytes of its data on disk.
+    /// Disk space allocated to the server's directory, in bytes.
     pub(crate) fn disk_bytes(&self) -> u64 {
         allocated(&self.directory)
     }
 
-    /// Has the kernel hold all of its data. Some hosts take from their page cache what nobody has used for some seconds, however
-    /// much memory is free; then a store that fits into memory would be measured as one that does not.
+    /// Loads the server's files into the page cache. Some hosts evict pages after a few seconds without use, regardless of free
+    /// memory, so a store that fits in memory would be measured as if it did not.
     pub(crate) fn read_files(&self) {
         read_through(&self.directory);
     }
 
-    /// Where its data is.
+    /// The directory with the members' data and log files.
     pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
@@ -345,12 +354,12 @@ impl Drop for Server {
     }
 }
 
-/// Reads all files at or below `path` but those of a log, as far as they are still there.
+/// Reads every file at or below `path` except the WAL, ignoring files that have disappeared.
 fn read_through(path: &Path) {
     if let Ok(entries) = fs::read_dir(path) {
         let others = entries
             .flatten()
-            .filter(|it| !it.file_name().to_string_lossy().ends_with("wal"));
+            .filter(|entry| !entry.file_name().to_string_lossy().ends_with("wal"));
         others.for_each(|entry| read_through(&entry.path()));
     } else if let Ok(file) = fs::File::open(path) {
         let mut file = std::io::BufReader::with_capacity(1 << 20, file);
@@ -358,8 +367,8 @@ fn read_through(path: &Path) {
     }
 }
 
-/// Why a server ended, by the last line of its log: of a line in JSON its error, or its message.
-fn last_words(log: &str) -> String {
+/// The reason why a server exited, from its last log line. For a JSON line, this is the `error` field or else `msg`.
+fn last_error(log: &str) -> String {
     let line = log.lines().last().unwrap_or_default();
     let fields: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
     let field = |name: &str| fields.get(name).and_then(serde_json::Value::as_str);
@@ -382,11 +391,10 @@ fn allocated(directory: &Path) -> u64 {
         .sum()
 }
 
-/// Ports below the range that outgoing connections take theirs from: one of those could be in use
-/// when a stopped server comes back.
+/// Ports below the ephemeral range. An outgoing connection could take an ephemeral port while a server is restarting.
 const PORTS: std::ops::Range<u16> = 20_000..30_000;
 
-/// The next port nobody listens on.
+/// The next port that has no listener.
 fn free_port() -> LabResult<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let spread = (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
@@ -402,14 +410,14 @@ fn free_port() -> LabResult<u16> {
 
 #[cfg(test)]
 mod tests {
-    use super::last_words;
+    use super::last_error;
 
     #[test]
-    fn the_reason_of_an_end_is_found_in_its_log() {
+    fn exit_reason_is_taken_from_the_last_log_line() {
         let json = "{\"msg\":\"begin\"}\n{\"msg\":\"cannot serve\",\"error\":\"no room\"}\n";
-        assert_eq!(last_words(json), "no room");
-        assert_eq!(last_words("{\"level\":\"fatal\",\"msg\":\"gone\"}"), "gone");
-        assert_eq!(last_words("first\npanicked"), "panicked");
-        assert_eq!(last_words(""), "");
+        assert_eq!(last_error(json), "no room");
+        assert_eq!(last_error("{\"level\":\"fatal\",\"msg\":\"gone\"}"), "gone");
+        assert_eq!(last_error("first\npanicked"), "panicked");
+        assert_eq!(last_error(""), "");
     }
 }

@@ -1,5 +1,4 @@
-//! Several runs of one workload: a stepped rate, and the search for the highest rate that keeps a
-//! given 99th percentile.
+//! Runs one workload at several rates: either a list of steps, or a search for the highest rate within a p99 latency limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,14 +13,13 @@ use super::result::{Campaign, RunResult};
 use super::run::{Outcome, run};
 use super::servers::Servers;
 
-/// Reaches the servers of a workload and loads what it needs.
+/// Connects to a workload's servers and loads the keys that it needs.
 ///
 /// # Errors
-/// [`super::error::BenchError`] when that fails.
+/// [`super::error::BenchError`] if the options are invalid, or connecting or loading fails.
 pub fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Servers> {
     let options = workload.run_options();
-    // Impossible options are to be refused before anything is touched; how far back the store
-    // reaches is not known yet.
+    // Validate the options before contacting a server. The store's current revision is not known yet.
     let plan = Plan::new(&with_rate(workload, None), || Ok(i64::MAX))?;
     let servers = Servers::reach(&options.target)?;
     let endpoints = &servers.target.endpoints;
@@ -30,8 +28,8 @@ pub fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Serve
         .filter(|rest| !rest.is_empty())
     {
         let names: Vec<&str> = unused.iter().map(|one| one.authority.as_str()).collect();
-        printer::complain(format!(
-            "NOTE: --conns {} leaves endpoints without load: {}",
+        printer::error_line(format!(
+            "NOTE: --conns {} leaves these endpoints unused: {}",
             options.conns,
             names.join(", ")
         ));
@@ -45,7 +43,7 @@ pub fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Serve
 /// Runs a prepared workload once.
 ///
 /// # Errors
-/// [`super::error::BenchError`] when the run could not begin.
+/// [`super::error::BenchError`] if the run could not start.
 pub fn once(
     workload: &Workload,
     servers: &Servers,
@@ -86,8 +84,8 @@ pub fn stepped(
 }
 
 impl Campaign {
-    /// Runs the workload at `rate`. An error is the answer only when nothing has been run yet;
-    /// after that, what has been run is kept, and the error ends the campaign (`None`).
+    /// Runs the workload at `rate`. An error in the first run is returned. A later error is recorded and ends the campaign with
+    /// `None`, so that earlier results are kept.
     fn try_rate(
         &mut self,
         workload: &Workload,
@@ -107,19 +105,19 @@ impl Campaign {
     }
 }
 
-/// Share of the intended rate that must be reached for a rate to count as kept.
-const KEPT: f64 = 0.98;
-/// The search ends when its bounds are this close.
-const CLOSE: f64 = 1.04;
-/// Rates tried at most.
-const TRIES: usize = 16;
-/// Requests that a run must have at least, for its percentile to mean something.
-const FEWEST: f64 = 100.0;
-/// Where the search begins, unless told.
+/// A rate counts as sustained if the run achieves this share of it.
+const MIN_ACHIEVED_SHARE: f64 = 0.98;
+/// The search ends when the ratio of its bounds falls below this.
+const SEARCH_PRECISION: f64 = 1.04;
+/// Maximum number of rates that a search tries.
+const MAX_RUNS: usize = 16;
+/// Minimum number of requests for a meaningful 99th percentile.
+const MIN_REQUESTS: f64 = 100.0;
+/// Default starting rate of a search.
 const FIRST_RATE: f64 = 1_000.0;
 
-/// Finds the highest rate at which every operation's 99th percentile is at most `limit`: doubling
-/// until one fails, then halving the distance. Calls `each` after every run.
+/// Finds the highest rate at which every operation's p99 latency is at most `limit`, by doubling the rate until a run fails and
+/// then bisecting. Calls `each` after every run.
 ///
 /// # Errors
 /// As [`once`].
@@ -143,16 +141,16 @@ pub fn search(
         limit_p99_us: Some(limit_us),
         ..Campaign::default()
     };
-    for _ in 0..TRIES {
+    for _ in 0..MAX_RUNS {
         let rate = match (kept, failed) {
             (None, None) => first,
             (Some(kept), None) => kept * 2.0,
             (None, Some(failed)) => failed / 2.0,
-            (Some(kept), Some(failed)) if failed / kept < CLOSE => break,
+            (Some(kept), Some(failed)) if failed / kept < SEARCH_PRECISION => break,
             (Some(kept), Some(failed)) => kept.midpoint(failed),
         };
-        // Of fewer requests there is no 99th percentile to speak of.
-        let few = rate * workload.run_options().duration.as_secs_f64() < FEWEST;
+        // With fewer requests, the 99th percentile is meaningless.
+        let few = rate * workload.run_options().duration.as_secs_f64() < MIN_REQUESTS;
         if few && !campaign.runs.is_empty() {
             break;
         }
@@ -160,7 +158,7 @@ pub fn search(
             break;
         };
         each(rate, result);
-        let within = keeps(result, rate, limit_us);
+        let within = sustains(result, rate, limit_us);
         let over = result.ended_early.is_some() || stop.load(Ordering::Relaxed);
         if over {
             break;
@@ -175,8 +173,8 @@ pub fn search(
     Ok(campaign)
 }
 
-/// Whether a run kept its rate and the limit. The first operation is the one that is paced.
-fn keeps(result: &RunResult, rate: f64, limit_us: f64) -> bool {
+/// Whether a run achieved its target rate within the latency limit and without failures.
+fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
     let within = |operation: &super::result::OperationResult| {
         operation.count == 0 || operation.latency_us.p99 <= limit_us
     };
@@ -186,12 +184,12 @@ fn keeps(result: &RunResult, rate: f64, limit_us: f64) -> bool {
         .map(|operation| operation.failures)
         .sum();
     let paced = match result.operations.as_slice() {
-        // Watch events are not paced, they follow from the puts.
+        // Only the puts are paced. The watch events result from them.
         [put, event] if event.name.contains("event") => put.rate,
         operations => operations.iter().map(|operation| operation.rate).sum(),
     };
     failures == 0
         && result.ended_early.is_none()
-        && paced >= rate * KEPT
+        && paced >= rate * MIN_ACHIEVED_SHARE
         && result.operations.iter().all(within)
 }

@@ -1,5 +1,4 @@
-//! A blocking client for everything outside the measured path: checks before a run, loading of
-//! settings, maintenance calls.
+//! A blocking client for requests that are not measured, such as checks before a run and maintenance requests.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -7,8 +6,8 @@ use std::time::Duration;
 
 use super::error::{BenchError, BenchResult};
 use super::http2::{Connection, Event, Status};
-use super::messages::answers::{self, ServerStatus};
 use super::messages::requests;
+use super::messages::responses::{self, ServerStatus};
 use super::method::Method;
 use super::target::{Endpoint, Target};
 
@@ -19,16 +18,16 @@ pub struct Client {
     connection: Connection,
     target: Target,
     endpoint: Endpoint,
-    /// Number of the token that calls carry.
+    /// Generation number of the auth token in use.
     token_number: u64,
     input: Vec<u8>,
 }
 
 impl Client {
-    /// Connects to `endpoint`; calls may take `timeout`.
+    /// Connects to `endpoint`. `timeout` applies to each socket read and write.
     ///
     /// # Errors
-    /// [`BenchError::Unreachable`] when no connection comes up.
+    /// [`BenchError::Unreachable`] if the connection cannot be established.
     pub fn connect(target: &Target, endpoint: &Endpoint, timeout: Duration) -> BenchResult<Self> {
         let unreachable = |error: io::Error| {
             BenchError::Unreachable(format!("cannot connect to {}: {error}", endpoint.authority))
@@ -58,23 +57,23 @@ impl Client {
         })
     }
 
-    /// Makes a unary call and gives the answer's bytes.
+    /// Makes a unary call and returns the encoded response.
     ///
     /// # Errors
-    /// [`BenchError::Refused`] with the server's status; [`BenchError::Unreachable`] when the
-    /// connection fails or what answers does not speak gRPC.
+    /// [`BenchError::Refused`] with the server's status, or [`BenchError::Unreachable`] if the connection fails or the peer does
+    /// not speak gRPC.
     pub fn call(
         &mut self,
         method: Method,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> BenchResult<Vec<u8>> {
-        let mut answer = Vec::new();
-        self.call_stream(method, encode, |message| answer = message.to_vec())?;
-        Ok(answer)
+        let mut response = Vec::new();
+        self.call_stream(method, encode, |message| response = message.to_vec())?;
+        Ok(response)
     }
 
-    /// Makes a call whose answer is a stream; each message goes to `each`. When the server refuses the
-    /// token, it is made again after a new login.
+    /// Makes a server-streaming call and passes each message to `each`. If the server rejects the auth token, logs in again and
+    /// retries once.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -105,23 +104,23 @@ impl Client {
         Ok(())
     }
 
-    /// Watches: `message` takes each answer and gives the newest revision seen; between answers, at
-    /// least once per read timeout, `go_on` is asked with it whether to go on.
+    /// Runs a watch. `message` receives each response and returns the newest revision seen. `should_continue` is called with that
+    /// revision after each read, and at least once per read timeout.
     ///
     /// # Errors
-    /// [`BenchError::Unreachable`] when the connection fails or the server ends the stream.
+    /// [`BenchError::Unreachable`] if the connection fails or the server ends the stream.
     pub fn watch(
         &mut self,
         create: impl FnOnce(&mut Vec<u8>),
         mut message: impl FnMut(&[u8]) -> i64,
-        mut go_on: impl FnMut(i64) -> bool,
+        mut should_continue: impl FnMut(i64) -> bool,
     ) -> BenchResult<()> {
         self.connection.call(Method::Watch, 0, false, create);
         let authority = self.endpoint.authority.clone();
         let unreachable =
             |error: String| BenchError::Unreachable(format!("endpoint {authority}: {error}"));
         let mut newest = 0;
-        while go_on(newest) {
+        while should_continue(newest) {
             self.flush()
                 .map_err(|error| unreachable(error.to_string()))?;
             match self.read() {
@@ -140,7 +139,7 @@ impl Client {
                 let event = self.connection.next_event(&self.input, &mut offset);
                 match event.map_err(|error| unreachable(error.to_string()))? {
                     Some(Event::Message { payload, .. }) => {
-                        if answers::watch_head(&payload).canceled {
+                        if responses::watch_head(&payload).canceled {
                             return Err(unreachable("the server cancelled the watch".into()));
                         }
                         newest = message(&payload);
@@ -228,27 +227,27 @@ impl Client {
         Ok(())
     }
 
-    /// Logs in and gives the token.
+    /// Authenticates and returns the token.
     ///
     /// # Errors
     /// As [`Client::call`].
     pub fn authenticate(&mut self, name: &str, password: &str) -> BenchResult<String> {
-        let answer = self.call(Method::Authenticate, |out| {
+        let response = self.call(Method::Authenticate, |out| {
             requests::authenticate(out, name, password);
         })?;
-        Ok(String::from_utf8_lossy(answers::bytes_of(&answer, 2)).into_owned())
+        Ok(String::from_utf8_lossy(responses::bytes_of(&response, 2)).into_owned())
     }
 
-    /// What the server says of itself.
+    /// Requests the server's status.
     ///
     /// # Errors
     /// As [`Client::call`].
     pub fn status(&mut self) -> BenchResult<ServerStatus> {
-        let answer = self.call(Method::Status, |_| {})?;
-        Ok(ServerStatus::read(&answer))
+        let response = self.call(Method::Status, |_| {})?;
+        Ok(ServerStatus::read(&response))
     }
 
-    /// Number of keys in [key, end), and the current revision.
+    /// The number of keys in `[key, end)`, and the current revision.
     ///
     /// # Errors
     /// As [`Client::call`].
@@ -259,17 +258,22 @@ impl Client {
             count_only: true,
             ..Default::default()
         };
-        let answer = self.call(Method::Range, |out| request.write(out))?;
-        Ok((answers::range_count(&answer), answers::revision(&answer)))
+        let response = self.call(Method::Range, |out| request.write(out))?;
+        Ok((
+            responses::range_count(&response),
+            responses::revision(&response),
+        ))
     }
 }
 
-/// A system error in words a user can act on.
+/// Describes an I/O error for the user.
 #[must_use]
 pub fn describe(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => "the server closed the connection".into(),
-        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "no answer in time".into(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            "timed out waiting for a response".into()
+        }
         _ => reeve_tls::describe_io(error),
     }
 }

@@ -1,10 +1,10 @@
-//! Time as the generator counts it: nanoseconds since the process fixed its epoch.
+//! The load generator's monotonic clock: nanoseconds since its first use in this process.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// Nanoseconds since the epoch of this process. A plain number: it is stored once per request and
-/// travels in the values of watched keys.
+/// Nanoseconds since this process's epoch. It is a plain integer because it is stored per request and embedded in the values of
+/// watched keys.
 pub type Nanos = u64;
 
 /// One second.
@@ -16,7 +16,7 @@ fn epoch() -> Instant {
     *EPOCH.get_or_init(Instant::now)
 }
 
-/// Now.
+/// The current time.
 #[must_use]
 pub fn now() -> Nanos {
     epoch().elapsed().as_nanos() as Nanos
@@ -28,10 +28,10 @@ pub fn nanos(duration: Duration) -> Nanos {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Reads `500ms`, `10s`, `2m`, `1h`, `250us`; a bare number is seconds.
+/// Parses a duration such as `500ms`, `10s`, `2m`, `1h` or `250us`. A bare number means seconds.
 ///
 /// # Errors
-/// A sentence that says what was expected.
+/// A message that describes the expected format.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let split = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')

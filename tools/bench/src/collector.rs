@@ -1,4 +1,4 @@
-//! Merges what the workers count: totals per operation, and the time series.
+//! Merges the workers' measurements into per-operation totals and time series.
 
 use std::collections::BTreeMap;
 
@@ -9,32 +9,35 @@ use super::clock::{Nanos, SECOND};
 use super::meter::{Interval, histogram};
 use super::result::{Point, micros};
 
-/// An interval is final when a worker is this many ahead: every worker sends at least each 100 ms.
-const SETTLED: u64 = 30;
+#[allow(deprecated)]
+pub use crate::deprecated::Glimpse;
+
+/// An interval is finalized once any worker is this many intervals ahead of it. Workers report at least every 100 ms.
+const FINALIZE_LAG: u64 = 30;
 
 /// Totals of one operation.
 #[derive(Debug, Clone)]
 pub struct Totals {
     /// All latencies, in nanoseconds.
     pub latencies: Histogram<u64>,
-    /// Completions within the measured time.
+    /// Requests completed within the measurement period.
     pub in_time: u64,
-    /// Failures.
+    /// Number of failed requests.
     pub failures: u64,
     /// Longest time without a completion on any worker.
     pub silence: Nanos,
     /// The time series.
     pub series: Vec<Point>,
-    /// Per interval: its number, and its histogram in the V2 compressed form.
+    /// The index and V2-compressed histogram of each interval.
     pub log: Vec<(u64, Vec<u8>)>,
 }
 
-/// What all workers have counted so far.
+/// The merged measurements of all workers.
 pub struct Collector {
     interval: Nanos,
     /// The totals of each operation.
     pub totals: Vec<Totals>,
-    /// How late requests were sent in an open loop.
+    /// Delay between the scheduled and actual send times in an open loop.
     pub lateness: Option<Histogram<u64>>,
     /// Longest time without a completion on any worker.
     pub stall: Nanos,
@@ -42,23 +45,23 @@ pub struct Collector {
     keep_log: bool,
 }
 
-/// What the live line shows.
+/// The figures on the progress line.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Glimpse {
+pub struct LiveStats {
     /// Completions per second over the last second.
     pub rate: f64,
     /// Median in microseconds over the last second.
     pub p50: f64,
     /// 99th percentile in microseconds over the last second.
     pub p99: f64,
-    /// All completions so far.
+    /// Total completed requests.
     pub completed: u64,
-    /// All failures so far.
+    /// Total failed requests.
     pub failed: u64,
 }
 
 impl Collector {
-    /// A collector of `operations` operations; `keep_log` keeps each interval's histogram.
+    /// Creates a collector for `operations` operation types. With `keep_log`, it keeps each interval's histogram.
     #[must_use]
     pub fn new(operations: usize, interval: Nanos, keep_log: bool) -> Self {
         let empty = Totals {
@@ -113,16 +116,16 @@ impl Collector {
             }
         }
         while let Some((&oldest, _)) = self.open.first_key_value()
-            && oldest + SETTLED < index
+            && oldest + FINALIZE_LAG < index
         {
-            self.settle_first();
+            self.finalize_oldest();
         }
     }
 
-    /// Settles everything, at the end of a measured time of `measured` nanoseconds.
+    /// Finalizes all intervals. `measured` is the length of the measurement period.
     pub fn finish(&mut self, measured: Nanos) {
         while !self.open.is_empty() {
-            self.settle_first();
+            self.finalize_oldest();
         }
         let intervals = measured.div_ceil(self.interval);
         let last = measured.saturating_sub(intervals.saturating_sub(1) * self.interval);
@@ -136,14 +139,14 @@ impl Collector {
             if let Some(point) = totals.series.get_mut((intervals as usize).wrapping_sub(1)) {
                 point.rate *= self.interval as f64 / last.max(1) as f64;
             }
-            // A sliver of an interval holds too little to tell a rate.
+            // A very short last interval has too few samples for a meaningful rate.
             if last * 5 < self.interval && intervals > 1 {
                 totals.series.pop();
             }
         }
     }
 
-    fn settle_first(&mut self) {
+    fn finalize_oldest(&mut self) {
         let Some((index, interval)) = self.open.pop_first() else {
             return;
         };
@@ -168,7 +171,7 @@ impl Collector {
             };
             match totals.series.get_mut(index as usize) {
                 None => totals.series.push(point),
-                // A worker that was held up sent its part after the interval had been settled.
+                // A delayed worker reported after the interval was finalized.
                 Some(settled) => {
                     settled.rate += point.rate;
                     settled.max = settled.max.max(point.max);
@@ -187,9 +190,9 @@ impl Collector {
         }
     }
 
-    /// The last full second, for the live line.
+    /// Statistics of the last full second, for the progress line.
     #[must_use]
-    pub fn glimpse(&self) -> Glimpse {
+    pub fn live_stats(&self) -> LiveStats {
         let mut recent = histogram();
         let intervals = (SECOND / self.interval).max(1);
         let newest = self.open.last_key_value().map_or(0, |(index, _)| *index);
@@ -199,7 +202,7 @@ impl Collector {
             }
         }
         let covered = intervals.min(newest.max(1)) as f64 * self.interval as f64 / SECOND as f64;
-        Glimpse {
+        LiveStats {
             rate: recent.len() as f64 / covered,
             p50: micros(recent.value_at_quantile(0.5)),
             p99: micros(recent.value_at_quantile(0.99)),
@@ -229,8 +232,8 @@ fn merge(into: &mut Interval, from: Interval) {
     }
 }
 
-/// Adds points for intervals in which nothing completed, up to number `index`: a line must fall to
-/// zero during a stall, not lead across it.
+/// Adds zero points for empty intervals up to `index`, so that a chart drops to zero during a stall instead of interpolating across
+/// it.
 fn fill(series: &mut Vec<Point>, index: usize, seconds: f64) {
     for empty in series.len()..index {
         series.push(Point {
@@ -243,7 +246,7 @@ fn fill(series: &mut Vec<Point>, index: usize, seconds: f64) {
 fn add(into: &mut Histogram<u64>, from: &Histogram<u64>) {
     // Histograms resize themselves, so addition cannot fail.
     let added = into.add(from);
-    debug_assert!(added.is_ok(), "histograms of one precision add up");
+    debug_assert!(added.is_ok(), "histograms of equal precision can be added");
 }
 
 #[cfg(test)]
@@ -289,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_interval_counts_for_what_it_covers() {
+    fn the_last_interval_is_scaled_to_its_length() {
         let half = SECOND / 10 + SECOND / 20;
         assert_eq!(rates(&[(0, 10), (1, 5)], half), [100.0, 100.0]);
         let sliver = SECOND / 10 + SECOND / 1000;
@@ -298,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_comes_late_joins_its_interval() {
+    fn a_late_report_is_merged_into_its_interval() {
         let many: Vec<(u64, u64)> = (0..=40).map(|index| (index, 2)).chain([(3, 5)]).collect();
         let rates = rates(&many, SECOND * 41 / 10);
         assert_eq!((rates.len(), rates[3], rates[40]), (41, 70.0, 20.0));

@@ -1,4 +1,4 @@
-//! Compactions of the history beside a load.
+//! Periodic compaction during a workload (`--compact-every`).
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -8,35 +8,39 @@ use super::messages::requests;
 use super::method::Method;
 use super::servers::Servers;
 
-/// What came of the compactions of a run.
+/// The outcome of a run's compactions.
 #[derive(Debug, Default)]
 pub(super) struct Compacted {
-    /// How many were made.
+    /// Number of successful compactions.
     pub(super) done: u64,
-    /// Why others failed.
+    /// Error messages of the failed ones.
     pub(super) failures: Vec<String>,
 }
 
-/// Runs `load`, and meanwhile compacts every `pause`, if one is given. The first compaction comes
-/// after half of it, so that a load of three pauses has three.
-pub(super) fn beside(servers: &Servers, pause: Option<Duration>, load: impl FnOnce()) -> Compacted {
-    let Some(pause) = pause else {
+/// Runs `load` and, if `interval` is set, compacts at that interval meanwhile. The first compaction comes after half an interval,
+/// so a run of three intervals has three compactions.
+pub(super) fn compact_during(
+    servers: &Servers,
+    interval: Option<Duration>,
+    load: impl FnOnce(),
+) -> Compacted {
+    let Some(interval) = interval else {
         load();
         return Compacted::default();
     };
     let (load_runs, load_ends) = channel::<()>();
     std::thread::scope(|scope| {
-        let compactor = scope.spawn(move || compact_until(servers, pause, &load_ends));
+        let compactor = scope.spawn(move || compact_until(servers, interval, &load_ends));
         load();
         drop(load_runs);
         compactor.join().unwrap_or_default()
     })
 }
 
-/// Compacts every `pause` until the other side of `end` is gone.
-fn compact_until(servers: &Servers, pause: Duration, end: &Receiver<()>) -> Compacted {
+/// Compacts every `interval` until the sender of `end` is dropped.
+fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> Compacted {
     let mut compacted = Compacted::default();
-    let mut due = Instant::now() + pause / 2;
+    let mut due = Instant::now() + interval / 2;
     loop {
         let wait = due.saturating_duration_since(Instant::now());
         if end.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
@@ -46,12 +50,11 @@ fn compact_until(servers: &Servers, pause: Duration, end: &Receiver<()>) -> Comp
             Ok(()) => compacted.done += 1,
             Err(error) => compacted.failures.push(format!("compaction: {error}")),
         }
-        due = Instant::now().max(due + pause);
+        due = Instant::now().max(due + interval);
     }
 }
 
-/// Compacts at the current revision, without waiting for the space to be free: as clients do that
-/// compact at intervals.
+/// Requests a non-physical compaction at the current revision, as clients that compact periodically do.
 fn compact(servers: &Servers) -> BenchResult<()> {
     let mut client = servers.client()?;
     let (_, revision) = client.count(b"\0", b"")?;

@@ -1,4 +1,4 @@
-//! Two servers under one workload, in interleaved rounds.
+//! The `compare` command: runs one workload against two servers in interleaved rounds.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -54,8 +54,7 @@ pub fn compare(options: &CompareOptions, stop: &Arc<AtomicBool>) -> BenchResult<
 
 type Rounds = Vec<(RunResult, RunResult)>;
 
-/// Runs the rounds; gives those that were run, and why there are not more. An error ends the
-/// comparison, and it is the answer only when there is nothing yet.
+/// Returns the completed rounds and, if they ended early, the reason. An error is returned only if no round has completed.
 fn run_rounds(
     count: usize,
     (a, b): (&Workload, &Workload),
@@ -66,7 +65,7 @@ fn run_rounds(
     for round in 0..count {
         let run_a = || Ok(once(a, &servers.0, stop)?.result);
         let run_b = || Ok(once(b, &servers.1, stop)?.result);
-        // Alternating which is first keeps a drift of the machine from favouring one.
+        // Alternate the order so that drift in the host's performance favours neither server.
         let pair = if round % 2 == 0 {
             run_a().and_then(|first| Ok((first, run_b()?)))
         } else {
@@ -99,7 +98,7 @@ fn name(rounds: &[(RunResult, RunResult)]) -> String {
         .unwrap_or_default()
 }
 
-/// The workload of the command line, aimed at `endpoints`.
+/// Parses the workload's arguments and directs it at `endpoints`.
 fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Workload> {
     let arguments = ["reeve-bench".to_owned()]
         .into_iter()
@@ -117,7 +116,7 @@ fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Worklo
         return Err(BenchError::Options(text.into()));
     }
     if run.output.hdr_log.is_some() {
-        let text = "--hdr-log holds one run, and compare makes several";
+        let text = "--hdr-log records a single run and cannot be used with compare";
         return Err(BenchError::Options(text.into()));
     }
     run.target.endpoints = endpoints.split(',').map(str::to_owned).collect();
@@ -125,10 +124,10 @@ fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Worklo
     Ok(*workload)
 }
 
-/// Pulls one figure out of a result; `None` where it has none.
+/// Extracts one figure from a result, or `None` if the result lacks it.
 type Pick = Box<dyn Fn(&RunResult) -> Option<f64>>;
 
-/// The figures of pairs of results; of those that were whole, if there are any.
+/// Computes the compared figures. Rounds that ended early are ignored, unless all did.
 #[must_use]
 pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
     let whole =
@@ -201,7 +200,7 @@ fn figure(name: String, pick: &Pick, rounds: &[(RunResult, RunResult)]) -> Optio
     })
 }
 
-/// The median; `None` of nothing.
+/// The median, or `None` if `values` is empty.
 #[must_use]
 pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);

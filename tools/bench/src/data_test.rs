@@ -1,4 +1,4 @@
-//! Keys, sizes, arrival times and rates: what a workload is made of.
+//! Tests of key generation, size distributions, arrival times and rate parsing.
 
 use std::collections::HashMap;
 
@@ -44,7 +44,7 @@ fn keys_of_varying_size_are_distinct_and_stable() {
 }
 
 #[test]
-fn orders_choose_as_they_say() {
+fn key_orders_have_the_expected_distribution() {
     let mut random = fastrand::Rng::with_seed(1);
     let space = KeySpace::new("", Sizes::Fixed(8), 1000).unwrap();
     let order = Order::parse("sequential", 1000, 0.99).unwrap();
@@ -80,7 +80,7 @@ fn orders_choose_as_they_say() {
 }
 
 #[test]
-fn zipf_ranks_follow_the_law() {
+fn zipfian_ranks_follow_zipfs_law() {
     let zipfian = Zipfian::new(10_000, 0.99);
     let mut random = fastrand::Rng::with_seed(5);
     let mut counts = vec![0f64; 10_000];
@@ -105,7 +105,7 @@ fn prefixes_end_where_the_next_begins() {
 }
 
 #[test]
-fn sizes_are_read_and_drawn() {
+fn sizes_are_parsed_and_sampled() {
     let mut random = fastrand::Rng::with_seed(2);
     let sizes: Sizes = "64:75,1024:25".parse().unwrap();
     let large = (0..10_000)
@@ -118,7 +118,7 @@ fn sizes_are_read_and_drawn() {
     let mean = (0..100_000).map(|_| sizes.draw(&mut random)).sum::<usize>() / 100_000;
     assert!((95..105).contains(&mean), "{mean}");
     for bad in ["", "x", "5..2", "5:0", "5:1,6", "99999999999", "-1", "exp:"] {
-        assert!(bad.parse::<Sizes>().is_err(), "{bad:?} was read");
+        assert!(bad.parse::<Sizes>().is_err(), "{bad:?} was accepted");
     }
     let values = Values::new(Sizes::Uniform(1, 5), 3);
     assert!((1..=5).contains(&values.draw(&mut random).len()));
@@ -144,11 +144,11 @@ fn arrivals_are_even_and_shared() {
 }
 
 #[test]
-fn rates_and_durations_are_read() {
+fn rates_and_durations_are_parsed() {
     assert_eq!(parse_rates("100,200").unwrap(), [100.0, 200.0]);
     assert_eq!(parse_rates("100..300/100").unwrap(), [100.0, 200.0, 300.0]);
     for bad in ["x", "3..1/1", "1..3", "1..3/0", "0,1", "-1", "1e20"] {
-        assert!(parse_rates(bad).is_err(), "{bad:?} was read");
+        assert!(parse_rates(bad).is_err(), "{bad:?} was accepted");
     }
     let millis = |text: &str| parse_duration(text).unwrap().as_millis();
     assert_eq!(
@@ -156,6 +156,6 @@ fn rates_and_durations_are_read() {
         [1500, 20, 120_000, 3000]
     );
     for bad in ["", "s", "1x", "1.2.3s", "-1s"] {
-        assert!(parse_duration(bad).is_err(), "{bad:?} was read");
+        assert!(parse_duration(bad).is_err(), "{bad:?} was accepted");
     }
 }

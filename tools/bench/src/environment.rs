@@ -1,4 +1,4 @@
-//! The machine a run was made on.
+//! Describes the host of a run.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -13,7 +13,7 @@ use super::error::{BenchError, BenchResult};
 use super::meter::{histogram, record};
 use super::result::micros;
 
-/// What a reader needs to know to place a figure.
+/// The host properties needed to interpret a result.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Environment {
     /// Processor model.
@@ -26,11 +26,11 @@ pub struct Environment {
     pub kernel: String,
     /// Version of the generator.
     pub generator: String,
-    /// Flush probe, if one was made.
+    /// The disk's fsync latency, if it was measured.
     pub flush: Option<FlushProbe>,
 }
 
-/// Time of a 4 KiB write and fdatasync, in microseconds.
+/// Latency of a 4 KiB write plus fdatasync, in microseconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct FlushProbe {
     /// Median on a growing file.
@@ -44,10 +44,10 @@ pub struct FlushProbe {
 }
 
 impl Environment {
-    /// Reads the machine's description; probes `probe_directory`'s disk if one is given.
+    /// Reads the host's properties and, if `probe_directory` is set, measures the fsync latency there.
     ///
     /// # Errors
-    /// [`BenchError::Local`] when the probe cannot write there.
+    /// [`BenchError::Local`] if the probe cannot write to that directory.
     pub fn read(probe_directory: Option<&Path>) -> BenchResult<Self> {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let after = |text: &str, label: &str| {
@@ -72,7 +72,7 @@ impl Environment {
     }
 }
 
-/// Writes and flushes 4 KiB blocks, at most 400 times or half a second per kind.
+/// Writes and fsyncs 4 KiB blocks, first appending and then overwriting. Each phase ends after 400 writes or 500 ms.
 fn probe_flush(directory: &Path) -> io::Result<FlushProbe> {
     let path = directory.join(format!("reeve-bench-probe-{}", std::process::id()));
     let result = probe_file(&path);

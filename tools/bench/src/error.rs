@@ -1,28 +1,28 @@
-//! What can go wrong with a run, and the exit code of each.
+//! The load generator's errors and their exit codes.
 
 /// An error that ends the program.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// Options that cannot be met.
+    /// The options are invalid or contradictory.
     #[error("{0}")]
     Options(String),
-    /// No connection could be made, or what answers is no etcd v3 server.
+    /// The connection failed, or the peer is not an etcd v3 server.
     #[error("{0}")]
     Unreachable(String),
-    /// A call that the run depends on was refused.
+    /// The server rejected a request that the run depends on.
     #[error("{what}: {status}")]
     Refused {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// The server's answer.
+        /// The server's gRPC status.
         status: super::http2::Status,
     },
-    /// A file or a process of this machine.
+    /// A local file or process operation failed.
     #[error("{what}: {source}")]
     Local {
-        /// What was being done.
+        /// The operation that failed.
         what: String,
-        /// The system's answer.
+        /// The I/O error.
         source: std::io::Error,
     },
     /// The run ended early; its partial result has been reported.
@@ -34,8 +34,8 @@ pub enum BenchError {
 }
 
 impl BenchError {
-    /// The exit code: 1 refused, 2 unreachable, 3 ended early with a partial result, 4 consistency
-    /// violated, 6 local input or output, 128 impossible options.
+    /// The exit code: 1 request rejected, 2 unreachable, 3 ended early with a partial result, 4 consistency violation, 6 local I/O
+    /// error, 128 invalid options.
     #[must_use]
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -55,5 +55,5 @@ impl BenchError {
     }
 }
 
-/// Result of the generator's operations.
+/// A result with a [`BenchError`].
 pub type BenchResult<T> = Result<T, BenchError>;

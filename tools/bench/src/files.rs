@@ -1,4 +1,4 @@
-//! The files that results are written to.
+//! Writes result files.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use super::error::{BenchError, BenchResult};
 
-/// Sees, before a run is made, whether its results can be written to `path`.
+/// Checks before a run that its results can be written to `path`.
 ///
 /// # Errors
-/// [`BenchError::Local`] when they cannot.
+/// [`BenchError::Local`] if the file cannot be opened for writing.
 pub fn check_writable(path: &Path) -> BenchResult<()> {
     let existed = path.exists();
     let opened = OpenOptions::new().append(true).create(true).open(path);
@@ -30,10 +30,10 @@ pub fn write(path: &Path, text: &str) -> BenchResult<()> {
     fs::write(path, text).map_err(BenchError::local(path.display().to_string()))
 }
 
-/// A result as JSON.
+/// Serializes a result as JSON.
 ///
 /// # Errors
-/// [`BenchError::Local`] when it has no such form.
+/// [`BenchError::Local`] if serialization fails.
 pub fn to_json(result: &impl Serialize) -> BenchResult<String> {
     serde_json::to_string_pretty(result)
         .map_err(|error| BenchError::local("results as JSON")(io::Error::from(error)))

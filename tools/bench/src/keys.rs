@@ -1,4 +1,4 @@
-//! Keys of a workload: their text, and the order in which they are chosen.
+//! Generates a workload's keys and chooses among them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,21 +9,21 @@ use super::sizes::Sizes;
 /// How keys are chosen.
 #[derive(Debug, Clone)]
 pub enum Order {
-    /// One after the other, shared by all clients, from the start again at the end.
+    /// In order, using a counter shared by all clients that wraps around at the end.
     Sequential,
     /// Every key equally likely.
     Uniform,
-    /// Few keys often, most rarely; the popular ones are scattered over the key space.
+    /// A Zipf distribution, with the popular keys scattered over the key space.
     Zipfian(Arc<Zipfian>),
-    /// Like zipfian, the most recently inserted keys being the popular ones.
+    /// A Zipf distribution in which the most recently inserted keys are the most popular.
     Latest(Arc<Zipfian>),
 }
 
 impl Order {
-    /// Reads `sequential`, `uniform`, `zipfian` or `latest` over `count` keys.
+    /// Parses `sequential`, `uniform`, `zipfian` or `latest` for a space of `count` keys.
     ///
     /// # Errors
-    /// [`BenchError::Options`] for another word.
+    /// [`BenchError::Options`] for any other value.
     pub fn parse(text: &str, count: u64, exponent: f64) -> BenchResult<Self> {
         match text {
             "sequential" => Ok(Self::Sequential),
@@ -37,7 +37,7 @@ impl Order {
     }
 }
 
-/// A set of numbered keys: prefix and decimal number, filled up with zeros to the key size.
+/// A set of numbered keys. Each is a prefix plus a decimal number, zero-padded to the key size.
 #[derive(Debug)]
 pub struct KeySpace {
     prefix: Vec<u8>,
@@ -48,11 +48,10 @@ pub struct KeySpace {
 }
 
 impl KeySpace {
-    /// `count` keys.
+    /// Creates a space of `count` keys.
     ///
     /// # Errors
-    /// [`BenchError::Options`] when the size cannot hold the prefix and the digits, or there are no
-    /// keys.
+    /// [`BenchError::Options`] if `count` is zero or the key size is too small for the prefix and digits.
     pub fn new(prefix: &str, sizes: Sizes, count: u64) -> BenchResult<Self> {
         if count == 0 {
             return Err(BenchError::Options(
@@ -77,7 +76,7 @@ impl KeySpace {
         })
     }
 
-    /// Number of keys at the start.
+    /// The initial number of keys.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.count
@@ -89,7 +88,7 @@ impl KeySpace {
         &self.prefix
     }
 
-    /// The interval of this space's keys: exact where all have one size, else that of the prefix.
+    /// The key range of this space: exact if all keys have the same size, otherwise the range of the prefix.
     #[must_use]
     pub fn interval(&self) -> (Vec<u8>, Vec<u8>) {
         let mut first = Vec::new();
@@ -113,7 +112,7 @@ impl KeySpace {
         &self.sizes
     }
 
-    /// The end of the interval of all keys with the prefix.
+    /// The range end for the prefix.
     #[must_use]
     pub fn end(&self) -> Vec<u8> {
         prefix_end(&self.prefix)
@@ -159,13 +158,13 @@ impl KeySpace {
         }
     }
 
-    /// The number of a key that has not been used before.
+    /// Returns the index of a new, unused key.
     pub fn insert(&self) -> u64 {
         self.inserted.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// The end of the interval of keys that begin with `prefix` ("\0", all, for the empty prefix).
+/// The range end for all keys with `prefix`. For the empty prefix this is `\0`, which means unbounded.
 #[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
@@ -199,7 +198,7 @@ pub struct Zipfian {
 }
 
 impl Zipfian {
-    /// Ranks 0 to `count - 1`; `exponent` below 1 and above 0 (YCSB: 0.99).
+    /// A distribution over the ranks 0 to `count - 1`. `exponent` must be between 0 and 1, exclusive (YCSB uses 0.99).
     #[must_use]
     pub fn new(count: u64, exponent: f64) -> Self {
         let partial = |n: u64| {

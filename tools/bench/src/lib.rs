@@ -1,8 +1,8 @@
-//! `reeve-bench`: a load generator for any server of the etcd v3 API.
+//! `reeve-bench`: a load generator for any server that implements the etcd v3 API.
 //!
-//! A run is a [`plan`]: groups of [`worker`] threads, each an event loop with a [`worker::Driver`]
-//! that makes calls on its [`links`]. Workers count into a [`meter`]; the main thread ([`run`])
-//! merges what they send and samples the servers' processes beside it.
+//! A [`plan`] describes a run as groups of [`worker`] threads. Each is an event loop whose [`worker::Driver`] sends requests on its
+//! connections ([`links`]) and records latencies in a [`meter`]. The main thread ([`run`]) merges the workers' reports and samples
+//! the server processes.
 
 pub mod campaign;
 pub mod client;
@@ -13,6 +13,7 @@ pub mod compare;
 mod control_plane;
 #[cfg(test)]
 mod data_test;
+mod deprecated;
 pub mod environment;
 pub mod error;
 pub mod files;

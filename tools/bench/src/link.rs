@@ -11,23 +11,23 @@ use super::error::BenchResult;
 use super::http2::Connection;
 use super::target::Target;
 
-/// Where a link stands.
+/// The state of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// No socket. It is connected again at the given time, if any.
+    /// No socket. If `retry_at` is set, the worker reconnects at that time.
     Down { retry_at: Option<Nanos> },
-    /// Connecting or shaking hands, until the given time at most.
+    /// Connecting or performing the handshake, which must finish by `deadline`.
     Opening { deadline: Nanos },
     /// The server's SETTINGS arrived.
     Up,
 }
 
-/// What a read brought.
+/// The result of a socket read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadOutcome {
-    /// Bytes up to this length of the buffer; `more` may wait in the socket.
+    /// The buffer holds `length` bytes. If `more` is set, the socket may hold further data.
     Bytes { length: usize, more: bool },
-    /// Nothing for now.
+    /// No data is available.
     Nothing,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Link {
     /// An incomplete frame, kept for the next read.
     pub(super) carry: Vec<u8>,
     pub(super) dirty: bool,
-    /// Failed attempts in a row.
+    /// Number of consecutive failed connection attempts.
     pub(super) failures: u32,
     /// When the current attempt began.
     pub(super) opened_at: Nanos,
@@ -66,7 +66,7 @@ impl Link {
         }
     }
 
-    /// Begins to connect.
+    /// Starts a non-blocking connect.
     pub(super) fn open(
         &mut self,
         target: &Target,
@@ -106,7 +106,7 @@ impl Link {
         self.state = State::Down { retry_at: None };
     }
 
-    /// Writes what is pending; a socket that is full is continued when it turns writable.
+    /// Writes pending output. If the socket buffer is full, writing resumes when it becomes writable.
     pub(super) fn flush(&mut self) -> io::Result<()> {
         self.dirty = false;
         let Some(socket) = &mut self.socket else {
@@ -147,7 +147,7 @@ impl Link {
         Ok(())
     }
 
-    /// Reads behind the carried bytes, which are moved to the front of `buffer`.
+    /// Copies the incomplete frame from the last read to the start of `buffer`, and reads more data after it.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> io::Result<ReadOutcome> {
         let Some(socket) = &mut self.socket else {
             return Ok(ReadOutcome::Nothing);
@@ -176,7 +176,7 @@ impl Link {
         }
     }
 
-    /// Why the link cannot go on, in words.
+    /// Describes a connection error, including the endpoint.
     pub(super) fn reason(&self, target: &Target, error: &io::Error) -> String {
         format!(
             "{}: {}",
@@ -186,7 +186,7 @@ impl Link {
     }
 }
 
-/// Takes decrypted bytes, or reads from the socket until there are some.
+/// Returns buffered plaintext, or reads from the socket until some is available.
 fn read_tls(
     tls: &mut rustls::ClientConnection,
     socket: &mut TcpStream,

@@ -1,4 +1,4 @@
-//! The connections of one worker, as its driver sees them.
+//! A worker's connections ("links"), and the interface through which its driver sends requests.
 
 use mio::Registry;
 
@@ -9,7 +9,7 @@ use super::link::{Link, State};
 use super::method::Method;
 use super::target::Target;
 
-/// A connection of this worker, counted from 0.
+/// The index of a connection within its worker.
 pub type LinkId = usize;
 
 /// The connections of one worker.
@@ -20,19 +20,19 @@ pub struct Links {
     pub(super) target: Target,
     /// Links that failed while a driver was using them, for the worker to report.
     pub(super) failed: Vec<(LinkId, String)>,
-    /// The number of the token that calls carry, and since when they do.
+    /// The generation number of the auth token in use, and the time when it was adopted.
     pub(super) token_number: u64,
     pub(super) token_since: Nanos,
-    /// The token is void, and a new one has been asked for.
+    /// The token was rejected and a new one has been requested.
     pub(super) logging_in: bool,
-    /// A call has been answered with this token.
+    /// At least one request has succeeded with this token.
     pub(super) token_works: bool,
-    /// A driver has seen its token refused in a message of a stream.
+    /// A stream message reported that the token was rejected.
     pub(super) login_wanted: bool,
 }
 
 impl Links {
-    /// `count` links, spread over the endpoints from number `first` on.
+    /// Creates `count` links, assigned to the endpoints round-robin starting at index `first`.
     pub(super) fn new(target: Target, registry: Registry, first: usize, count: usize) -> Self {
         let endpoints = target.endpoints.len();
         let links = (0..count)
@@ -55,7 +55,7 @@ impl Links {
         }
     }
 
-    /// Number of links, up or not.
+    /// Number of links, whether connected or not.
     #[must_use]
     pub fn len(&self) -> usize {
         self.links.len()
@@ -74,13 +74,13 @@ impl Links {
         link.state == State::Up && !link.connection.is_going_away() && !self.logging_in
     }
 
-    /// A message on a stream said that the token is void: a new one is wanted.
+    /// Requests a new auth token because a stream message reported the current one as invalid.
     pub fn want_login(&mut self) {
         self.login_wanted = true;
     }
 
-    /// Whether a call that was sent at `sent`, and whose token was refused, is to be made again: a
-    /// newer token is there or is being asked for.
+    /// Whether a request sent at `sent` whose token was rejected should be retried, because a newer token is available or has been
+    /// requested.
     #[must_use]
     pub fn renews_token(&self, sent: Nanos) -> bool {
         self.logging_in || sent <= self.token_since
@@ -95,13 +95,13 @@ impl Links {
             .count()
     }
 
-    /// The endpoint (index) that a link goes to.
+    /// The index of the link's endpoint.
     #[must_use]
     pub fn endpoint(&self, link: LinkId) -> usize {
         self.links[link].endpoint
     }
 
-    /// When the link's present connection was begun.
+    /// When the link's current connection attempt started.
     #[must_use]
     pub fn opened_at(&self, link: LinkId) -> Nanos {
         self.links[link].opened_at
@@ -129,20 +129,20 @@ impl Links {
         self.touch(link).call(method, tag, false, encode);
     }
 
-    /// Sends a further message of a streaming call; false when the call is over.
+    /// Sends another message on a streaming call. Returns false if the call has ended.
     pub fn send(&mut self, link: LinkId, tag: u32, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         self.touch(link).send(tag, false, encode)
     }
 
-    /// Gives up a call; no further event comes of it.
+    /// Cancels a call. It produces no further events.
     pub fn cancel(&mut self, link: LinkId, tag: u32) {
         self.touch(link).cancel(tag);
     }
 
-    /// Begins to connect a link that is down.
+    /// Starts connecting a link that is down.
     ///
     /// # Errors
-    /// Only for settings no connection can be made with.
+    /// Only for invalid TLS settings. Connection failures are reported to the driver instead.
     pub fn open(&mut self, link: LinkId, now: Nanos) -> BenchResult<()> {
         let Self {
             links,

@@ -1,4 +1,4 @@
-//! Loading of key spaces before a workload that reads them.
+//! Populates key spaces before a workload that reads them.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -14,12 +14,12 @@ use super::servers::Servers;
 use super::sessions::mix::{Action, Entry, ReadOptions};
 use super::sizes::Values;
 
-/// Connections and clients that load.
+/// Number of connections and clients used for loading.
 const CONNECTIONS: usize = 4;
 const CLIENTS: usize = 400;
 
-/// Whether the store holds the keys of `space`, as far as a count and a look at three of them can
-/// tell: keys of another size under the same prefix are counted too.
+/// Whether the store appears to hold the keys of `space`. A count alone would include keys of another size under the same prefix,
+/// so three keys are also looked up.
 fn is_loaded(space: &KeySpace, servers: &Servers) -> BenchResult<bool> {
     let mut client = servers.client()?;
     let (first, end) = space.interval();
@@ -36,10 +36,10 @@ fn is_loaded(space: &KeySpace, servers: &Servers) -> BenchResult<bool> {
     Ok(true)
 }
 
-/// Puts every key of `space` whose store lacks some; gives whether it had to.
+/// Puts every key of `space` unless the store already has them. Returns whether it loaded them.
 ///
 /// # Errors
-/// [`BenchError`] when loading fails.
+/// [`BenchError`] if loading fails.
 pub fn load(
     space: &Arc<KeySpace>,
     values: &Arc<Values>,
@@ -61,7 +61,7 @@ pub fn load(
     options.compact_every = None;
     options.output.hdr_log = None;
     options.output.probe_dir = None;
-    // A sequence of its own: the workload's begins at the first key.
+    // Use a separate key space, so that the workload's sequence still starts at the first key.
     let prefix = String::from_utf8_lossy(space.prefix()).into_owned();
     let keys = Arc::new(KeySpace::new(
         &prefix,

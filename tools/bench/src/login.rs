@@ -1,5 +1,5 @@
-//! The login of a user. All connections of a run share its token, which is renewed when the server
-//! takes it no longer: because it expired, the server restarted, or users changed.
+//! Authentication. All connections of a run share one token, which is renewed when the server rejects it: after it expires, the
+//! server restarts, or users change.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,28 +11,28 @@ use super::error::{BenchError, BenchResult};
 use super::http2::Code;
 use super::target::Target;
 
-/// How long servers that cannot be reached are asked for a new token.
-const PATIENCE: Nanos = 5 * SECOND;
-/// Pause between two rounds of asking.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long to keep retrying a login while the servers are unavailable.
+const RENEWAL_TIMEOUT: Nanos = 5 * SECOND;
+/// Delay between login attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A token with its number: each login has the next one.
+/// An auth token and its generation number, which increases with each login.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     /// 1 for the first login.
     pub number: u64,
-    /// What calls carry.
+    /// The token as sent in requests.
     pub text: String,
 }
 
-/// A user's name, password and present token.
+/// A user's name, password and current token.
 pub struct Login {
     name: String,
     password: String,
     state: Mutex<State>,
     /// The number of the newest token, to be read without the lock.
     newest: AtomicU64,
-    /// Held while somebody logs in, so that no two do it at once.
+    /// Held during a login, so that only one thread logs in at a time.
     renewal: Mutex<()>,
 }
 
@@ -41,8 +41,8 @@ struct State {
     refused: Option<String>,
 }
 
-/// Whether the next attempt may succeed: no server answered, or it has no leader at present.
-fn may_pass(error: &BenchError) -> bool {
+/// Whether a login error is transient: no server was reachable, or the cluster has no leader.
+fn is_retryable(error: &BenchError) -> bool {
     match error {
         BenchError::Unreachable(_) => true,
         BenchError::Refused { status, .. } => status.code == Code::UNAVAILABLE,
@@ -50,14 +50,14 @@ fn may_pass(error: &BenchError) -> bool {
     }
 }
 
-/// What has become of a renewal.
+/// The state of a token renewal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Renewal {
     /// No newer token yet.
     UnderWay,
-    /// There is one.
+    /// A newer token is available.
     Done(Token),
-    /// The login was refused, or no server could be reached.
+    /// The login was rejected, or no server could be reached.
     Refused(String),
 }
 
@@ -93,7 +93,7 @@ impl Login {
         self.state().token.clone()
     }
 
-    /// What has come after token number `seen`.
+    /// The state of the renewal that replaces token number `seen`.
     #[must_use]
     pub fn since(&self, seen: u64) -> Renewal {
         let state = self.state();
@@ -110,12 +110,11 @@ impl Login {
         self.newest.load(Ordering::Acquire)
     }
 
-    /// Logs in again at one of `target`'s servers, unless somebody has done so since token number
-    /// `seen`.
+    /// Logs in again at one of `target`'s servers, unless another thread has already replaced token number `seen`.
     ///
     /// # Errors
-    /// [`BenchError::Refused`] when the server no longer knows user or password,
-    /// [`BenchError::Unreachable`] when no server answers for five seconds.
+    /// [`BenchError::Refused`] if the user or password is no longer valid, or [`BenchError::Unreachable`] if no server responds for
+    /// 5 s.
     pub fn renew(&self, target: &Target, seen: u64) -> BenchResult<Token> {
         let _alone = self
             .renewal
@@ -128,9 +127,9 @@ impl Login {
         }
         let began = now();
         let outcome = loop {
-            match self.ask(target) {
-                Err(error) if may_pass(&error) && now() - began < PATIENCE => {
-                    std::thread::sleep(PAUSE);
+            match self.authenticate(target) {
+                Err(error) if is_retryable(&error) && now() - began < RENEWAL_TIMEOUT => {
+                    std::thread::sleep(RETRY_DELAY);
                 }
                 other => break other,
             }
@@ -152,9 +151,9 @@ impl Login {
         }
     }
 
-    /// Asks each server in turn until one gives a token.
-    fn ask(&self, target: &Target) -> BenchResult<String> {
-        // A void token on the call itself would be refused.
+    /// Tries each endpoint in turn until one returns a token.
+    fn authenticate(&self, target: &Target) -> BenchResult<String> {
+        // Send no token: the server would reject an invalid one even on this request.
         let mut plain = target.clone();
         plain.login = None;
         let mut last = BenchError::Unreachable("no endpoint".into());
@@ -163,14 +162,14 @@ impl Login {
             let asked = Client::connect(&plain, endpoint, timeout)
                 .and_then(|mut client| client.authenticate(&self.name, &self.password));
             match asked {
-                Err(error) if may_pass(&error) => last = error,
+                Err(error) if is_retryable(&error) => last = error,
                 other => return other,
             }
         }
         Err(last)
     }
 
-    /// The same as [`Login::renew`] on a thread of its own; [`Login::since`] tells the outcome.
+    /// Runs [`Login::renew`] on a new thread. Poll [`Login::since`] for the outcome.
     pub fn begin_renewal(self: &Arc<Self>, target: &Target, seen: u64) {
         let (login, target) = (Arc::clone(self), target.clone());
         std::thread::spawn(move || login.renew(&target, seen));

@@ -1,4 +1,4 @@
-//! The load generator.
+//! Entry point of `reeve-bench`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! Counting: latencies per operation and interval, errors by text.
+//! Records one worker's latencies per operation and interval, and counts its errors by message.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -30,39 +30,38 @@ pub fn record(histogram: &mut Histogram<u64>, value: Nanos) {
     );
 }
 
-/// The times of a run, shared by all its workers.
+/// The timeline of a run, shared by all its workers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Schedule {
     /// When the load begins.
     pub start: Nanos,
     /// When measuring begins: completions before it are warm-up.
     pub measure: Nanos,
-    /// When the load and measuring end; `Nanos::MAX` for runs by count.
+    /// When the load and the measurement end; `Nanos::MAX` for a run with `--total`.
     pub end: Nanos,
-    /// Completions are counted until then: the end, or later in an open loop, where a request
-    /// that was due in time counts however late it is answered.
+    /// Completions are recorded until this time. It is later than `end` in an open loop, so that late responses to requests
+    /// scheduled before `end` are included.
     pub accept_until: Nanos,
     /// Length of an interval of the time series.
     pub interval: Nanos,
 }
 
-/// What one worker saw in one interval.
+/// One worker's measurements for one interval.
 #[derive(Debug, Clone)]
 pub struct Interval {
-    /// Which, counted from the start of measuring.
+    /// Index of the interval, counted from the start of the measurement.
     pub index: u64,
     /// Latencies in nanoseconds per operation; `None` where nothing completed.
     pub latencies: Vec<Option<Histogram<u64>>>,
-    /// Completions per operation before the end of the measured time; later ones have a latency that
-    /// counts, but are no part of the rate.
+    /// Completions per operation within the measurement period. Later ones count toward latency but not toward the rate.
     pub in_time: Vec<u64>,
     /// Failures per operation.
     pub failures: Vec<u64>,
-    /// How late requests left the generator, in nanoseconds (open loop).
+    /// Delay between the scheduled and actual send times in an open loop, in nanoseconds.
     pub lateness: Option<Histogram<u64>>,
-    /// Longest time without any completion that ended in this interval.
+    /// Longest gap between completions that ended in this interval.
     pub stall: Nanos,
-    /// The same per operation.
+    /// The longest such gap for each operation.
     pub silences: Vec<Nanos>,
 }
 
@@ -93,31 +92,31 @@ pub enum Report {
     Interval(Interval),
     /// The worker has finished.
     Finished {
-        /// How.
+        /// The worker's final state.
         finish: Finish,
-        /// Its thread's share of the measured time.
+        /// The thread's CPU usage during the measurement period.
         usage: ThreadUsage,
     },
 }
 
-/// Counts for one worker.
+/// Records the measurements of one worker.
 pub struct Meter {
     schedule: Schedule,
     current: Interval,
     current_ends: Nanos,
-    /// `None` where a time without completions means nothing (watchers).
+    /// `None` if gaps between completions are not stalls, as for watchers.
     last_completion: Option<Nanos>,
-    /// The same per operation, from its first completion on: others may belong to other workers.
+    /// The last completion of each operation. `None` until the first, because an operation may belong to other workers.
     last_completions: Vec<Option<Nanos>>,
     sender: Sender<Report>,
     errors: BTreeMap<String, u64>,
 }
 
-/// Distinct error texts kept; the rest is counted together.
+/// Maximum number of distinct error messages. Further ones are counted as "other errors".
 const ERROR_TEXTS: usize = 50;
 
 impl Meter {
-    /// A meter of `operations` operations.
+    /// Creates a meter for `operations` operation types.
     #[must_use]
     pub fn new(schedule: Schedule, operations: usize, sender: Sender<Report>) -> Self {
         Self {
@@ -131,20 +130,20 @@ impl Meter {
         }
     }
 
-    /// The same without counting times that pass without a completion.
+    /// Disables the tracking of gaps between completions.
     #[must_use]
     pub fn without_stalls(mut self) -> Self {
         self.last_completion = None;
         self
     }
 
-    /// The times of the run.
+    /// The timeline of the run.
     #[must_use]
     pub fn schedule(&self) -> Schedule {
         self.schedule
     }
 
-    /// Counts a completion at `now` of an operation that was begun (or meant to begin) at `from`.
+    /// Records that an operation started (or scheduled) at `from` completed at `now`.
     pub fn completed(&mut self, operation: usize, from: Nanos, now: Nanos) {
         if now < self.schedule.measure || now >= self.schedule.accept_until {
             return;
@@ -165,7 +164,7 @@ impl Meter {
         record(slot, now.saturating_sub(from));
     }
 
-    /// Counts a failure at `now` with its text.
+    /// Records a failure at `now` with its error message.
     pub fn failed(&mut self, operation: usize, text: &str, now: Nanos) {
         if now < self.schedule.measure || now >= self.schedule.accept_until {
             return;
@@ -181,7 +180,7 @@ impl Meter {
             .or_default() += 1;
     }
 
-    /// Counts how late a request was sent.
+    /// Records how late a request was sent.
     pub fn late(&mut self, lateness: Nanos, now: Nanos) {
         if now >= self.schedule.measure && now < self.schedule.end {
             let slot = self.current.lateness.get_or_insert_with(histogram);
@@ -189,14 +188,14 @@ impl Meter {
         }
     }
 
-    /// Sends intervals that are over, for turns in which nothing completes.
+    /// Reports the current interval if it has ended. Needed for turns in which nothing completes.
     pub fn tick(&mut self, now: Nanos) {
         if now >= self.current_ends {
             self.advance(now);
         }
     }
 
-    /// Sends the last interval and gives the errors.
+    /// Reports the last interval and returns the error counts.
     pub fn finish(mut self, now: Nanos) -> BTreeMap<String, u64> {
         let until = now.min(self.schedule.end);
         if let Some(last) = self.last_completion {
@@ -238,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_operation_has_its_own_silence() {
+    fn longest_gap_is_tracked_per_operation() {
         let schedule = Schedule {
             start: 0,
             measure: 100,
@@ -255,7 +254,7 @@ mod tests {
         let Ok(Report::Interval(seen)) = reports.recv() else {
             unreachable!("the last interval is sent at the end")
         };
-        // The third operation is another worker's.
+        // The third operation belongs to another worker.
         assert_eq!((seen.stall, seen.silences), (340, vec![590, 450, 0]));
     }
 }

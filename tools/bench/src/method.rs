@@ -10,7 +10,7 @@ macro_rules! methods {
         }
 
         impl Method {
-            /// All of them.
+            /// All methods.
             pub const ALL: [Self; Self::COUNT] = [$(Self::$name),*];
 
             /// Number of methods.

@@ -9,13 +9,13 @@ use std::time::Duration;
 use super::result::MetricChange;
 use super::target::{Endpoint, Target};
 
-/// Metric values by name; those with labels are summed over them.
+/// Metric values by name, summed over all label values.
 pub type Metrics = BTreeMap<String, f64>;
 
-/// Largest answer read.
-const LARGEST: u64 = 8 << 20;
+/// Maximum size of the HTTP response.
+const MAX_BYTES: u64 = 8 << 20;
 
-/// Reads the metrics of `endpoint`; `None` if it serves none there.
+/// Scrapes the metrics of `endpoint`, or returns `None` if it serves none.
 #[must_use]
 pub fn scrape(target: &Target, endpoint: &Endpoint) -> Option<Metrics> {
     let text = fetch(target, endpoint).ok()?;
@@ -23,7 +23,7 @@ pub fn scrape(target: &Target, endpoint: &Endpoint) -> Option<Metrics> {
     head.lines().next()?.contains(" 200 ").then(|| parse(body))
 }
 
-/// HTTP/1.0, so that the answer ends with the connection and is not chunked.
+/// Uses HTTP/1.0, so that the response is not chunked and ends when the connection closes.
 fn fetch(target: &Target, endpoint: &Endpoint) -> io::Result<String> {
     let timeout = Duration::from_secs(2);
     let mut socket = TcpStream::connect_timeout(&endpoint.address, target.dial_timeout)?;
@@ -37,7 +37,7 @@ fn fetch(target: &Target, endpoint: &Endpoint) -> io::Result<String> {
     match target.tls.as_ref().filter(|_| endpoint.secure) {
         None => {
             socket.write_all(request.as_bytes())?;
-            socket.take(LARGEST).read_to_string(&mut text)?;
+            socket.take(MAX_BYTES).read_to_string(&mut text)?;
         }
         Some(config) => {
             let mut config = (**config).clone();
@@ -48,13 +48,13 @@ fn fetch(target: &Target, endpoint: &Endpoint) -> io::Result<String> {
                 rustls::ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
             let mut stream = rustls::StreamOwned::new(session, socket);
             stream.write_all(request.as_bytes())?;
-            stream.take(LARGEST).read_to_string(&mut text)?;
+            stream.take(MAX_BYTES).read_to_string(&mut text)?;
         }
     }
     Ok(text)
 }
 
-/// Reads the Prometheus text format: names starting with etcd_, reeve_ or process_, no buckets.
+/// Parses the Prometheus text format. Keeps metrics that start with `etcd_`, `reeve_` or `process_`, except histogram buckets.
 fn parse(body: &str) -> Metrics {
     let mut metrics = Metrics::new();
     for line in body.lines().filter(|line| !line.starts_with('#')) {

@@ -1,4 +1,4 @@
-//! Mixes of operations as TOML: the format of mix files, and of the built-in mixes.
+//! The TOML format that describes a mix of operations, used by mix files and the built-in workloads.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use super::keys::{KeySpace, Order, prefix_end};
 use super::options::{DataOptions, Ycsb};
 use super::sessions::mix::{Action, Entry, ReadOptions};
 use super::sizes::{Sizes, Values};
-use super::watchers::{QUIET, WatchPlan};
+use super::watchers::{QUIET_PERIOD, WatchPlan};
 
-/// A mix file. What an operation leaves out is taken from the command line.
+/// A mix file. Settings that an operation omits come from the command line.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct MixFile {
     /// Operations with their weights.
     pub operation: Vec<OperationEntry>,
-    /// Watchers that run beside them.
+    /// Watchers that run alongside the operations.
     #[serde(default)]
     pub watch: Vec<WatchEntry>,
 }
@@ -30,11 +30,11 @@ pub struct OperationEntry {
     /// put, insert, get, range, scan, pages, delete, txn-put, txn-get, cas, read-modify-write,
     /// lease-grant, lease-put.
     pub action: String,
-    /// Name in the results; the action if left out.
+    /// Name in the results; defaults to the action.
     pub name: Option<String>,
-    /// How often, relative to the others; 1 if left out.
+    /// Relative frequency; defaults to 1.
     pub weight: Option<f64>,
-    /// What the keys begin with.
+    /// Prefix of the keys.
     pub key_prefix: Option<String>,
     /// Number of keys.
     pub key_space_size: Option<u64>,
@@ -44,15 +44,15 @@ pub struct OperationEntry {
     pub val_size: Option<String>,
     /// sequential, uniform, zipfian or latest.
     pub key_order: Option<String>,
-    /// l or s.
+    /// `l` (linearizable) or `s` (serializable).
     pub consistency: Option<String>,
-    /// Keys that a range, scan or page returns at most.
+    /// Maximum number of keys that a range, scan or page returns.
     pub limit: i64,
-    /// Leave values out.
+    /// Omit the values.
     pub keys_only: bool,
-    /// Only count.
+    /// Return only the count.
     pub count_only: bool,
-    /// Pages: all at the revision of the first.
+    /// Read all pages at the revision of the first page.
     pub pinned: bool,
     /// Keys per transaction.
     pub txn_ops: Option<usize>,
@@ -60,25 +60,25 @@ pub struct OperationEntry {
     pub ttl: Option<i64>,
 }
 
-/// Watchers beside a mix.
+/// Watchers that run alongside a mix.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct WatchEntry {
-    /// Watch all keys that begin so.
+    /// The prefix to watch.
     pub key_prefix: String,
-    /// Watchers.
+    /// Number of watchers.
     pub watchers: usize,
 }
 
 /// A mix ready to run.
 pub struct Mix {
-    /// Names of the operations, in the order of their numbers.
+    /// Names of the operations, by index.
     pub names: Vec<String>,
     /// The operations.
     pub entries: Vec<Entry>,
     /// Watchers, with the name of their operation appended to `names`.
     pub watch: Option<WatchPlan>,
-    /// Key spaces that must hold their keys before the run, with the values to load.
+    /// Key spaces to populate before the run, with their values.
     pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
 }
 
@@ -99,10 +99,10 @@ pub fn ycsb(workload: Ycsb) -> &'static str {
 pub const KUBERNETES: &str = include_str!("mixes/kubernetes.toml");
 
 impl MixFile {
-    /// Reads a mix file's text.
+    /// Parses a mix file.
     ///
     /// # Errors
-    /// [`BenchError::Options`] with the place of the first mistake.
+    /// [`BenchError::Options`] with the position of the first error.
     pub fn parse(name: &str, text: &str) -> BenchResult<Self> {
         let file: Self = toml::from_str(text)
             .map_err(|error| BenchError::Options(format!("mix {name}: {error}")))?;
@@ -114,7 +114,7 @@ impl MixFile {
         Ok(file)
     }
 
-    /// Resolves the mix, with `data` for what it leaves out.
+    /// Builds the mix, taking omitted settings from `data`.
     ///
     /// # Errors
     /// [`BenchError::Options`] for values out of range.
@@ -174,12 +174,12 @@ impl MixFile {
             watchers: intervals.len(),
             intervals,
             expiries: false,
-            quiet: QUIET,
+            quiet: QUIET_PERIOD,
         })
     }
 }
 
-/// Shares key spaces and value pools between operations that mean the same ones.
+/// Shares key spaces and value pools between operations with equal settings.
 struct Builder<'a> {
     data: &'a DataOptions,
     spaces: HashMap<(String, u64), Arc<KeySpace>>,
@@ -208,7 +208,7 @@ impl Builder<'_> {
         let exponent = self.data.zipf_exponent;
         if !(exponent > 0.0 && exponent < 1.0) {
             return Err(BenchError::Options(
-                "--zipf-exponent must lie between 0 and 1".into(),
+                "--zipf-exponent must be between 0 and 1".into(),
             ));
         }
         Ok(Entry {

@@ -1,9 +1,9 @@
-//! The servers' processes over the measured time.
+//! Samples the resource usage of the server processes during the measurement period.
 
 use super::process::ProcessSample;
 use super::result::ServerCost;
 
-/// One process.
+/// The samples of one process.
 struct Observed {
     pid: u32,
     command: String,
@@ -13,11 +13,11 @@ struct Observed {
     ended: bool,
 }
 
-/// A process that ends keeps what was last seen of it.
+/// The sampled processes. A process that exits keeps its last sample.
 pub(super) struct ObservedServers(Vec<Observed>);
 
 impl ObservedServers {
-    /// Of processes and the names of their commands.
+    /// Takes the ID and command name of each process.
     pub(super) fn new(processes: &[(u32, String)]) -> Self {
         let observed = processes.iter().map(|(pid, command)| Observed {
             pid: *pid,
@@ -30,7 +30,7 @@ impl ObservedServers {
         Self(observed.collect())
     }
 
-    /// Takes a sample of each; the first is what costs count from.
+    /// Samples every process. The first sample is the baseline.
     pub(super) fn sample(&mut self) {
         for process in self.0.iter_mut().filter(|process| !process.ended) {
             let Some(sample) = ProcessSample::read(process.pid) else {
@@ -43,7 +43,7 @@ impl ObservedServers {
         }
     }
 
-    /// What each cost, for `completed` requests.
+    /// The resource usage of each process, given the number of `completed` requests.
     pub(super) fn costs(&self, completed: u64) -> Vec<ServerCost> {
         self.0
             .iter()
@@ -56,7 +56,7 @@ impl Observed {
     fn cost(&self, completed: u64) -> Option<ServerCost> {
         let (before, latest) = (self.before?, self.latest?);
         let cpu_seconds = (latest.cpu_seconds - before.cpu_seconds).max(0.0);
-        // What completed after its end cost another process.
+        // If the process exited, it did not serve all requests, so its CPU time per request is unknown.
         let divided = if self.ended { 0 } else { completed };
         Some(ServerCost {
             pid: self.pid,

@@ -1,5 +1,5 @@
-//! The driver of request-and-answer workloads: a set of logical clients, each with one operation
-//! under way, in a closed or an open loop.
+//! The driver for request-response workloads: a set of logical clients, each with one operation in flight, in a closed or an open
+//! loop.
 
 use std::collections::VecDeque;
 use std::iter;
@@ -15,16 +15,16 @@ use super::pacing::Arrivals;
 use super::session::{Caller, Next, STREAM_TAG, Session};
 use super::worker::{Driver, Finish, Turn};
 
-/// How often overdue requests are looked for.
-const SCAN: Nanos = SECOND / 10;
-/// How long requests under way are waited for after the end.
-const DRAIN: Nanos = 2 * SECOND;
+/// Interval between checks for timed-out requests.
+const TIMEOUT_CHECK_INTERVAL: Nanos = SECOND / 10;
+/// How long to wait for in-flight requests after the run ends.
+const DRAIN_TIMEOUT: Nanos = 2 * SECOND;
 /// A run ends when every connection has been down for this long.
-const GIVE_UP: Nanos = 5 * SECOND;
+const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 /// A run ends when this many requests of one operation failed and none succeeded.
-const HOPELESS: u64 = 1_000;
+const MAX_INITIAL_FAILURES: u64 = 1_000;
 
-/// How a worker's share of the load is bounded and paced.
+/// The limits and pacing of one worker's share of the load.
 pub struct Load {
     /// Logical clients of this worker.
     pub clients: usize,
@@ -32,13 +32,13 @@ pub struct Load {
     pub total: Option<u64>,
     /// Arrival times for an open loop; `None` for a closed one.
     pub arrivals: Option<Arrivals>,
-    /// Longest a request may take.
+    /// Request timeout.
     pub timeout: Nanos,
-    /// Operations of the whole run, for the meter.
+    /// Number of operation types in the run.
     pub operations: usize,
     /// Set when the user ends the run.
     pub stop: Arc<AtomicBool>,
-    /// Where counts go.
+    /// Channel to the collector.
     pub sender: Sender<Report>,
 }
 
@@ -46,9 +46,9 @@ pub struct Load {
 enum Activity {
     Idle,
     Busy,
-    /// Wants to go on, but its connection is down.
+    /// Waiting for its connection to come back up.
     Parked,
-    /// Its request was refused for a void token, and is to be made again after a new login.
+    /// Its auth token was rejected. The request is retried after the next login.
     Postponed,
 }
 
@@ -59,7 +59,7 @@ struct Client {
     /// When the operation began, or was due in an open loop.
     since: Nanos,
     sent: Nanos,
-    /// It counts among the total of operations.
+    /// Whether the operation counts toward `--total`.
     counted: bool,
 }
 
@@ -72,14 +72,14 @@ pub struct OperationDriver<S> {
     idle: Vec<u32>,
     overdue: VecDeque<Nanos>,
     links: usize,
-    under_way: usize,
-    /// Clients whose request is to be made again, and how many such requests there were so far.
+    in_flight: usize,
+    /// Number of clients waiting to retry, and the total number of retries.
     postponed: usize,
-    made_again: u64,
-    /// Answers in an open loop that came when none was counted any more.
+    retried: u64,
+    /// Open-loop responses that arrived too late to be recorded.
     too_late: u64,
-    /// What the session had counted when measuring began.
-    uncounted: Option<Vec<(String, u64)>>,
+    /// The session's counters at the start of the measurement, subtracted from the final ones.
+    warm_up_counters: Option<Vec<(String, u64)>>,
     /// Successes and failures of each operation.
     outcomes: Vec<(u64, u64)>,
     next_scan: Nanos,
@@ -105,11 +105,11 @@ impl<S: Session> OperationDriver<S> {
             idle: (0..load.clients as u32).rev().collect(),
             overdue: VecDeque::new(),
             links,
-            under_way: 0,
+            in_flight: 0,
             postponed: 0,
-            made_again: 0,
+            retried: 0,
             too_late: 0,
-            uncounted: None,
+            warm_up_counters: None,
             outcomes: vec![(0, 0); load.operations],
             next_scan: 0,
             down_since: None,
@@ -156,7 +156,7 @@ impl<S: Session> OperationDriver<S> {
             sent: now,
             counted,
         };
-        self.under_way += 1;
+        self.in_flight += 1;
         if let Some(left) = self.load.total.as_mut().filter(|_| counted) {
             *left = left.saturating_sub(1);
         }
@@ -165,15 +165,15 @@ impl<S: Session> OperationDriver<S> {
         }
     }
 
-    /// A client is free: it goes on at once, or waits for the next arrival.
-    fn go_on(&mut self, links: &mut Links, client: u32, now: Nanos) {
+    /// Handles a client that has become free: it starts its next operation or waits for the next arrival.
+    fn continue_client(&mut self, links: &mut Links, client: u32, now: Nanos) {
         self.clients[client as usize].activity = Activity::Idle;
         if self.load.arrivals.is_none() {
             if self.may_begin(now) {
                 self.begin(links, client, now, now);
             }
         } else if self.load.total == Some(0) {
-            // What is overdue besides was never wanted.
+            // The total has been reached, so the remaining overdue arrivals are dropped.
             self.overdue.clear();
             self.idle.push(client);
         } else if let Some(since) = self.overdue.pop_front() {
@@ -183,12 +183,11 @@ impl<S: Session> OperationDriver<S> {
         }
     }
 
-    /// The token of a client's request was refused: the operation is begun again when there is a
-    /// new one, and its latency counts from the first beginning.
+    /// Postpones an operation whose token was rejected until a new token is available. Its latency counts from the first attempt.
     fn postpone(&mut self, links: &mut Links, client: u32, now: Nanos) {
-        self.under_way -= 1;
+        self.in_flight -= 1;
         self.session.reset(client);
-        self.made_again += 1;
+        self.retried += 1;
         self.postponed += 1;
         let slot = &mut self.clients[client as usize];
         slot.activity = Activity::Postponed;
@@ -205,26 +204,25 @@ impl<S: Session> OperationDriver<S> {
         let slot = &mut self.clients[client as usize];
         slot.activity = Activity::Idle;
         let since = slot.since;
-        // Another client may have taken what was left of a total; the end of an open loop does not
-        // keep what was due before it.
+        // Another client may have used up the total. In an open loop, a request that was due before the end is still sent after it.
         let due = self.load.arrivals.is_some() && self.load.total != Some(0);
         if due || self.may_begin(now) {
             self.begin(links, client, since, now);
         }
     }
 
-    /// The clients of a connection that wait for it go on.
+    /// Resumes the clients that are waiting for `link`.
     fn resume(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
         for client in (link as u32..self.clients.len() as u32).step_by(self.links) {
             match self.clients[client as usize].activity {
-                Activity::Parked => self.go_on(links, client, now),
+                Activity::Parked => self.continue_client(links, client, now),
                 Activity::Postponed if links.usable(link) => self.begin_again(links, client, now),
                 _ => {}
             }
         }
     }
 
-    /// Sends what is due in an open loop.
+    /// Sends the open-loop requests that are due, and returns the time of the next arrival.
     fn send_due(&mut self, links: &mut Links, now: Nanos) -> Nanos {
         let Some(schedule) = self.schedule() else {
             return now;
@@ -242,7 +240,7 @@ impl<S: Session> OperationDriver<S> {
                 return Nanos::MAX;
             };
             let Some(due) = arrivals.next_before(stop_at + 1) else {
-                // One that never comes is nothing to wake up for.
+                // Do not wake up for an arrival after the end of the run.
                 let next = arrivals.peek();
                 return if next < schedule.end {
                     next
@@ -261,8 +259,8 @@ impl<S: Session> OperationDriver<S> {
         let operation = self.clients[client as usize].operation as usize;
         let (succeeded, failed) = &mut self.outcomes[operation];
         *failed += 1;
-        // A method that the server does not know will not be known the next time.
-        let hopeless = *failed >= HOPELESS || code == Code::UNIMPLEMENTED;
+        // Retrying an unimplemented method cannot succeed.
+        let hopeless = *failed >= MAX_INITIAL_FAILURES || code == Code::UNIMPLEMENTED;
         if *succeeded == 0 && hopeless {
             self.failure
                 .get_or_insert_with(|| format!("every request fails: {text}"));
@@ -272,29 +270,29 @@ impl<S: Session> OperationDriver<S> {
         }
     }
 
-    /// Fails requests that took longer than allowed.
+    /// Fails timed-out requests, and ends the run if every connection has been down for too long.
     fn scan(&mut self, links: &mut Links, now: Nanos) {
-        self.next_scan = now + SCAN;
+        self.next_scan = now + TIMEOUT_CHECK_INTERVAL;
         for client in 0..self.clients.len() as u32 {
             let Client { activity, sent, .. } = self.clients[client as usize];
             if activity == Activity::Busy && now.saturating_sub(sent) > self.load.timeout {
                 links.cancel(self.link_of(client), client);
-                self.under_way -= 1;
+                self.in_flight -= 1;
                 self.session.reset(client);
                 self.count_failure(
                     client,
-                    "no answer within --timeout",
+                    "no response within --timeout",
                     Code::DEADLINE_EXCEEDED,
                     now,
                 );
-                self.go_on(links, client, now);
+                self.continue_client(links, client, now);
             }
         }
         let any_usable = links.logging_in || (0..links.len()).any(|link| links.usable(link));
         match self.down_since {
             _ if any_usable => self.down_since = None,
             None => self.down_since = Some(now),
-            Some(since) if now - since > GIVE_UP => {
+            Some(since) if now - since > OUTAGE_TIMEOUT => {
                 let reason = format!(
                     "every connection has been down for 5 s: {}",
                     self.last_reason
@@ -308,27 +306,27 @@ impl<S: Session> OperationDriver<S> {
         }
     }
 
-    /// Fails what the clients of a connection have under way.
+    /// Fails all in-flight requests of a connection.
     fn fail_link(&mut self, links: &mut Links, link: LinkId, text: &str, code: Code, now: Nanos) {
         for client in (link as u32..self.clients.len() as u32).step_by(self.links) {
             if self.clients[client as usize].activity == Activity::Busy {
-                self.under_way -= 1;
+                self.in_flight -= 1;
                 self.session.reset(client);
                 self.count_failure(client, text, code, now);
-                self.go_on(links, client, now);
+                self.continue_client(links, client, now);
             }
         }
     }
 
-    /// What has been counted besides latencies, from the beginning on.
+    /// All counters since the start of the run, including the warm-up.
     fn counted_so_far(&self) -> Vec<(String, u64)> {
         let mut counters = self.session.counters();
         let text = "requests made again after a new login";
-        counters.push((text.to_owned(), self.made_again));
+        counters.push((text.to_owned(), self.retried));
         counters
     }
 
-    /// Requests of an open loop that are due and not under way.
+    /// Number of open-loop requests that are due but not in flight.
     fn unsent(&self) -> usize {
         let postponed = match self.load.arrivals {
             Some(_) => self.postponed,
@@ -337,14 +335,15 @@ impl<S: Session> OperationDriver<S> {
         self.overdue.len() + postponed
     }
 
-    /// Whether an open loop has taken all its arrivals. A generator that was held up finds some left after the end.
+    /// Whether an open loop has consumed all its arrivals. If the load generator was suspended, some remain after the end.
     fn has_all_arrived(&self, end: Nanos) -> bool {
         let arrivals = self.load.arrivals.as_ref();
         arrivals.is_none_or(|arrivals| arrivals.peek() >= end)
     }
 
-    /// Takes the arrivals that a run which was held up beyond all its time has left; gives how many.
-    fn untaken(&mut self, now: Nanos) -> u64 {
+    /// Consumes the arrivals that remain because the load generator was suspended past the end of the run, and returns their
+    /// number.
+    fn drain_arrivals(&mut self, now: Nanos) -> u64 {
         let end = self.schedule().map(|schedule| schedule.end);
         match (&mut self.load.arrivals, end.filter(|end| now >= *end)) {
             (Some(arrivals), Some(end)) => {
@@ -362,11 +361,11 @@ impl<S: Session> OperationDriver<S> {
             return true;
         }
         let waits = match self.load.total {
-            Some(left) => left == 0 && self.under_way == 0,
+            Some(left) => left == 0 && self.in_flight == 0,
             None => {
                 now >= schedule.end
                     && self.has_all_arrived(schedule.end)
-                    && self.under_way == 0
+                    && self.in_flight == 0
                     && self.unsent() == 0
             }
         };
@@ -375,7 +374,7 @@ impl<S: Session> OperationDriver<S> {
                 >= schedule
                     .accept_until
                     .max(schedule.end)
-                    .saturating_add(DRAIN)
+                    .saturating_add(DRAIN_TIMEOUT)
     }
 }
 
@@ -419,7 +418,7 @@ impl<S: Session> Driver for OperationDriver<S> {
             self.postpone(links, tag, now);
             return;
         }
-        self.under_way -= 1;
+        self.in_flight -= 1;
         if next == Next::Done {
             self.outcomes[operation as usize].0 += 1;
             if let Some(meter) = &mut self.meter {
@@ -430,7 +429,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         } else {
             self.session.reset(tag);
             let text = if status.is_ok() {
-                "the answer was not what the operation needs".to_owned()
+                "unexpected response".to_owned()
             } else {
                 status.to_string()
             };
@@ -439,7 +438,7 @@ impl<S: Session> Driver for OperationDriver<S> {
                 self.last_reason = text;
             }
         }
-        self.go_on(links, tag, now);
+        self.continue_client(links, tag, now);
     }
 
     fn lost(&mut self, links: &mut Links, link: LinkId, _: &[u32], reason: &str, now: Nanos) {
@@ -458,7 +457,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         if let Some(arrivals) = &mut self.load.arrivals {
             arrivals.start(schedule.start);
         }
-        self.next_scan = schedule.start + SCAN;
+        self.next_scan = schedule.start + TIMEOUT_CHECK_INTERVAL;
     }
 
     fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
@@ -473,11 +472,11 @@ impl<S: Session> Driver for OperationDriver<S> {
         }
         if self.load.arrivals.is_none() && !self.idle.is_empty() {
             for client in std::mem::take(&mut self.idle).into_iter().rev() {
-                self.go_on(links, client, now);
+                self.continue_client(links, client, now);
             }
         }
-        if self.uncounted.is_none() && now >= schedule.measure {
-            self.uncounted = Some(self.counted_so_far());
+        if self.warm_up_counters.is_none() && now >= schedule.measure {
+            self.warm_up_counters = Some(self.counted_so_far());
         }
         let next_arrival = self.send_due(links, now);
         if now >= self.next_scan {
@@ -493,14 +492,14 @@ impl<S: Session> Driver for OperationDriver<S> {
 
     fn finish(&mut self, now: Nanos) -> Finish {
         let mut counters = self.counted_so_far();
-        for (name, before) in self.uncounted.take().unwrap_or_default() {
+        for (name, before) in self.warm_up_counters.take().unwrap_or_default() {
             if let Some((_, count)) = counters.iter_mut().find(|(known, _)| *known == name) {
                 *count -= before;
             }
         }
         counters.retain(|(_, count)| *count > 0);
-        let unanswered = self.under_way as u64 * u64::from(self.load.arrivals.is_some());
-        let unsent = self.unsent() as u64 + unanswered + self.too_late + self.untaken(now);
+        let unanswered = self.in_flight as u64 * u64::from(self.load.arrivals.is_some());
+        let unsent = self.unsent() as u64 + unanswered + self.too_late + self.drain_arrivals(now);
         if unsent > 0 {
             counters.push((
                 "requests that were due but not answered by the end".into(),

@@ -1,4 +1,4 @@
-//! The command line. Options bear the names of etcd's `benchmark` where it has them.
+//! The command line. Options have the same names as in etcd's `benchmark` where it has an equivalent.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::sizes::Sizes;
 #[derive(Debug, Parser)]
 #[command(name = "reeve-bench", version, max_term_width = 100)]
 pub struct Cli {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -43,7 +43,7 @@ pub enum Workload {
     Put(RunOptions),
     /// Read single keys
     Get {
-        /// How reads are answered.
+        /// Read consistency.
         #[command(flatten)]
         read: ConsistencyOptions,
         /// Run options.
@@ -52,10 +52,10 @@ pub enum Workload {
     },
     /// Read a fixed key range
     Range {
-        /// How reads are answered.
+        /// Read consistency.
         #[command(flatten)]
         read: ConsistencyOptions,
-        /// What is read.
+        /// The range to read.
         #[command(flatten)]
         range: RangeOptions,
         /// Run options.
@@ -64,7 +64,7 @@ pub enum Workload {
     },
     /// Read the key space page by page
     Pages {
-        /// How reads are answered.
+        /// Read consistency.
         #[command(flatten)]
         read: ConsistencyOptions,
         /// Keys per page
@@ -93,7 +93,7 @@ pub enum Workload {
     },
     /// Transactions that read and transactions that put
     TxnMixed {
-        /// How reads are answered.
+        /// Read consistency.
         #[command(flatten)]
         read: ConsistencyOptions,
         /// Reads per write
@@ -201,7 +201,7 @@ pub enum Ycsb {
     F,
 }
 
-/// How reads are answered.
+/// Read consistency.
 #[derive(Debug, Clone, Args)]
 pub struct ConsistencyOptions {
     /// Linearizable (l) or serializable (s)
@@ -209,7 +209,7 @@ pub struct ConsistencyOptions {
     pub consistency: String,
 }
 
-/// What a range reads.
+/// The range to read.
 #[derive(Debug, Clone, Args)]
 pub struct RangeOptions {
     /// First key
@@ -289,13 +289,13 @@ pub struct RunOptions {
     /// Request timeout
     #[arg(long, value_parser = parse_duration, default_value = "30s")]
     pub timeout: Duration,
-    /// Whom to talk to.
+    /// Servers and credentials.
     #[command(flatten)]
     pub target: TargetOptions,
     /// Keys and values.
     #[command(flatten)]
     pub data: DataOptions,
-    /// Where results go.
+    /// Output files.
     #[command(flatten)]
     pub output: OutputOptions,
 }
@@ -375,7 +375,7 @@ pub struct DataOptions {
     pub seed: u64,
 }
 
-/// Where results go.
+/// Output files.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Output")]
 pub struct OutputOptions {
@@ -441,7 +441,7 @@ pub struct VerifyOptions {
     /// Write the history, one operation per line, as JSON
     #[arg(long)]
     pub history: Option<PathBuf>,
-    /// Whom to talk to.
+    /// Servers and credentials.
     #[command(flatten)]
     pub target: TargetOptions,
 }

@@ -2,20 +2,20 @@
 
 use super::clock::{Nanos, SECOND};
 
-/// Evenly spaced arrival times. They are computed, never measured, so a slow server delays none of
-/// them: latency counts from these times (no coordinated omission).
+/// Evenly spaced arrival times. They are fixed in advance, so a slow server cannot delay them. Latency is measured from these
+/// times, which avoids coordinated omission.
 #[derive(Debug, Clone)]
 pub struct Arrivals {
     /// Time between two arrivals of this worker.
     gap: f64,
-    /// Where in the first gap this worker begins, as a share of it.
+    /// This worker's phase, as a fraction of the gap.
     offset: f64,
     began: Nanos,
     taken: u64,
 }
 
 impl Arrivals {
-    /// The arrivals of worker `index` of `workers`, which together make up `rate` a second.
+    /// The arrivals for worker `index` of `workers`, which together send `rate` requests per second.
     #[must_use]
     pub fn new(rate: f64, index: usize, workers: usize) -> Self {
         let share = 1.0 / workers.max(1) as f64;
@@ -50,10 +50,10 @@ impl Arrivals {
     }
 }
 
-/// Reads `2000`, `1000,2000,4000` or `1000..5000/1000`.
+/// Parses `2000`, `1000,2000,4000` or `1000..5000/1000`.
 ///
 /// # Errors
-/// A sentence that says what was expected.
+/// A message that describes the expected format.
 pub fn parse_rates(text: &str) -> Result<Vec<f64>, String> {
     let number = |text: &str| -> Result<f64, String> {
         let rate: f64 = text

@@ -1,4 +1,4 @@
-//! From a workload on the command line to the workers that make it up.
+//! Translates a workload into groups of workers.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -18,36 +18,39 @@ use super::sizes::Values;
 use super::watchers::{WatchDriver, WatchPlan};
 use super::worker::Driver;
 
-/// Everything a worker is given.
-pub struct Seat {
-    /// Number of the worker in its group.
+#[allow(deprecated)]
+pub use crate::deprecated::Seat;
+
+/// The parameters and shared state that a worker's driver receives.
+pub struct WorkerContext {
+    /// Index of the worker in its group.
     pub index: usize,
-    /// Workers in the group.
+    /// Number of workers in the group.
     pub threads: usize,
-    /// Connections of this worker.
+    /// Number of connections of this worker.
     pub links: usize,
-    /// Operations of the run.
+    /// Number of operation types in the run.
     pub operations: usize,
-    /// The user ended the run.
+    /// Set when the user interrupts the run.
     pub stop: Arc<AtomicBool>,
-    /// Every worker that is no follower is done.
+    /// Set when all workers outside follower groups have finished.
     pub writers_done: Arc<AtomicBool>,
-    /// Where counts go.
+    /// Channel to the collector.
     pub sender: Sender<Report>,
 }
 
-/// Makes a worker's driver.
-pub type MakeDriver = Box<dyn Fn(&Seat) -> Box<dyn Driver> + Send + Sync>;
+/// Creates a worker's driver.
+pub type MakeDriver = Box<dyn Fn(&WorkerContext) -> Box<dyn Driver> + Send + Sync>;
 
 /// Workers of one kind.
 pub struct Group {
-    /// Threads.
+    /// Number of worker threads.
     pub threads: usize,
-    /// Connections, spread over the threads.
+    /// Number of connections, spread over the threads.
     pub links: usize,
-    /// Ends when the others have ended (watchers), rather than by itself.
+    /// Whether the group runs until the other groups have finished, as watchers do.
     pub follower: bool,
-    /// Makes the drivers.
+    /// Creates the drivers.
     pub make: MakeDriver,
 }
 
@@ -55,23 +58,23 @@ pub struct Group {
 pub struct Plan {
     /// Name of the workload.
     pub name: String,
-    /// Names of the operations, in the order of their numbers.
+    /// Names of the operations, by index.
     pub operations: Vec<String>,
     /// The workers.
     pub groups: Vec<Group>,
     /// Key spaces to load first.
     pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
-    /// The operation whose count CPU costs are divided by; all completions if `None`.
+    /// The operation by whose count CPU time is divided; `None` means all operations.
     pub cost_per: Option<usize>,
 }
 
-/// `part` of `whole` that belongs to number `index` of `of`.
+/// Splits `whole` into `of` nearly equal parts and returns part `index`.
 #[must_use]
 pub fn share(whole: usize, index: usize, of: usize) -> usize {
     whole / of + usize::from(index < whole % of)
 }
 
-/// Clients per connection of an open loop, unless told: enough to have many requests under way.
+/// Default number of clients per connection in an open loop, which needs many requests in flight.
 const OPEN_LOOP_CLIENTS: usize = 256;
 
 /// The number of clients of a run.
@@ -85,7 +88,7 @@ pub fn clients(run: &RunOptions) -> usize {
     run.clients.unwrap_or(run.conns * per_connection)
 }
 
-/// Options that several plans need, checked.
+/// Validated options common to several workloads.
 pub(super) struct Basics {
     pub(super) conns: usize,
     pub(super) clients: usize,
@@ -99,29 +102,29 @@ pub(super) struct Basics {
 
 impl Basics {
     pub(super) fn new(run: &RunOptions) -> BenchResult<Self> {
-        let impossible = |text: &str| Err(BenchError::Options(text.into()));
+        let invalid = |text: &str| Err(BenchError::Options(text.into()));
         let clients = clients(run);
         if run.conns == 0 || clients == 0 || run.threads == Some(0) {
-            return impossible("--conns, --clients and --threads must be at least 1");
+            return invalid("--conns, --clients and --threads must be at least 1");
         }
         if clients < run.conns {
-            return impossible("--clients must not be below --conns: a connection would idle");
+            return invalid("--clients must not be below --conns: a connection would idle");
         }
         if run.total == Some(0) || run.duration.is_zero() {
-            return impossible("--total and --duration must be above zero");
+            return invalid("--total and --duration must be above zero");
         }
         if run.timeout.is_zero() || run.target.dial_timeout.is_zero() {
-            return impossible("--timeout and --dial-timeout must be above zero");
+            return invalid("--timeout and --dial-timeout must be above zero");
         }
         if run.compact_every.is_some_and(|pause| pause.is_zero()) {
-            return impossible("--compact-every must be above zero");
+            return invalid("--compact-every must be above zero");
         }
         if run.total.is_some() && (run.rate.0.len() > 1 || run.search_p99.is_some()) {
-            return impossible("a stepped rate and --search-p99 need --duration, not --total");
+            return invalid("a stepped rate and --search-p99 need --duration, not --total");
         }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = run.threads.unwrap_or(processors.div_ceil(4)).min(run.conns);
-        debug_assert!(run.rate.0.len() <= 1, "steps are runs of their own");
+        debug_assert!(run.rate.0.len() <= 1, "each step is a separate run");
         Ok(Self {
             conns: run.conns,
             clients,
@@ -133,35 +136,35 @@ impl Basics {
         })
     }
 
-    /// Workers that run sessions made by `make` (worker's seat, clients, seed).
+    /// A group of workers whose sessions `make` creates from the worker's context, number of clients and seed.
     pub(super) fn group<S: Session + 'static>(
         self,
-        make: impl Fn(&Seat, usize, u64) -> S + Send + Sync + 'static,
+        make: impl Fn(&WorkerContext, usize, u64) -> S + Send + Sync + 'static,
     ) -> Group {
         let (threads, links) = (self.threads, self.conns);
-        let make: MakeDriver = Box::new(move |seat| {
-            let clients = share(self.clients, seat.index, seat.threads);
+        let make: MakeDriver = Box::new(move |context| {
+            let clients = share(self.clients, context.index, context.threads);
             let load = Load {
                 clients,
                 total: self
                     .total
-                    .map(|total| share(total as usize, seat.index, seat.threads) as u64),
+                    .map(|total| share(total as usize, context.index, context.threads) as u64),
                 arrivals: self
                     .rate
-                    .map(|rate| Arrivals::new(rate, seat.index, seat.threads)),
+                    .map(|rate| Arrivals::new(rate, context.index, context.threads)),
                 timeout: self.timeout,
-                operations: seat.operations,
-                stop: Arc::clone(&seat.stop),
-                sender: seat.sender.clone(),
+                operations: context.operations,
+                stop: Arc::clone(&context.stop),
+                sender: context.sender.clone(),
             };
             let seed = self
                 .seed
                 .wrapping_mul(1_000_003)
-                .wrapping_add(seat.index as u64);
+                .wrapping_add(context.index as u64);
             Box::new(OperationDriver::new(
-                make(seat, clients, seed),
+                make(context, clients, seed),
                 load,
-                seat.links,
+                context.links,
             ))
         });
         Group {
@@ -173,7 +176,7 @@ impl Basics {
     }
 }
 
-/// The warm-up of a run: a second, or none when a number of operations is wanted.
+/// The warm-up time. The default is 1 s, or zero with `--total`.
 #[must_use]
 pub fn warm_up(run: &RunOptions) -> std::time::Duration {
     let default = if run.total.is_some() { 0 } else { 1 };
@@ -181,16 +184,16 @@ pub fn warm_up(run: &RunOptions) -> std::time::Duration {
         .unwrap_or(std::time::Duration::from_secs(default))
 }
 
-/// A worker of watchers on `links` connections.
+/// A group with one worker that runs watchers on `links` connections.
 pub(super) fn watch_group(plan: WatchPlan, links: usize) -> Group {
-    let make: MakeDriver = Box::new(move |seat| {
+    let make: MakeDriver = Box::new(move |context| {
         Box::new(WatchDriver::new(
             plan.clone(),
-            seat.links,
-            seat.operations,
-            Arc::clone(&seat.stop),
-            Arc::clone(&seat.writers_done),
-            seat.sender.clone(),
+            context.links,
+            context.operations,
+            Arc::clone(&context.stop),
+            Arc::clone(&context.writers_done),
+            context.sender.clone(),
         ))
     });
     Group {
@@ -205,7 +208,7 @@ impl Plan {
     /// The plan of a mix.
     ///
     /// # Errors
-    /// [`BenchError::Options`] for options that cannot be met.
+    /// [`BenchError::Options`] for invalid options.
     pub fn of_mix(name: &str, run: &RunOptions, mix: Mix) -> BenchResult<Self> {
         let Mix {
             names,

@@ -1,4 +1,4 @@
-//! What processes cost, read from /proc: our own threads, and servers on this machine.
+//! Reads the resource usage of our own threads and of local servers from `/proc`.
 
 use std::collections::HashSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::unistd::{SysconfVar, sysconf};
 
-/// A thread's share of a stretch of time.
+/// How a thread spent a period of time.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ThreadUsage {
     /// Share spent on a CPU, 0 to 1.
@@ -37,14 +37,14 @@ pub fn own_cpu_seconds() -> f64 {
     seconds(usage.user_time()) + seconds(usage.system_time())
 }
 
-/// A reading of a process's use of the machine.
+/// A sample of a process's resource usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ProcessSample {
     /// User and system CPU time, in seconds (the kernel counts in ticks of 10 ms).
     pub cpu_seconds: f64,
     /// Resident set in bytes.
     pub rss_bytes: u64,
-    /// The part of the resident set that no file backs, in bytes.
+    /// Anonymous part of the resident set, in bytes.
     pub anonymous_bytes: u64,
     /// Highest resident set so far in bytes.
     pub rss_peak_bytes: u64,
@@ -59,9 +59,9 @@ impl ProcessSample {
     #[must_use]
     pub fn read(pid: u32) -> Option<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The command may hold spaces; the fields after it start behind the last parenthesis.
+        // The command name may contain spaces, so the fields are counted from the last parenthesis.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-        // A process that has ended leaves its entry until its parent asks for it.
+        // A zombie has already exited.
         if matches!(fields.first(), Some(&("Z" | "X"))) {
             return None;
         }
@@ -97,7 +97,7 @@ pub fn command(pid: u32) -> String {
         .to_owned()
 }
 
-/// The process of this machine that listens on TCP `port`, if we may see it.
+/// The local process that listens on TCP `port`, if we have permission to inspect it.
 #[must_use]
 pub fn listener_on(port: u16) -> Option<u32> {
     let sockets = listening_sockets(port);

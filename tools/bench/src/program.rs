@@ -31,7 +31,7 @@ pub fn main() -> ExitCode {
     };
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-        // The second signal ends the process in the usual way.
+        // A second signal terminates the process immediately.
         let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&stop));
         let _ = signal_hook::flag::register(signal, Arc::clone(&stop));
     }
@@ -44,7 +44,7 @@ pub fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            printer::complain(format!("reeve-bench: {error}"));
+            printer::error_line(format!("reeve-bench: {error}"));
             ExitCode::from(error.exit_code())
         }
     }
@@ -54,7 +54,7 @@ const KUBERNETES: &str = "kubernetes";
 
 const BAD_ARGUMENTS: u8 = 128;
 
-/// The command, and the options of `kubernetes --nodes` if it is that one.
+/// Parses the command line. The second value is set only for `kubernetes --nodes`.
 fn parse_arguments() -> Result<(Cli, Option<ControlPlaneOptions>), clap::Error> {
     let command = Cli::command().mut_subcommand(KUBERNETES, ControlPlaneOptions::augment_args);
     let matches = command.try_get_matches()?;
@@ -116,12 +116,13 @@ fn measure(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<()> {
         .map_or(Ok(()), |(_, result)| verdict(result))
 }
 
-/// Refuses what could not be written when the run is over.
+/// Checks the output options before the run, so that its results cannot be lost afterwards.
 fn check_output(options: &RunOptions) -> BenchResult<()> {
     let output = &options.output;
     let several = options.rate.0.len() > 1 || options.search_p99.is_some();
     if several && output.hdr_log.is_some() {
-        let text = "--hdr-log holds one run: it does not go with a stepped rate or --search-p99";
+        let text =
+            "--hdr-log records a single run and cannot be used with a stepped rate or --search-p99";
         return Err(BenchError::Options(text.into()));
     }
     for path in [&output.json, &output.html, &output.hdr_log] {
@@ -146,7 +147,7 @@ fn write_files(outcome: &Outcome, options: &RunOptions) -> BenchResult<()> {
     Ok(())
 }
 
-/// Whether the run was whole.
+/// Fails if the run ended early, nothing completed, or every request of one operation failed.
 fn verdict(result: &RunResult) -> BenchResult<()> {
     if let Some(why) = &result.ended_early {
         return Err(BenchError::Partial(why.clone()));

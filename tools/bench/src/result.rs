@@ -16,7 +16,7 @@ pub fn micros(nanos: u64) -> f64 {
     nanos as f64 / 1e3
 }
 
-/// A run.
+/// The result of one run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RunResult {
     /// [`FORMAT`].
@@ -25,27 +25,27 @@ pub struct RunResult {
     pub workload: String,
     /// The command line.
     pub arguments: Vec<String>,
-    /// When the run began, seconds since 1970.
+    /// Start of the run, in seconds since the Unix epoch.
     pub started: u64,
     /// Endpoints, as host:port.
     pub endpoints: Vec<String>,
-    /// Versions the servers gave, per endpoint.
+    /// The version that each endpoint reported.
     pub server_versions: Vec<String>,
     /// Connections, clients and threads.
     pub shape: Shape,
-    /// Measured time in seconds.
+    /// Length of the measurement period in seconds.
     pub seconds: f64,
-    /// Why the run ended before its time, if it did.
+    /// Why the run ended early, if it did.
     pub ended_early: Option<String>,
-    /// Per operation.
+    /// The results of each operation.
     pub operations: Vec<OperationResult>,
-    /// What the generator cost.
+    /// CPU usage of the load generator.
     pub generator: GeneratorCost,
-    /// What the servers on this machine cost.
+    /// Resource usage of the local server processes.
     pub servers: Vec<ServerCost>,
-    /// Failures by text.
+    /// Failure counts by error message.
     pub errors: BTreeMap<String, u64>,
-    /// What was counted besides.
+    /// Workload-specific counters.
     pub counters: BTreeMap<String, u64>,
     /// Longest time without any completion on one worker, in milliseconds.
     pub longest_stall_ms: f64,
@@ -53,20 +53,20 @@ pub struct RunResult {
     pub lateness_us: Option<(f64, f64)>,
     /// Server metrics that changed, per endpoint.
     pub metrics: Vec<BTreeMap<String, MetricChange>>,
-    /// The machine.
+    /// The host.
     pub environment: Environment,
 }
 
 /// Runs of one workload at several rates.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Campaign {
-    /// The limit of a search, in microseconds.
+    /// The p99 latency limit of a search, in microseconds.
     pub limit_p99_us: Option<f64>,
     /// The highest rate found within the limit, per second.
     pub highest_rate: Option<f64>,
-    /// Why there are not as many runs as were wanted.
+    /// Why the series ended early, if it did.
     pub ended_early: Option<String>,
-    /// Each run with the rate it was meant to have.
+    /// Each run with its target rate.
     pub runs: Vec<(f64, RunResult)>,
 }
 
@@ -77,46 +77,46 @@ pub struct Comparison {
     pub workload: String,
     /// Results of A and B, a pair per round.
     pub rounds: Vec<(RunResult, RunResult)>,
-    /// The compared figures, of the rounds that were whole.
+    /// The compared figures, computed from the complete rounds.
     pub figures: Vec<Figure>,
-    /// Why the rounds ended before their number was reached.
+    /// Why the comparison ended early, if it did.
     pub ended_early: Option<String>,
 }
 
 /// One figure of both servers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Figure {
-    /// What it is.
+    /// Name, including the unit.
     pub name: String,
     /// Median of A over the rounds.
     pub a: f64,
     /// Median of B over the rounds.
     pub b: f64,
-    /// Median, least and greatest of the rounds' ratios of B to A.
+    /// Median, minimum and maximum of the per-round ratios of B to A.
     pub ratio: (f64, f64, f64),
 }
 
 /// Connections, clients and threads of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Shape {
-    /// Connections.
+    /// Number of connections.
     pub conns: usize,
-    /// Clients.
+    /// Number of logical clients.
     pub clients: usize,
-    /// Threads.
+    /// Number of worker threads.
     pub threads: usize,
 }
 
 /// One operation's figures.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OperationResult {
-    /// Name.
+    /// Name of the operation.
     pub name: String,
-    /// Completions.
+    /// Number of completed requests.
     pub count: u64,
     /// Completions per second.
     pub rate: f64,
-    /// Failures.
+    /// Number of failed requests.
     pub failures: u64,
     /// Longest time without a completion on one worker, in milliseconds.
     #[serde(default)]
@@ -125,7 +125,7 @@ pub struct OperationResult {
     pub latency_us: Latency,
     /// Points of the percentile curve: percentile (0 to 100) and microseconds.
     pub curve: Vec<(f64, f64)>,
-    /// Over time.
+    /// The time series.
     pub series: Vec<Point>,
 }
 
@@ -134,7 +134,7 @@ pub struct OperationResult {
 pub struct Latency {
     /// Mean.
     pub mean: f64,
-    /// Least.
+    /// Minimum.
     pub min: f64,
     /// Median.
     pub p50: f64,
@@ -146,12 +146,12 @@ pub struct Latency {
     pub p999: f64,
     /// 99.99th percentile.
     pub p9999: f64,
-    /// Greatest.
+    /// Maximum.
     pub max: f64,
 }
 
 impl Latency {
-    /// Of a histogram of nanoseconds.
+    /// Summarizes a histogram of nanoseconds.
     #[must_use]
     pub fn of(histogram: &Histogram<u64>) -> Self {
         if histogram.is_empty() {
@@ -181,7 +181,7 @@ pub fn curve(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
     let mut missing = 1.0f64;
     while missing * histogram.len() as f64 >= 0.5 && missing > 1e-7 {
         for step in 0..8 {
-            // Eight points per halving of what is left above.
+            // Eight points each time the remaining tail halves.
             let above = missing * (1.0 - f64::from(step) / 16.0);
             let quantile = 1.0 - above;
             points.push((
@@ -208,40 +208,40 @@ pub struct Point {
     pub p99: f64,
     /// 99.9th percentile in microseconds.
     pub p999: f64,
-    /// Greatest in microseconds.
+    /// Maximum in microseconds.
     pub max: f64,
-    /// Failures.
+    /// Number of failed requests.
     pub failures: u64,
 }
 
-/// What the generator cost.
+/// CPU usage of the load generator.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct GeneratorCost {
-    /// CPU time over the measured time, in seconds.
+    /// CPU time during the measurement period, in seconds.
     pub cpu_seconds: f64,
-    /// The same per completion, in microseconds.
+    /// CPU time per completed request, in microseconds.
     pub cpu_us_per_request: f64,
     /// Share of the busiest worker's time on a CPU, 0 to 1.
     pub busiest: f64,
     /// Share of that worker's time spent waiting for a CPU, 0 to 1.
     pub waiting: f64,
-    /// Said when the generator, not the server, was the limit.
+    /// A warning, set if the load generator or the host was the bottleneck instead of the server.
     pub was_the_limit: Option<String>,
 }
 
-/// What a server process cost over the measured time.
+/// Resource usage of a server process during the measurement period.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct ServerCost {
-    /// Process.
+    /// Process ID.
     pub pid: u32,
-    /// Its command's name.
+    /// Command name.
     pub command: String,
-    /// It ended before the measured time did; the figures are those up to then.
+    /// Whether the process exited during the measurement. The figures then cover only the time until its exit.
     #[serde(default)]
     pub ended: bool,
     /// CPU time in seconds.
     pub cpu_seconds: f64,
-    /// CPU time per completion, in microseconds; 0 when nothing completed, or it ended early.
+    /// CPU time per completed request, in microseconds; 0 if nothing completed or the process exited.
     pub cpu_us_per_request: f64,
     /// Resident set at the end, in bytes.
     pub rss_bytes: u64,
@@ -256,9 +256,9 @@ pub struct ServerCost {
 /// A metric before and after the run.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct MetricChange {
-    /// Before.
+    /// Value before the run.
     pub before: f64,
-    /// After.
+    /// Value after the run.
     pub after: f64,
 }
 
@@ -269,7 +269,7 @@ impl RunResult {
         self.operations.iter().map(|operation| operation.rate).sum()
     }
 
-    /// The longest time without an answer in words; where there are several operations, each one's too.
+    /// Formats the longest gap between responses, overall and, if there are several operations, for each one.
     #[must_use]
     pub fn longest_silences(&self) -> String {
         let answered = self.operations.iter().filter(|one| one.count > 0);

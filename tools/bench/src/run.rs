@@ -1,5 +1,4 @@
-//! Runs a plan: connects, loads what must be there, starts the workers together, samples the
-//! servers beside them, and gathers the result.
+//! Executes a plan: connects the workers, starts them together, samples the server processes and collects the result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +11,14 @@ use hdrhistogram::Histogram;
 
 use super::clock::{Nanos, SECOND, nanos, now};
 use super::collector::Collector;
-use super::compactions::{Compacted, beside};
+use super::compactions::{Compacted, compact_during};
 use super::environment::Environment;
 use super::error::{BenchError, BenchResult};
 use super::meter::{Report, Schedule};
 use super::metrics;
 use super::observed::{ObservedServers, per_request};
 use super::options::RunOptions;
-use super::plan::{Plan, Seat, clients, share, warm_up};
+use super::plan::{Plan, WorkerContext, clients, share, warm_up};
 use super::process::{ThreadUsage, own_cpu_seconds};
 use super::report::live::LiveLine;
 use super::result::{
@@ -29,17 +28,17 @@ use super::servers::Servers;
 use super::worker::Worker;
 
 /// Time between the moment every worker is ready and the start of the load.
-const HEADSTART: Nanos = 5_000_000;
-/// How long workers may take to set up beyond the dial timeout (watchers, leases).
-const SET_UP: Duration = Duration::from_secs(30);
-/// In an open loop, late answers to requests that were due in time are waited for this long.
-const LATE_ANSWERS: Nanos = 10 * SECOND;
+const START_DELAY: Nanos = 5_000_000;
+/// Time allowed for setup, such as creating watchers and leases, in addition to the dial timeout.
+const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long after the end an open loop waits for responses to requests that were due before it.
+const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
 /// A worker counts as saturated above this share of its time on a CPU.
 const SATURATED: f64 = 0.9;
 /// Waiting for a CPU above this share of its time distorts what a worker measures.
 const STARVED: f64 = 0.2;
 
-/// A result with the totals it was made of, for the histogram log.
+/// A result and the totals it was computed from, which the histogram log needs.
 pub struct Outcome {
     /// The result.
     pub result: RunResult,
@@ -47,14 +46,14 @@ pub struct Outcome {
     pub collector: Collector,
 }
 
-/// What is going on while the workers run.
+/// The state collected while the workers run.
 struct Progress {
     collector: Collector,
     errors: BTreeMap<String, u64>,
     counters: BTreeMap<String, u64>,
     failures: Vec<String>,
     busiest: ThreadUsage,
-    /// Own CPU time when measuring began, and at its end.
+    /// This process's CPU time at the start and at the end of the measurement.
     own_before: Option<f64>,
     own_after: Option<f64>,
     servers: ObservedServers,
@@ -76,10 +75,10 @@ fn lateness(late: &Histogram<u64>) -> (f64, f64) {
     (at(0.5), at(0.99))
 }
 
-/// Runs `plan` and gathers its result. `stop` ends it early.
+/// Runs `plan` and collects its result. Setting `stop` ends the run early, with a partial result.
 ///
 /// # Errors
-/// [`BenchError`] when the run could not begin; a run that ends early gives its partial result.
+/// [`BenchError`] if the run could not start.
 pub fn run(
     plan: &Plan,
     run: &RunOptions,
@@ -91,13 +90,13 @@ pub fn run(
     let started = SystemTime::now()
         .duration_since(SystemTime::UNIX_EPOCH)
         .unwrap_or_default();
-    let crew = Crew::hire(plan, servers, stop)?;
+    let pool = WorkerPool::connect(plan, servers, stop)?;
     let schedule = schedule(run);
     let mut progress = Progress::new(plan, run, schedule, servers);
-    crew.start(schedule);
+    pool.start(schedule);
     let mut live = LiveLine::new(&plan.name, run.output.quiet);
-    let compacted = beside(servers, run.compact_every, || {
-        crew.supervise(&mut progress, schedule, &mut live);
+    let compacted = compact_during(servers, run.compact_every, || {
+        pool.supervise(&mut progress, schedule, &mut live);
     });
     progress.take_compactions(compacted);
     live.finish();
@@ -119,7 +118,7 @@ pub fn run(
     let ended_early = interrupted.or_else(|| progress.failures.first().cloned());
     let seconds = measured as f64 / SECOND as f64;
     let operations = operations(plan, &progress.collector, seconds);
-    // CPU is counted up to the end, so later answers are not to be divided by.
+    // CPU time is measured only until the end, so later responses are excluded from the divisor.
     let totals = &progress.collector.totals;
     let completed = match plan.cost_per {
         Some(operation) => totals[operation].in_time,
@@ -156,7 +155,7 @@ pub fn run(
     })
 }
 
-/// The command line as results show it: without the user's password.
+/// The command line for the results, with the password redacted.
 fn shown_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
     let hide = |user: &str| match user.split_once(':') {
         Some((name, _)) => format!("{name}:..."),
@@ -176,7 +175,7 @@ fn shown_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
 }
 
 fn schedule(run: &RunOptions) -> Schedule {
-    let start = now() + HEADSTART;
+    let start = now() + START_DELAY;
     let measure = start + nanos(warm_up(run));
     let end = match run.total {
         Some(_) => Nanos::MAX,
@@ -184,7 +183,7 @@ fn schedule(run: &RunOptions) -> Schedule {
     };
     let open_loop = !run.rate.0.is_empty();
     let accept_until = if open_loop {
-        end.saturating_add(LATE_ANSWERS)
+        end.saturating_add(LATE_RESPONSE_TIMEOUT)
     } else {
         end
     };
@@ -270,7 +269,7 @@ impl Progress {
         }
     }
 
-    /// The measured time is over; only the first call counts.
+    /// Ends the measurement period. Later calls have no effect.
     fn end(&mut self, at: Nanos) {
         if self.own_after.is_none() {
             self.own_after = Some(own_cpu_seconds());
@@ -287,13 +286,13 @@ impl Progress {
         let ThreadUsage { busy, waiting } = self.busiest;
         let was_the_limit = if busy > SATURATED {
             Some(format!(
-                "the generator was the limit, not the server: one of its threads was on a CPU {:.0} % \
-                 of the time; add --threads, or a machine",
+                "the load generator was the bottleneck: one of its threads was on a CPU {:.0} % \
+                 of the time; increase --threads or add a client machine",
                 busy * 100.0
             ))
         } else if waiting > STARVED {
             Some(format!(
-                "the machine was the limit: the generator waited for a CPU {:.0} % of the time, and \
+                "the host was the bottleneck: the generator waited for a CPU {:.0} % of the time, and \
                  latencies include that wait; trust CPU per request rather than rate",
                 waiting * 100.0
             ))
@@ -311,7 +310,7 @@ impl Progress {
 }
 
 /// The workers of a run, connected and waiting for the start.
-struct Crew {
+struct WorkerPool {
     handles: Vec<JoinHandle<()>>,
     starts: Vec<Sender<Schedule>>,
     reports: Receiver<Report>,
@@ -319,62 +318,67 @@ struct Crew {
     writers_done: Arc<AtomicBool>,
 }
 
-impl Crew {
+impl WorkerPool {
     /// Starts the threads, and waits until all have connected and set up.
-    fn hire(plan: &Plan, servers: &Servers, stop: &Arc<AtomicBool>) -> BenchResult<Self> {
+    fn connect(plan: &Plan, servers: &Servers, stop: &Arc<AtomicBool>) -> BenchResult<Self> {
         let (report_sender, reports) = channel();
         let (ready_sender, ready) = channel::<BenchResult<()>>();
         let writers_done = Arc::new(AtomicBool::new(false));
-        let mut crew = Self {
+        let mut pool = Self {
             handles: Vec::new(),
             starts: Vec::new(),
             reports,
             followers: 0,
             writers_done,
         };
-        let deadline = now() + nanos(servers.target.dial_timeout + SET_UP);
+        let deadline = now() + nanos(servers.target.dial_timeout + SETUP_TIMEOUT);
         let followers = plan.groups.iter().filter(|group| group.follower);
-        crew.followers = followers.map(|group| group.threads).sum();
+        pool.followers = followers.map(|group| group.threads).sum();
         for group in &plan.groups {
             let mut first = 0;
             for index in 0..group.threads {
                 let links = share(group.links, index, group.threads);
-                let seat = Seat {
+                let context = WorkerContext {
                     index,
                     threads: group.threads,
                     links,
                     operations: plan.operations.len(),
                     stop: Arc::clone(stop),
-                    writers_done: Arc::clone(&crew.writers_done),
+                    writers_done: Arc::clone(&pool.writers_done),
                     sender: report_sender.clone(),
                 };
-                let driver = (group.make)(&seat);
+                let driver = (group.make)(&context);
                 let worker = Worker::new(servers.target.clone(), first, links, driver)?;
                 first += links;
                 let (start_sender, start) = channel();
-                crew.starts.push(start_sender);
-                crew.handles
-                    .push(spawn(worker, deadline, seat, ready_sender.clone(), start));
+                pool.starts.push(start_sender);
+                pool.handles.push(spawn(
+                    worker,
+                    deadline,
+                    context,
+                    ready_sender.clone(),
+                    start,
+                ));
             }
         }
         drop(ready_sender);
-        for _ in 0..crew.handles.len() {
+        for _ in 0..pool.handles.len() {
             let set_up = ready.recv().map_err(|_| {
                 BenchError::Unreachable("a worker stopped before it was ready".into())
             })?;
             set_up?;
         }
-        Ok(crew)
+        Ok(pool)
     }
 
     fn start(&self, schedule: Schedule) {
         for start in &self.starts {
-            // A worker that is gone has reported why.
+            // A worker that has exited has already reported the reason.
             let _ = start.send(schedule);
         }
     }
 
-    /// Takes the workers' reports until all have finished.
+    /// Collects the workers' reports until all have finished.
     fn supervise(self, progress: &mut Progress, schedule: Schedule, live: &mut LiveLine) {
         let workers = self.handles.len();
         let mut finished = 0;
@@ -400,7 +404,7 @@ impl Crew {
                     progress.servers.sample();
                 }
                 live.show(
-                    &progress.collector.glimpse(),
+                    &progress.collector.live_stats(),
                     at.saturating_sub(schedule.measure),
                 );
             }
@@ -421,12 +425,12 @@ impl Crew {
 fn spawn(
     mut worker: Worker<Box<dyn super::worker::Driver>>,
     deadline: Nanos,
-    seat: Seat,
+    context: WorkerContext,
     ready: Sender<BenchResult<()>>,
     start: Receiver<Schedule>,
 ) -> JoinHandle<()> {
     std::thread::spawn(move || {
-        let stopped = || seat.stop.load(Ordering::Relaxed);
+        let stopped = || context.stop.load(Ordering::Relaxed);
         let set_up = worker.prepare(deadline, &stopped);
         let usable = set_up.is_ok();
         let _ = ready.send(set_up);
@@ -447,7 +451,7 @@ fn spawn(
                 }
             }
         };
-        let _ = seat.sender.send(report);
+        let _ = context.sender.send(report);
     })
 }
 

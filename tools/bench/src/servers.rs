@@ -1,4 +1,4 @@
-//! The servers of a run: reached, checked, logged in to, and found among this machine's processes.
+//! Connects to a run's servers, validates them, authenticates, and finds their local processes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,30 +7,29 @@ use super::client::Client;
 use super::error::{BenchError, BenchResult};
 use super::http2::{Code, Status};
 use super::login::Login;
-use super::messages::answers::ServerStatus;
 use super::messages::requests;
+use super::messages::responses::ServerStatus;
 use super::method::Method;
 use super::metrics::{self, Metrics};
 use super::options::TargetOptions;
 use super::process::{command, listener_on};
 use super::target::{Endpoint, Target, TlsFiles};
 
-/// The servers of a run, checked and logged in to.
+/// The validated servers of a run.
 pub struct Servers {
-    /// How to reach them.
+    /// Endpoints, TLS settings and credentials.
     pub target: Target,
-    /// What they say their version is.
+    /// The version that each endpoint reported.
     pub versions: Vec<String>,
-    /// Their processes on this machine, with the names of their commands.
+    /// ID and command name of each local server process.
     pub processes: Vec<(u32, String)>,
 }
 
 impl Servers {
-    /// Resolves, connects to, and logs in to the servers of `options`.
+    /// Resolves the endpoints in `options`, connects and authenticates.
     ///
     /// # Errors
-    /// [`BenchError`] for endpoints that do not answer as etcd v3 servers of one cluster, or a
-    /// refused login.
+    /// [`BenchError`] if the endpoints are not etcd v3 servers of a single cluster, or authentication fails.
     pub fn reach(options: &TargetOptions) -> BenchResult<Self> {
         let files = TlsFiles {
             cacert: options.cacert.clone(),
@@ -42,7 +41,7 @@ impl Servers {
         if let Some(user) = &options.user {
             let (name, password) = user
                 .split_once(':')
-                .ok_or_else(|| BenchError::Options("--user is NAME:PASSWORD".into()))?;
+                .ok_or_else(|| BenchError::Options("--user must be NAME:PASSWORD".into()))?;
             target.login = Some(Arc::new(Login::new(&target, name, password)?));
         }
         let mut statuses = statuses(&target, options.dial_timeout)?;
@@ -88,8 +87,8 @@ impl Servers {
             .collect()
     }
 
-    /// Revokes `leases`, so that what a run held does not stand in the way of the next one. A server
-    /// that is gone lets them expire.
+    /// Revokes `leases`, so that the locks and keys of one run do not affect the next. If the server is unreachable, they are left
+    /// to expire.
     pub(super) fn revoke(&self, leases: &[i64]) {
         let Some(mut client) = (!leases.is_empty()).then(|| self.client().ok()).flatten() else {
             return;
@@ -103,7 +102,7 @@ impl Servers {
     }
 }
 
-/// What every endpoint's server says of itself; they must all belong to one cluster.
+/// The status of every endpoint. Fails unless they all belong to one cluster.
 fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<ServerStatus>> {
     let mut statuses: Vec<ServerStatus> = Vec::new();
     for endpoint in &target.endpoints {
@@ -122,10 +121,10 @@ fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<ServerStatus>
     Ok(statuses)
 }
 
-/// Leaves of the endpoints, and of what their servers said, only the leader's.
+/// Removes all endpoints and statuses except the leader's.
 fn keep_leader(target: &mut Target, statuses: &mut Vec<ServerStatus>) -> BenchResult<()> {
     let Some(leader) = statuses.iter().position(ServerStatus::leads) else {
-        let text = "--target-leader: none of the endpoints is the leader's";
+        let text = "--target-leader: none of the endpoints is the leader";
         return Err(BenchError::Options(text.into()));
     };
     target.endpoints = vec![target.endpoints.swap_remove(leader)];
@@ -133,7 +132,7 @@ fn keep_leader(target: &mut Target, statuses: &mut Vec<ServerStatus>) -> BenchRe
     Ok(())
 }
 
-/// What one server says of itself.
+/// The status of one endpoint.
 fn status(target: &Target, endpoint: &Endpoint, timeout: Duration) -> BenchResult<ServerStatus> {
     let status = match Client::connect(target, endpoint, timeout)?.status() {
         Ok(status) => return Ok(status),
@@ -141,17 +140,17 @@ fn status(target: &Target, endpoint: &Endpoint, timeout: Duration) -> BenchResul
         Err(error) => return Err(error),
     };
     match status.code {
-        // A user without rights still speaks to an etcd v3 server.
+        // A permission error still proves that this is an etcd v3 server.
         Code::PERMISSION_DENIED => Ok(ServerStatus {
             version: format!("unknown ({status})"),
             ..ServerStatus::default()
         }),
-        Code::UNAUTHENTICATED => Err(wants_user(endpoint, status)),
+        Code::UNAUTHENTICATED => Err(authentication_required(endpoint, status)),
         Code::INVALID_ARGUMENT if status.message.contains("user name is empty") => {
-            Err(wants_user(endpoint, status))
+            Err(authentication_required(endpoint, status))
         }
         Code::UNIMPLEMENTED => Err(BenchError::Unreachable(format!(
-            "endpoint {}: what answers is no etcd v3 server: {status}",
+            "endpoint {}: not an etcd v3 server: {status}",
             endpoint.authority
         ))),
         _ => Err(BenchError::Unreachable(format!(
@@ -161,7 +160,7 @@ fn status(target: &Target, endpoint: &Endpoint, timeout: Duration) -> BenchResul
     }
 }
 
-fn wants_user(endpoint: &Endpoint, status: Status) -> BenchError {
-    let what = format!("{} wants --user NAME:PASSWORD", endpoint.authority);
+fn authentication_required(endpoint: &Endpoint, status: Status) -> BenchError {
+    let what = format!("{} requires --user NAME:PASSWORD", endpoint.authority);
     BenchError::Refused { what, status }
 }

@@ -1,10 +1,10 @@
-//! What logical clients do: operations made of one or more unary calls.
+//! The behaviour of logical clients. An operation consists of one or more unary calls, or of a message on a shared stream.
 
 use super::http2::Status;
 use super::links::{LinkId, Links};
 use super::method::Method;
 
-/// Tag of the one stream a connection may have beside its unary calls, whose tags are clients.
+/// Tag of a connection's optional shared stream. Unary calls use the client's index as their tag.
 pub const STREAM_TAG: u32 = u32::MAX;
 
 /// Makes the calls of one logical client.
@@ -30,7 +30,7 @@ impl<'a> Caller<'a> {
         self.link
     }
 
-    /// Sends `message` on the connection's stream of `method`, which is opened if `open`.
+    /// Sends `message` on the connection's shared stream. If `open` is set, opens the stream with `method` first.
     pub fn on_stream(&mut self, method: Method, open: bool, message: impl FnOnce(&mut Vec<u8>)) {
         if open {
             self.links.stream(self.link, method, STREAM_TAG, message);
@@ -39,13 +39,13 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Sends a unary call. A client has one call under way at a time.
+    /// Sends a unary call. A client has at most one call in flight.
     pub fn unary(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) {
         self.links.unary(self.link, method, self.client, encode);
     }
 }
 
-/// What the end of a call means for its operation.
+/// The state of an operation after one of its calls has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// The operation is complete.
@@ -58,32 +58,32 @@ pub enum Next {
 
 /// The behaviour of a worker's logical clients, numbered from 0.
 pub trait Session: Send {
-    /// Begins a client's next operation by sending its first call; gives the operation's number.
+    /// Starts a client's next operation by sending its first call. Returns the operation's index.
     fn begin(&mut self, client: u32, caller: &mut Caller<'_>) -> usize;
 
-    /// The answer of the call under way.
+    /// Handles the response to the client's current call.
     fn message(&mut self, _client: u32, _payload: &[u8]) {}
 
-    /// The call under way has ended.
+    /// Handles the end of the client's current call.
     fn answered(&mut self, client: u32, status: &Status, caller: &mut Caller<'_>) -> Next;
 
-    /// A message on the stream of `link`; gives the client whose operation it completes.
+    /// Handles a message on the shared stream of `link`. Returns the client whose operation it completes.
     fn streamed(&mut self, _link: LinkId, _payload: &[u8]) -> Option<u32> {
         None
     }
 
-    /// The stream of `link` is over; the clients that waited on it are reset.
+    /// The shared stream of `link` has ended. The clients that were waiting on it are reset.
     fn stream_ended(&mut self, _link: LinkId) {}
 
     /// The connection was lost, or the call timed out: the client starts afresh.
     fn reset(&mut self, _client: u32) {}
 
-    /// Leases that the session was granted and should not outlive it.
+    /// The leases to revoke when the run ends.
     fn leases(&self) -> Vec<i64> {
         Vec::new()
     }
 
-    /// What was counted besides latencies.
+    /// Workload-specific counters.
     fn counters(&self) -> Vec<(String, u64)> {
         Vec::new()
     }

@@ -5,9 +5,9 @@ use std::str::FromStr;
 /// A distribution of sizes in bytes.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Sizes {
-    /// Always this many.
+    /// A constant size.
     Fixed(usize),
-    /// Any number from the first to the second, both included.
+    /// Uniformly distributed between two inclusive bounds.
     Uniform(usize, usize),
     /// Sizes with weights.
     Weighted(Vec<(usize, f64)>),
@@ -15,8 +15,8 @@ pub enum Sizes {
     Exponential(usize),
 }
 
-/// Largest size accepted: a server refuses requests over 1.5 MiB by default anyway.
-const LARGEST: usize = 64 << 20;
+/// Maximum size. By default a server rejects requests over 1.5 MiB anyway.
+const MAX_BYTES: usize = 64 << 20;
 
 impl Sizes {
     /// Draws a size.
@@ -42,7 +42,7 @@ impl Sizes {
         }
     }
 
-    /// The smallest size drawn.
+    /// The minimum possible size.
     #[must_use]
     pub fn smallest(&self) -> usize {
         match self {
@@ -52,7 +52,7 @@ impl Sizes {
         }
     }
 
-    /// The largest size drawn.
+    /// The maximum possible size.
     #[must_use]
     pub fn largest(&self) -> usize {
         match self {
@@ -72,8 +72,8 @@ impl FromStr for Sizes {
             let size: usize = text.trim().parse().map_err(|_| {
                 format!("{text:?} is not a size: use 256, 64..1024, 64:50,1024:50 or exp:1024")
             })?;
-            if size > LARGEST {
-                Err(format!("size {size} is above {LARGEST}"))
+            if size > MAX_BYTES {
+                Err(format!("size {size} is above {MAX_BYTES}"))
             } else {
                 Ok(size)
             }
@@ -108,7 +108,7 @@ impl FromStr for Sizes {
     }
 }
 
-/// Random bytes from which values are cut, so that drawing a value costs no filling.
+/// A pool of random bytes. Values are slices of it, so producing one requires no copying.
 #[derive(Debug)]
 pub struct Values {
     pool: Vec<u8>,
@@ -119,7 +119,7 @@ pub struct Values {
 const POSITIONS: usize = 1 << 20;
 
 impl Values {
-    /// Values of `sizes`, the same for the same `seed`.
+    /// Creates a pool for values of `sizes`. Equal seeds produce equal pools.
     #[must_use]
     pub fn new(sizes: Sizes, seed: u64) -> Self {
         let mut pool = vec![0; sizes.largest() + POSITIONS];

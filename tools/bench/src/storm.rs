@@ -14,13 +14,13 @@ use super::method::Method;
 use super::worker::{Driver, Finish, Turn};
 
 /// Pause after a failed connection, so that a dead server is not hammered.
-const PAUSE: Nanos = SECOND / 10;
+const RETRY_DELAY: Nanos = SECOND / 10;
 /// A run ends when this many connections failed and none succeeded.
-const HOPELESS: u64 = 200;
+const MAX_INITIAL_FAILURES: u64 = 200;
 /// A run ends when connections have failed for this long without a success between them.
-const GIVE_UP: Nanos = 5 * SECOND;
+const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 
-/// The links are the clients.
+/// The connection storm driver. Each link is one client.
 pub struct StormDriver {
     operations: usize,
     total: Option<u64>,
@@ -29,22 +29,22 @@ pub struct StormDriver {
     meter: Option<Meter>,
     /// When each client may connect again; `None` while it is connected or connecting.
     free_at: Vec<Option<Nanos>>,
-    /// What is read.
+    /// The key to read.
     key: Vec<u8>,
     succeeded: u64,
     failed: u64,
-    /// The first failure since the last success.
+    /// Time of the first failure since the last success.
     failing_since: Option<Nanos>,
     failure: Option<String>,
 }
 
 impl StormDriver {
-    /// Operation: from the start of connecting until the server's first bytes of HTTP/2.
+    /// Operation index for the time from the start of connecting to the server's SETTINGS frame.
     pub const CONNECT: usize = 0;
-    /// Operation: from the start of connecting until the answer of the first read.
+    /// Operation index for the time from the start of connecting to the response to the first read.
     pub const FIRST_ANSWER: usize = 1;
 
-    /// A driver whose `clients` each own a link, and read `key`.
+    /// Creates a driver whose `clients` each own a link and read `key`.
     #[must_use]
     pub fn new(
         clients: usize,
@@ -74,12 +74,12 @@ impl StormDriver {
         if let Some(meter) = &mut self.meter {
             meter.failed(operation, text, now);
         }
-        if self.succeeded == 0 && self.failed >= HOPELESS {
+        if self.succeeded == 0 && self.failed >= MAX_INITIAL_FAILURES {
             self.failure
                 .get_or_insert_with(|| format!("every connection fails: {text}"));
         }
         let since = *self.failing_since.get_or_insert(now);
-        if now - since > GIVE_UP {
+        if now - since > OUTAGE_TIMEOUT {
             self.failure
                 .get_or_insert_with(|| format!("every connection has failed for 5 s: {text}"));
         }
@@ -115,14 +115,14 @@ impl Driver for StormDriver {
             self.free_at[link] = Some(now);
         } else {
             self.count_failure(Self::FIRST_ANSWER, &status.to_string(), now);
-            self.free_at[link] = Some(now + PAUSE);
+            self.free_at[link] = Some(now + RETRY_DELAY);
         }
         links.close(link);
     }
 
     fn lost(&mut self, _: &mut Links, link: LinkId, _: &[u32], reason: &str, now: Nanos) {
         self.count_failure(Self::CONNECT, reason, now);
-        self.free_at[link] = Some(now + PAUSE);
+        self.free_at[link] = Some(now + RETRY_DELAY);
     }
 
     fn prepared(&self, _: &Links) -> bool {
@@ -150,7 +150,7 @@ impl Driver for StormDriver {
                 }
             }
         }
-        Turn::Until(now + PAUSE)
+        Turn::Until(now + RETRY_DELAY)
     }
 
     fn keeps_links_open(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Whom the generator talks to: endpoints, TLS and credentials.
+//! The target of a run: endpoints, TLS settings and credentials.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -18,17 +18,17 @@ pub struct Endpoint {
     pub authority: String,
     /// Host alone, for TLS.
     pub host: String,
-    /// Where to connect to.
+    /// The resolved socket address.
     pub address: SocketAddr,
-    /// Whether to speak TLS.
+    /// Whether to use TLS.
     pub secure: bool,
 }
 
 impl Endpoint {
-    /// Reads `http://host:port`, `https://host:port` or `host:port` (secure if `tls`).
+    /// Parses `http://host:port`, `https://host:port` or `host:port`. The last form uses TLS if `tls` is set.
     ///
     /// # Errors
-    /// [`BenchError::Options`] for anything else, [`BenchError::Unreachable`] for an unknown host.
+    /// [`BenchError::Options`] for any other form, or [`BenchError::Unreachable`] for an unknown host.
     pub fn parse(text: &str, tls: bool) -> BenchResult<Self> {
         let (secure, rest) = match text.split_once("://") {
             None => (tls, text),
@@ -39,7 +39,7 @@ impl Endpoint {
                 return Err(BenchError::Options(message));
             }
         };
-        // In Go an address without a host is the local machine.
+        // As in Go, an address without a host means localhost.
         let local = if rest.starts_with(':') {
             "localhost"
         } else {
@@ -54,7 +54,7 @@ impl Endpoint {
         let address = (host, port)
             .to_socket_addrs()
             .ok()
-            // Where a name has addresses of both kinds, servers of old listen on the first kind.
+            // Prefer IPv4, because older servers listen only there.
             .and_then(|found| found.min_by_key(SocketAddr::is_ipv6))
             .ok_or_else(|| BenchError::Unreachable(format!("endpoint {text:?}: unknown host")))?;
         let authority = if authority.ends_with(&format!(":{port}")) {
@@ -74,11 +74,11 @@ impl Endpoint {
 /// TLS files and switches, named as in etcd's benchmark.
 #[derive(Debug, Clone, Default)]
 pub struct TlsFiles {
-    /// CA bundle that signs the servers.
+    /// CA bundle for verifying server certificates.
     pub cacert: Option<PathBuf>,
     /// Client certificate chain.
     pub cert: Option<PathBuf>,
-    /// Its key.
+    /// The client certificate's private key.
     pub key: Option<PathBuf>,
     /// Accept any server certificate.
     pub skip_verify: bool,
@@ -87,13 +87,13 @@ pub struct TlsFiles {
 /// Everything a connection needs.
 #[derive(Clone)]
 pub struct Target {
-    /// The servers; connections are spread over them in turn.
+    /// The servers. Connections are assigned to them round-robin.
     pub endpoints: Vec<Endpoint>,
     /// TLS settings, if any endpoint is secure.
     pub tls: Option<Arc<rustls::ClientConfig>>,
     /// The user's login, if there is one.
     pub login: Option<Arc<Login>>,
-    /// How long a connection may take to come up.
+    /// Timeout for establishing a connection.
     pub dial_timeout: Duration,
 }
 
@@ -129,10 +129,10 @@ impl Target {
         })
     }
 
-    /// A TLS session with `endpoint`, or `None` if it is plain.
+    /// Creates a TLS session for `endpoint`, or returns `None` if it does not use TLS.
     ///
     /// # Errors
-    /// [`BenchError::Options`] for a host that cannot be a certificate's name.
+    /// [`BenchError::Options`] if the host is not a valid TLS server name.
     pub fn tls_session(
         &self,
         endpoint: &Endpoint,
@@ -151,7 +151,9 @@ impl Target {
 
 fn client_config(files: &TlsFiles) -> BenchResult<rustls::ClientConfig> {
     if files.cert.is_some() != files.key.is_some() {
-        return Err(BenchError::Options("--cert and --key go together".into()));
+        return Err(BenchError::Options(
+            "--cert and --key must be used together".into(),
+        ));
     }
     let options = ClientOptions {
         ca_file: files.cacert.clone(),

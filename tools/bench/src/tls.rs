@@ -1,4 +1,4 @@
-//! The step of a TLS session that blocking and non-blocking connections share.
+//! TLS record processing shared by the blocking and non-blocking connections.
 
 use std::io::{self, Write};
 

@@ -9,31 +9,31 @@ use super::clock::{Nanos, SECOND};
 use super::http2::Status;
 use super::http2::status::refuses_token;
 use super::links::{LinkId, Links};
-use super::messages::{answers, requests};
+use super::messages::{requests, responses};
 use super::meter::{Meter, Report, Schedule};
 use super::method::Method;
 use super::worker::{Driver, Finish, Turn};
 
-/// After the writers are done, events of puts are waited for until none has come for this long.
-pub(super) const QUIET: Nanos = 300_000_000;
+/// After the writers finish, watchers wait until no event has arrived for this long.
+pub(super) const QUIET_PERIOD: Nanos = 300_000_000;
 const TICK: Nanos = SECOND / 20;
-/// Older stamps are no stamps: the value was written by somebody else.
-const OLDEST: Nanos = 3_600 * SECOND;
+/// A timestamp older than this is ignored, because another client must have written the value.
+const MAX_TIMESTAMP_AGE: Nanos = 3_600 * SECOND;
 
-/// What is watched.
+/// The watchers of a workload.
 #[derive(Debug, Clone)]
 pub struct WatchPlan {
-    /// Number of the operation in the run's results.
+    /// Index of the operation in the run's results.
     pub operation: usize,
     /// Streams per connection.
     pub streams: usize,
     /// Watchers per stream.
     pub watchers: usize,
-    /// The intervals watched; watcher `w` takes interval `w % intervals`.
+    /// The watched key ranges. Watcher `w` uses range `w % intervals.len()`.
     pub intervals: Vec<(Vec<u8>, Vec<u8>)>,
     /// Measure deletions, from the expiry time in the previous value, instead of puts.
     pub expiries: bool,
-    /// After the writers are done, events are waited for until none has come for this long.
+    /// After the writers finish, watchers wait until no event has arrived for this long.
     pub quiet: Nanos,
 }
 
@@ -46,7 +46,7 @@ pub struct WatchDriver {
     sender: Sender<Report>,
     meter: Option<Meter>,
     created: Vec<usize>,
-    /// Connections whose watchers were refused for a void token.
+    /// For each connection, whether its watchers were rejected because of an invalid auth token.
     refused: Vec<bool>,
     cancelled: u64,
     unstamped: u64,
@@ -56,7 +56,7 @@ pub struct WatchDriver {
 }
 
 impl WatchDriver {
-    /// A driver over `links` connections, for a run of `operations` operations.
+    /// Creates a driver with `links` connections, for a run with `operations` operation types.
     #[must_use]
     pub fn new(
         plan: WatchPlan,
@@ -97,7 +97,7 @@ impl WatchDriver {
         let wanted = deletion == self.plan.expiries;
         let stamp = value.first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
         match stamp {
-            Some(stamp) if wanted && stamp <= now && now - stamp < OLDEST => {
+            Some(stamp) if wanted && stamp <= now && now - stamp < MAX_TIMESTAMP_AGE => {
                 if let Some(meter) = &mut self.meter {
                     meter.completed(self.plan.operation, stamp, now);
                 }
@@ -130,15 +130,15 @@ impl Driver for WatchDriver {
     }
 
     fn message(&mut self, links: &mut Links, link: LinkId, _tag: u32, payload: &[u8], now: Nanos) {
-        let head = answers::watch_head(payload);
-        if head.canceled && refuses_token(&answers::watch_cancel_reason(payload)) {
+        let head = responses::watch_head(payload);
+        if head.canceled && refuses_token(&responses::watch_cancel_reason(payload)) {
             self.refused[link] = true;
             links.want_login();
             return;
         }
         self.created[link] += usize::from(head.created && !head.canceled);
         self.cancelled += u64::from(head.canceled);
-        for (deletion, key_value) in answers::watch_events(payload) {
+        for (deletion, key_value) in responses::watch_events(payload) {
             self.last_event = now;
             if self.plan.expiries && deletion {
                 continue;
@@ -146,7 +146,7 @@ impl Driver for WatchDriver {
             self.event(deletion, key_value.value, now);
         }
         if self.plan.expiries {
-            for previous in answers::watch_previous(payload) {
+            for previous in responses::watch_previous(payload) {
                 self.event(true, previous.value, now);
             }
         }
@@ -173,7 +173,7 @@ impl Driver for WatchDriver {
     }
 
     fn start(&mut self, schedule: Schedule) {
-        // Events of writes that were made in time count, however late they come.
+        // Late events still count if their writes were made before the end.
         let accept_until = schedule.end.saturating_add(self.plan.quiet);
         let schedule = Schedule {
             accept_until,

@@ -1,8 +1,8 @@
-//! The event loop of one thread: its connections, and the driver that makes calls on them.
+//! The event loop of one worker thread: its connections, and the driver that sends requests on them.
 //!
-//! One turn handles every connection that became ready: one read, all its frames, and one write of
-//! whatever the driver answered with. Waiting is by epoll, with a timer file for deadlines, because
-//! epoll's own timeout counts in milliseconds and an open loop sends at microsecond times.
+//! For each ready connection, a turn does one read, handles all its frames, and writes the driver's new requests at once. The loop
+//! waits in epoll and uses a timerfd for deadlines, because epoll's timeout has millisecond resolution and an open loop needs
+//! microseconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,23 +26,23 @@ use super::target::Target;
 
 const TIMER: Token = Token(usize::MAX);
 const READ_BUFFER: usize = 256 << 10;
-/// Pause before the first new attempt to connect; it doubles up to 64 times this.
-const RETRY: Nanos = 20_000_000;
-/// How often links are checked for overdue connections and retries.
-const HOUSEKEEPING: Nanos = 20_000_000;
-/// After a login whose token is refused from the beginning, the next is made this much later.
+/// Initial reconnect delay. It doubles after each failure, up to 64 times this value.
+const RETRY_DELAY: Nanos = 20_000_000;
+/// Interval between checks for dial timeouts and due reconnects.
+const HOUSEKEEPING_INTERVAL: Nanos = 20_000_000;
+/// Minimum delay before another login if the new token has never been accepted.
 const LOGIN_PAUSE: Nanos = SECOND;
 
-/// What a driver wants after a turn.
+/// A driver's decision at the end of a turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
-    /// To be called again at this time at the latest.
+    /// Call the driver again no later than this time.
     Until(Nanos),
-    /// The work is over.
+    /// The driver has finished.
     Done,
 }
 
-/// Makes the calls of a workload on one worker's links.
+/// Sends a workload's requests on one worker's links.
 pub trait Driver: Send {
     /// A link came up.
     fn ready(&mut self, links: &mut Links, link: LinkId, now: Nanos);
@@ -50,16 +50,16 @@ pub trait Driver: Send {
     /// A message of call `tag` arrived.
     fn message(&mut self, links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos);
 
-    /// Call `tag` is over.
+    /// Call `tag` has ended.
     fn ended(&mut self, links: &mut Links, link: LinkId, tag: u32, status: Status, now: Nanos);
 
-    /// A link went down, and with it the calls `tags`; the worker connects it again.
+    /// A link failed, which aborted the calls `tags`. The worker reconnects it.
     fn lost(&mut self, links: &mut Links, link: LinkId, tags: &[u32], reason: &str, now: Nanos);
 
-    /// Calls on a link carry a new token from now on.
+    /// The link has a new auth token.
     fn logged_in(&mut self, _links: &mut Links, _link: LinkId, _now: Nanos) {}
 
-    /// Everything needed before the measured time has been set up.
+    /// Whether the setup required before the measurement is complete.
     fn prepared(&self, links: &Links) -> bool {
         links.up() == links.len()
     }
@@ -70,25 +70,25 @@ pub trait Driver: Send {
     /// Called in each turn, after `start`.
     fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn;
 
-    /// Whether the worker itself opens the links, and opens them again when they are lost.
+    /// Whether the worker, rather than the driver, opens the links and reconnects them.
     fn keeps_links_open(&self) -> bool {
         true
     }
 
-    /// Sends what is left to the collector and gives the rest of what was counted.
+    /// Sends the last interval to the collector and returns the driver's final state.
     fn finish(&mut self, now: Nanos) -> Finish;
 }
 
-/// How a driver's work ended.
+/// A driver's final state.
 #[derive(Debug, Default)]
 pub struct Finish {
-    /// Why it ended before its time, if it did.
+    /// Why the driver stopped early, if it did.
     pub failure: Option<String>,
-    /// Failures by text.
+    /// Failure counts by error message.
     pub errors: BTreeMap<String, u64>,
-    /// What was counted besides latencies.
+    /// Workload-specific counters.
     pub counters: Vec<(String, u64)>,
-    /// Leases that are held at the end, to be revoked.
+    /// Leases that are still held and must be revoked.
     pub leases: Vec<i64>,
 }
 
@@ -125,7 +125,7 @@ impl Driver for Box<dyn Driver> {
     }
 }
 
-/// One thread's loop.
+/// The event loop of one thread.
 pub struct Worker<D> {
     poll: Poll,
     events: Events,
@@ -136,15 +136,15 @@ pub struct Worker<D> {
     timer_at: Nanos,
     next_housekeeping: Nanos,
     last_failure: Option<String>,
-    /// Why there will be no new token.
+    /// The error of a failed login, which ends the run.
     login_refused: Option<String>,
 }
 
 impl<D: Driver> Worker<D> {
-    /// A worker with `count` connections, the first of which goes to endpoint `first`.
+    /// Creates a worker with `count` connections, the first of which goes to endpoint `first`.
     ///
     /// # Errors
-    /// [`BenchError::Local`] when the system refuses a poll or timer.
+    /// [`BenchError::Local`] if the epoll instance or timer cannot be created.
     pub fn new(target: Target, first: usize, count: usize, driver: D) -> BenchResult<Self> {
         let poll = Poll::new().map_err(BenchError::local("epoll"))?;
         let registry = poll
@@ -174,11 +174,11 @@ impl<D: Driver> Worker<D> {
         })
     }
 
-    /// Connects and sets up, until the driver is prepared or `deadline` passes; while no connection
-    /// is up at all, only for as long as one may take.
+    /// Connects and runs the driver's setup until it is prepared or `deadline` passes. Fails earlier if no connection is up within
+    /// the dial timeout.
     ///
     /// # Errors
-    /// [`BenchError::Unreachable`] with the last failure when no link came up in time.
+    /// [`BenchError::Unreachable`] with the last connection error, if the setup does not finish in time.
     pub fn prepare(&mut self, deadline: Nanos, stop: &dyn Fn() -> bool) -> BenchResult<()> {
         if self.driver.keeps_links_open() {
             for link in 0..self.links.len() {
@@ -192,22 +192,21 @@ impl<D: Driver> Worker<D> {
                 let why = self
                     .last_failure
                     .clone()
-                    .unwrap_or("the set-up did not finish".into());
+                    .unwrap_or("setup did not finish".into());
                 let up = self.links.up();
                 let all = self.links.len();
                 let text = format!("{up} of {all} connections came up in time: {why}");
                 return Err(BenchError::Unreachable(text));
             }
-            self.one_turn(now() + HOUSEKEEPING)?;
+            self.one_turn(now() + HOUSEKEEPING_INTERVAL)?;
         }
         Ok(())
     }
 
-    /// Runs the driver until it is done; gives what it counted and the thread's share of the
-    /// measured time.
+    /// Runs the driver to completion. Returns its final state and the thread's CPU usage during the measurement.
     ///
     /// # Errors
-    /// [`BenchError::Local`] when polling fails.
+    /// [`BenchError::Local`] if polling fails.
     pub fn run(&mut self, schedule: Schedule) -> BenchResult<(Finish, ThreadUsage)> {
         self.driver.start(schedule);
         let mut measured_from: Option<(Nanos, (u64, u64))> = None;
@@ -241,10 +240,10 @@ impl<D: Driver> Worker<D> {
         Ok((finish, usage))
     }
 
-    /// Waits for readiness, until `wake_at` at most, and handles it.
+    /// Waits for ready connections, no later than `wake_at`, and handles them.
     fn one_turn(&mut self, wake_at: Nanos) -> BenchResult<()> {
         let before = now();
-        let timeout = self.timeout(wake_at.min(before + HOUSEKEEPING), before)?;
+        let timeout = self.timeout(wake_at.min(before + HOUSEKEEPING_INTERVAL), before)?;
         match self.poll.poll(&mut self.events, timeout) {
             Err(error) if error.kind() != std::io::ErrorKind::Interrupted => {
                 return Err(BenchError::local("epoll")(error));
@@ -263,7 +262,7 @@ impl<D: Driver> Worker<D> {
         self.events = events;
         let after = now();
         if after >= self.next_housekeeping {
-            self.next_housekeeping = after + HOUSEKEEPING;
+            self.next_housekeeping = after + HOUSEKEEPING_INTERVAL;
             self.housekeeping(after)?;
             self.take_token(after);
         }
@@ -275,12 +274,12 @@ impl<D: Driver> Worker<D> {
         Ok(())
     }
 
-    /// Arms the timer for `wake_at`; gives epoll's timeout.
+    /// Arms the timer for `wake_at` and returns the timeout for epoll.
     fn timeout(&mut self, wake_at: Nanos, now: Nanos) -> BenchResult<Option<Duration>> {
         let Some(wait) = wake_at.checked_sub(now).filter(|wait| *wait > 0) else {
             return Ok(Some(Duration::ZERO));
         };
-        // An earlier timer only wakes us once too often; a later one must be moved.
+        // An earlier timer only causes a spurious wakeup. A later one must be rearmed.
         let armed_in_time = self.timer_at > now && self.timer_at <= wake_at;
         if !armed_in_time {
             let expiration =
@@ -308,7 +307,7 @@ impl<D: Driver> Worker<D> {
         }
     }
 
-    /// Reads and handles all that has come on one link.
+    /// Reads and handles all available data on one link.
     fn receive(&mut self, link: LinkId) {
         let mut buffer = std::mem::take(&mut self.buffer);
         loop {
@@ -403,7 +402,7 @@ impl<D: Driver> Worker<D> {
         }
     }
 
-    /// Takes a link down, tells the driver, and plans the next attempt.
+    /// Closes a failed link, notifies the driver and schedules a reconnect.
     fn lose(&mut self, link: LinkId, reason: &str) {
         let at = now();
         let slot = &mut self.links.links[link];
@@ -411,7 +410,7 @@ impl<D: Driver> Worker<D> {
         slot.close();
         slot.failures += 1;
         if self.driver.keeps_links_open() {
-            let pause = RETRY << (slot.failures - 1).min(6);
+            let pause = RETRY_DELAY << (slot.failures - 1).min(6);
             slot.state = State::Down {
                 retry_at: Some(at + pause),
             };
@@ -426,8 +425,7 @@ impl<D: Driver> Worker<D> {
         }
     }
 
-    /// A call's token was refused: asks for a new one, unless the present one was just given and has
-    /// never been any good.
+    /// Requests a new token after the server rejected one, unless the current token was just issued and has never been accepted.
     fn log_in_again(&mut self, at: Nanos) {
         let links = &mut self.links;
         let given = links.token_since;
@@ -443,7 +441,7 @@ impl<D: Driver> Worker<D> {
         }
     }
 
-    /// Takes the token of a later login, whoever asked for it, and lets calls go on.
+    /// Adopts a newer token, regardless of which worker requested it, and resumes sending.
     fn take_token(&mut self, at: Nanos) {
         let links = &mut self.links;
         let Some(login) = &links.target.login else {
@@ -455,8 +453,9 @@ impl<D: Driver> Worker<D> {
         match login.since(links.token_number) {
             Renewal::UnderWay => {}
             Renewal::Refused(why) => {
-                self.login_refused =
-                    Some(format!("the token is void, and a new login failed: {why}"));
+                self.login_refused = Some(format!(
+                    "the auth token was rejected and a new login failed: {why}"
+                ));
             }
             Renewal::Done(token) => {
                 for link in &mut links.links {
@@ -471,7 +470,7 @@ impl<D: Driver> Worker<D> {
         }
     }
 
-    /// Connections that took too long, and attempts that are due.
+    /// Closes connections that exceeded the dial timeout and starts the reconnects that are due.
     fn housekeeping(&mut self, at: Nanos) -> BenchResult<()> {
         for link in 0..self.links.len() {
             match self.links.links[link].state {

@@ -1,4 +1,4 @@
-//! The plan of each workload of the command line.
+//! Builds the plan for each workload subcommand.
 
 use std::sync::Arc;
 
@@ -12,9 +12,9 @@ use super::sessions::contention::{ContentionSession, Contest};
 use super::sessions::keep_alive::KeepAliveSession;
 use super::sessions::mix::{Action, Entry, MixSession};
 use super::storm::StormDriver;
-use super::watchers::{QUIET, WatchPlan};
+use super::watchers::{QUIET_PERIOD, WatchPlan};
 
-/// How long after a lease's time its expiry is waited for, in seconds.
+/// How long to wait for a lease's expiry beyond its TTL, in seconds.
 const EXPIRY_SLACK: Nanos = 5;
 
 impl Plan {
@@ -31,11 +31,10 @@ impl Plan {
         Self::of_mix(name, run, MixFile::parse(name, text)?.build(&run.data)?)
     }
 
-    /// Builds the plan of a workload. `revision` answers what the store's current revision is, for
-    /// reads that look back.
+    /// Builds the plan of a workload. `revision` returns the store's current revision, for `--revision-lag`.
     ///
     /// # Errors
-    /// [`BenchError`] for options that cannot be met.
+    /// [`BenchError`] for invalid options.
     pub fn new(workload: &Workload, revision: impl Fn() -> BenchResult<i64>) -> BenchResult<Self> {
         let entry = |action: &str| OperationEntry {
             action: action.into(),
@@ -177,7 +176,7 @@ impl Plan {
         Self::of_mix(name, run, mix)
     }
 
-    /// Stamped puts of `count` keys and the workers that make them.
+    /// The workers that put timestamped values to `count` keys, and their key space.
     fn stamped_puts(run: &RunOptions, count: u64) -> BenchResult<(Group, Arc<KeySpace>)> {
         let operation = OperationEntry {
             action: "put".into(),
@@ -221,7 +220,7 @@ impl Plan {
             watchers: per_stream,
             intervals,
             expiries: false,
-            quiet: QUIET,
+            quiet: QUIET_PERIOD,
         };
         Ok(Self {
             name: "watch".into(),
@@ -241,7 +240,7 @@ impl Plan {
             watchers: 1,
             intervals,
             expiries: false,
-            quiet: QUIET,
+            quiet: QUIET_PERIOD,
         };
         Ok(Self {
             name: "watch-latency".into(),
@@ -277,7 +276,7 @@ impl Plan {
 
     fn keep_alive(run: &RunOptions, ttl: i64) -> BenchResult<Self> {
         let group = Basics::new(run)?
-            .group(move |seat, clients, _| KeepAliveSession::new(ttl, clients, seat.links));
+            .group(move |context, clients, _| KeepAliveSession::new(ttl, clients, context.links));
         Ok(Self {
             name: "lease-keepalive".into(),
             operations: vec!["lease grant".into(), "keep-alive".into()],
@@ -325,13 +324,14 @@ impl Plan {
             return Err(BenchError::Options(text.into()));
         }
         let key = run.data.key_prefix.clone().into_bytes();
-        let make: MakeDriver = Box::new(move |seat| {
-            let total = total.map(|total| share(total as usize, seat.index, seat.threads) as u64);
-            let (stop, sender) = (Arc::clone(&seat.stop), seat.sender.clone());
+        let make: MakeDriver = Box::new(move |context| {
+            let total =
+                total.map(|total| share(total as usize, context.index, context.threads) as u64);
+            let (stop, sender) = (Arc::clone(&context.stop), context.sender.clone());
             Box::new(StormDriver::new(
-                seat.links,
+                context.links,
                 key.clone(),
-                seat.operations,
+                context.operations,
                 total,
                 stop,
                 sender,
@@ -353,7 +353,7 @@ impl Plan {
 }
 
 impl Workload {
-    /// The options every workload has.
+    /// The options common to all workloads.
     #[must_use]
     pub fn run_options(&self) -> &RunOptions {
         match self {
@@ -379,7 +379,7 @@ impl Workload {
         }
     }
 
-    /// The same options, to be changed.
+    /// Mutable access to the options common to all workloads.
     pub fn run_options_mut(&mut self) -> &mut RunOptions {
         match self {
             Self::Put(run)

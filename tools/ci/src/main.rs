@@ -12,7 +12,7 @@ use std::process::ExitCode;
 /// More timeouts than this are not explained by a busy machine.
 const MAX_RERUNS: usize = 10;
 
-/// Why no test may run again.
+/// The reason why no test may be rerun.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum Refusal {
     #[error("cannot read {0}: {1}")]

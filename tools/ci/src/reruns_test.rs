@@ -1,4 +1,4 @@
-//! The classifier on real libtest output, and on the ways in which this workspace's tests fail.
+//! Tests the classifier on real libtest output and on the kinds of failure that this workspace's tests produce.
 
 use super::{Refusal, reruns};
 use crate::timeout::is_timeout;
@@ -99,7 +99,7 @@ fn wrong_results_are_not_timeouts_whatever_they_mention() {
 }
 
 #[test]
-fn a_crash_behind_a_timeout_is_not_forgiven() {
+fn a_crash_after_a_timeout_is_not_a_timeout() {
     let timeout = "thread 't' panicked at t.rs:1:1:\ntimed out: no leader\n";
     let source = |_: &str| Some("panic!()".to_owned());
     assert!(is_timeout(timeout, &source));
@@ -116,7 +116,7 @@ fn a_crash_behind_a_timeout_is_not_forgiven() {
     assert!(!is_timeout(timeout, &|_| None));
 }
 
-/// Fails as its environment says, when `real_output_is_classified` runs it.
+/// Run by `real_output_is_classified`. Fails in the way that `REEVE_SAMPLE_FAILURE` selects.
 #[test]
 fn sample() {
     let end = Instant::now();

@@ -1,4 +1,4 @@
-//! Tells a timeout from every other failure of a test. Anything that is not recognised counts as a wrong result.
+//! Distinguishes timeouts from all other test failures. Any unrecognized failure counts as a wrong result.
 //!
 //! A panic is a timeout if
 //! - its message starts with `timed out`; or
@@ -9,7 +9,7 @@
 /// How a test declares a timeout explicitly.
 const MARKER: &str = "timed out";
 
-/// Functions of the test harness that return `false` when their time is up.
+/// Functions of the test harness that return `false` on timeout.
 const WAITS: [&str; 4] = [
     ".becomes_ready()",
     ".await_writes(",
@@ -90,7 +90,7 @@ fn is_timeout_panic(code: &str, message: &str) -> bool {
 fn is_wait(condition: &str) -> bool {
     let outline = outside_brackets(condition);
     let is_deadline = outline.contains("Instant::now()<") || outline.contains(".elapsed()<");
-    // `Child::wait` has no argument, and is no wait with a deadline.
+    // `Child::wait` takes no argument and has no deadline.
     let calls = |name: &&str| condition.contains(*name) && !condition.contains(".wait()");
     is_deadline || WAITS.iter().any(calls)
 }

@@ -1,18 +1,18 @@
-//! Nothing happens that nobody has asked for: each value is a request's, and each deletion is a client's or that of a
-//! lease whose time was over.
+//! Checks that every change has a cause: each value was written by a request, and each deletion was requested by a client or is due
+//! to a lease that had really expired.
 
-use super::history::{Kind, Request, Told, values_of};
-use super::log::{Happened, History};
+use super::history::{Kind, Request, Response, values_of};
+use super::log::{History, RevisionRecord};
 use super::options::{MILLISECOND, SECOND};
 use super::{Checked, finding};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// All that is known of a lease.
+/// What clients know about a lease.
 #[derive(Debug)]
 struct Lease {
     seconds: i64,
     granted_from: u64,
-    /// When each keepalive was asked for whose answer was that it lives on.
+    /// The send time of each successful keep-alive.
     renewed_from: Vec<u64>,
 }
 
@@ -20,14 +20,13 @@ struct Lease {
 struct Causes<'a> {
     requests: &'a [Request],
     by_value: BTreeMap<Vec<u8>, &'a Request>,
-    /// Revisions that clients know to be of their deletions.
+    /// Revisions of acknowledged deletes.
     deletions: BTreeSet<i64>,
     leases: BTreeMap<i64, Lease>,
     skew_permille: u64,
 }
 
-/// Holds what has happened against what clients have asked for. Answers how many keys were deleted because their lease
-/// ran out.
+/// Checks the cluster's history against the clients' requests. Returns the number of keys deleted by lease expiry.
 pub(crate) fn check(requests: &[Request], log: &History, skew_permille: u64) -> Checked<u64> {
     let causes = Causes::new(requests, skew_permille);
     let expired = causes.check_log(log)?;
@@ -48,8 +47,8 @@ impl<'a> Causes<'a> {
             for value in values_of(request.number) {
                 causes.by_value.insert(value, request);
             }
-            match (&request.kind, &request.told) {
-                (Kind::Delete { .. }, Told::Wrote { revision }) => {
+            match (&request.kind, &request.response) {
+                (Kind::Delete { .. }, Response::Wrote { revision }) => {
                     causes.deletions.insert(*revision);
                 }
                 (Kind::Grant { seconds }, _) => {
@@ -60,7 +59,7 @@ impl<'a> Causes<'a> {
                     };
                     causes.leases.insert(request.number.cast_signed(), lease);
                 }
-                (Kind::KeepAlive { lease }, Told::KeptAlive { ttl: 1.. }) => {
+                (Kind::KeepAlive { lease }, Response::KeptAlive { ttl: 1.. }) => {
                     if let Some(lease) = causes.leases.get_mut(lease) {
                         lease.renewed_from.push(request.called);
                     }
@@ -74,21 +73,21 @@ impl<'a> Causes<'a> {
     fn check_log(&self, log: &History) -> Checked<u64> {
         let mut expired = 0;
         let mut attached: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
-        for (revision, happened) in log.iter() {
-            for change in &happened.changes {
+        for (revision, record) in log.iter() {
+            for change in &record.changes {
                 let Some(value) = &change.value else {
                     let lease = attached.remove(&change.key).unwrap_or(0);
-                    if !self.is_asked_for(revision, &change.key, happened) {
-                        self.check_expiry(lease, revision, happened.at)?;
+                    if !self.is_client_delete(revision, &change.key, record) {
+                        self.check_expiry(lease, revision, record.at)?;
                         expired += 1;
                     }
                     continue;
                 };
                 attached.insert(change.key.clone(), change.lease);
                 let cause = self.by_value.get(value);
-                if cause.is_none_or(|request| request.called > happened.at) {
+                if cause.is_none_or(|request| request.called > record.at) {
                     return Err(finding!(
-                        "revision {revision} was asked for by nobody: {change:?}"
+                        "revision {revision} matches no request: {change:?}"
                     ));
                 }
             }
@@ -96,44 +95,44 @@ impl<'a> Causes<'a> {
         Ok(expired)
     }
 
-    /// Whether a client has, or may have, deleted a key at this revision.
-    fn is_asked_for(&self, revision: i64, key: &[u8], happened: &Happened) -> bool {
+    /// Whether a client deleted, or may have deleted, the key at this revision.
+    fn is_client_delete(&self, revision: i64, key: &[u8], record: &RevisionRecord) -> bool {
         let may_be = |request: &Request| {
             let deletes = matches!(&request.kind, Kind::Delete { key: deleted } if deleted == key);
-            deletes && request.told == Told::Nothing && request.called <= happened.at
+            deletes && request.response == Response::Unknown && request.called <= record.at
         };
         self.deletions.contains(&revision) || self.requests.iter().any(may_be)
     }
 
-    /// How long a lease of so many seconds lives at least: the leader's clock may be fast.
-    fn least_life(&self, seconds: i64) -> u64 {
-        let life = seconds.unsigned_abs() * SECOND / (1000 + self.skew_permille) * 1000;
-        life.saturating_sub(5 * MILLISECOND)
+    /// The minimum real lifetime of a lease with this TTL, given that the leader's clock may run fast.
+    fn min_lifetime(&self, seconds: i64) -> u64 {
+        let lifetime = seconds.unsigned_abs() * SECOND / (1000 + self.skew_permille) * 1000;
+        lifetime.saturating_sub(5 * MILLISECOND)
     }
 
-    /// The first moment at which a lease may end, as far as clients were told.
+    /// The earliest time at which a lease may expire, given its grant and its acknowledged keep-alives.
     fn earliest_end(&self, lease: &Lease) -> u64 {
         let renewed = lease.renewed_from.iter().max().copied().unwrap_or(0);
-        renewed.max(lease.granted_from) + self.least_life(lease.seconds)
+        renewed.max(lease.granted_from) + self.min_lifetime(lease.seconds)
     }
 
     fn check_expiry(&self, lease: i64, revision: i64, at: u64) -> Checked {
         let Some(known) = self.leases.get(&lease) else {
             return Err(finding!(
-                "a key was deleted by nobody at revision {revision}"
+                "a key was deleted without a request or lease at revision {revision}"
             ));
         };
         let earliest = self.earliest_end(known);
         if at < earliest {
             return Err(finding!(
-                "lease {lease} ran out {} ms too early, at revision {revision}: {known:?}",
+                "lease {lease} expired {} ms too early, at revision {revision}: {known:?}",
                 (earliest - at) / MILLISECOND
             ));
         }
         Ok(())
     }
 
-    /// Nobody is told too early that a lease has ended.
+    /// No response reports a lease as expired too early, or with the wrong TTL.
     fn check_keepalives(&self) -> Checked {
         for request in self.requests {
             let (Some(ended), Kind::KeepAlive { lease } | Kind::TimeToLive { lease }) =
@@ -144,15 +143,15 @@ impl<'a> Causes<'a> {
             let Some(known) = self.leases.get(lease) else {
                 continue;
             };
-            match request.told {
-                Told::KeptAlive { ttl: 0 } | Told::Left { times: None } => {
+            match request.response {
+                Response::KeptAlive { ttl: 0 } | Response::Left { times: None } => {
                     let earliest = self.earliest_end(known);
                     if ended < earliest {
                         return Err(finding!("{request:?}, but {known:?}"));
                     }
                 }
-                Told::KeptAlive { ttl }
-                | Told::Left {
+                Response::KeptAlive { ttl }
+                | Response::Left {
                     times: Some((ttl, _)),
                 } if ttl != known.seconds => {
                     return Err(finding!("{request:?}, but {known:?}"));

@@ -1,4 +1,4 @@
-//! What must hold at every moment, whatever happens.
+//! Invariants that are checked throughout a run: Raft's safety properties, replica equality and the memory limit.
 
 use super::{Checked, finding};
 use reeve_engine::mvcc::State;
@@ -6,16 +6,16 @@ use reeve_raft::{Body, MemberId, Message, Raft, Role};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// All that is known of the one log that the members agree on.
+/// The cluster-wide state observed so far, against which each member is checked.
 #[derive(Debug, Default)]
 pub(crate) struct Checks {
     /// Leader of each term.
     leaders: BTreeMap<u64, MemberId>,
-    /// A hash of each entry that was ever sent, by index and term, and the term of the one before it.
+    /// For every entry ever sent, by index and term: its hash and the term of the preceding entry.
     entries: BTreeMap<(u64, u64), (u64, u64)>,
-    /// The term of each committed entry, and the lowest term in which a member knew it to be committed.
+    /// For each committed index: the entry's term, and the lowest term in which any member saw it committed.
     committed: BTreeMap<u64, (u64, u64)>,
-    /// What a store says of itself with everything up to an index applied.
+    /// The store's state at each applied index.
     states: BTreeMap<u64, State>,
     /// Hashes of stores by applied index.
     hashes: BTreeMap<u64, (u32, MemberId)>,
@@ -44,7 +44,7 @@ impl Checks {
         Ok(is_new)
     }
 
-    /// Log matching: an entry is the same whoever sends it, and so is what is before it.
+    /// Log matching: entries with the same index and term are identical, regardless of the sender, and so are their predecessors.
     pub(crate) fn sent(&mut self, message: &Message) -> Checked {
         let Body::Append {
             previous, entries, ..
@@ -73,7 +73,7 @@ impl Checks {
         Ok(())
     }
 
-    /// State machine safety: at each index one entry is committed. `checked` is how far this member was looked at.
+    /// State machine safety: only one entry is ever committed at each index. This member has already been checked up to `checked`.
     pub(crate) fn committed(&mut self, raft: &Raft, checked: u64) -> Checked {
         let first = checked.max(raft.start_point().index) + 1;
         for index in first..=raft.commit_index() {
@@ -100,22 +100,22 @@ impl Checks {
             return Ok(());
         }
         Err(finding!(
-            "member {id} stands at {state:?}, another stood at {known:?}"
+            "member {id} has state {state:?}, but another member had {known:?}"
         ))
     }
 
-    /// Stores with the same entries applied hold the same. Answers whether there was another to compare with.
+    /// Stores with the same applied index have the same hash. Returns whether another member's hash was available for comparison.
     pub(crate) fn hash(&mut self, id: MemberId, applied: u64, hash: u32) -> Checked<bool> {
         let (known, first) = *self.hashes.entry(applied).or_insert((hash, id));
         if known != hash {
             return Err(finding!(
-                "the stores of {id} and {first} differ with everything up to {applied} applied"
+                "the stores of {id} and {first} differ at applied index {applied}"
             ));
         }
         Ok(first != id)
     }
 
-    /// Who does not lead holds no more entries in memory than it may, however far it is behind with applying them.
+    /// A follower keeps its in-memory entries within the limit, however far its applied index lags.
     pub(crate) fn memory(&self, raft: &Raft) -> Checked {
         let settled = raft.commit_index().min(raft.durable_index());
         let (first, bytes) = (raft.first_in_memory(), raft.bytes_in_memory());
@@ -123,7 +123,7 @@ impl Checks {
             return Ok(());
         }
         Err(finding!(
-            "{} holds {bytes} bytes of entries from {first} on, and all up to {settled} might have gone",
+            "{} holds {bytes} bytes of entries from {first} on, although all up to {settled} could have been evicted",
             raft.id()
         ))
     }

@@ -1,6 +1,6 @@
-//! Clients: each has one request under way, asks any member, and gives up after some time.
+//! Simulated clients. Each has one request in flight, sends it to a random member, and gives up after a timeout.
 
-use super::history::{Kind, Request, Told, values_of};
+use super::history::{Kind, Request, Response, values_of};
 use super::holders::Holder;
 use super::lockers::{GUARDED, LOCK, Locker};
 use super::member::Found;
@@ -19,20 +19,20 @@ use reeve_node::{Answered, LeaseAnswer, LeaseQuestion};
 use reeve_raft::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A client waits so long for an answer.
-const PATIENCE: u64 = 4 * SECOND;
-/// A member that lacks so many entries is catching up; clients alone never get so far ahead of one that is not.
+/// How long a client waits for a response.
+const REQUEST_TIMEOUT: u64 = 4 * SECOND;
+/// A member that lags by this many entries is catching up. Client traffic alone never causes such a lag.
 const FAR_BEHIND: u64 = 100;
 
-/// All clients and what they know.
+/// The state of all clients.
 #[derive(Default)]
 pub(crate) struct Clients {
     pub(crate) requests: Vec<Request>,
-    /// Requests under way: by number the client, and the life of the member that was asked.
+    /// In-flight requests by number: the client, the member, and that member's incarnation.
     open: BTreeMap<u64, (u64, MemberId, u64)>,
-    /// Commands under way that a leader has refused: nobody has them.
+    /// In-flight commands that a leader rejected and that wait to be proposed again.
     parked: BTreeSet<u64>,
-    /// When each key was last changed, as far as clients have heard.
+    /// The last mod revision of each key that any client has seen.
     changed: BTreeMap<Vec<u8>, i64>,
     /// Leases that were granted.
     leases: Vec<i64>,
@@ -44,15 +44,15 @@ pub(crate) struct Clients {
 }
 
 impl World {
-    /// A client makes its next request.
-    pub(crate) fn ask(&mut self, client: u64) -> Checked {
+    /// Sends a client's next request.
+    pub(crate) fn send_request(&mut self, client: u64) -> Checked {
         if self.clients.stopped {
             return Ok(());
         }
-        let id = self.random.pick(&self.everybody());
+        let id = self.random.pick(&self.member_ids());
         if !self.members[&id].is_active(self.now) {
             // The connection is refused.
-            self.schedule(100 * MILLISECOND, Event::Ask(client));
+            self.schedule(100 * MILLISECOND, Event::NextRequest(client));
             return Ok(());
         }
         let clients = &self.clients;
@@ -67,24 +67,24 @@ impl World {
             asked: id,
             was_behind: self.is_behind(id),
             kind: kind.clone(),
-            is_guests: false,
+            is_from_guest: false,
             called: self.now,
             ended: None,
-            told: Told::Nothing,
+            response: Response::Unknown,
         });
-        let life = self.members[&id].life;
-        self.clients.open.insert(number, (client, id, life));
-        self.schedule(PATIENCE, Event::GiveUp(number));
-        if matches!(kind, Kind::Glance(_)) {
-            return self.glance(id, number);
+        let incarnation = self.members[&id].incarnation;
+        self.clients.open.insert(number, (client, id, incarnation));
+        self.schedule(REQUEST_TIMEOUT, Event::RequestTimeout(number));
+        if matches!(kind, Kind::SerializableRead(_)) {
+            return self.serializable_read(id, number);
         }
         if !self.submit(id, number, &kind)? {
-            self.end(number, Told::Refused);
+            self.end(number, Response::Refused);
         }
         self.run_turn(id)
     }
 
-    /// Whether a member lacks so much that it has to catch up before it can answer.
+    /// Whether a member lags so far that it must catch up before it can respond.
     fn is_behind(&self, id: MemberId) -> bool {
         let running = self.members[&id].running.as_ref();
         running.is_some_and(|running| {
@@ -92,7 +92,7 @@ impl World {
         })
     }
 
-    /// Hands a request to a member. False if it does not take it.
+    /// Submits a request to a member. Returns false if the member rejects it.
     fn submit(&mut self, id: MemberId, number: u64, kind: &Kind) -> Checked<bool> {
         let member = self.members.get_mut(&id);
         let Some(running) = member.and_then(|member| member.running.as_mut()) else {
@@ -118,7 +118,7 @@ impl World {
                     return Ok(false);
                 }
                 let asked = &mut self.clients.requests[number as usize - 1];
-                asked.is_guests = auth.enabled && users::is_guests(kind, number);
+                asked.is_from_guest = auth.enabled && users::is_from_guest(kind, number);
                 let encoding = if running.node.agreed_format() >= PACKED_VALUE_FORMAT {
                     ValueEncoding::Compressed
                 } else {
@@ -143,9 +143,9 @@ impl World {
         let key = format!("key {number}").into_bytes();
         match self.random.between(0, 99) {
             0..30 => Kind::Read { key },
-            30..38 => Kind::Glance(key),
+            30..38 => Kind::SerializableRead(key),
             38..58 => Kind::Put { key, lease: 0 },
-            58..66 => Kind::Pair {
+            58..66 => Kind::PutTwo {
                 first: key,
                 second: b"second".to_vec(),
             },
@@ -177,20 +177,21 @@ impl World {
         }
     }
 
-    /// A leader has refused a command: it waits at the member that was asked until somebody else leads, as in the server.
+    /// Parks a command that a leader rejected. As in the server, it waits at the member that received it until there is a new
+    /// leader.
     pub(crate) fn park(&mut self, id: MemberId, number: u64) {
-        let life = self.members[&id].life;
+        let incarnation = self.members[&id].incarnation;
         let asked = self.clients.open.get(&number);
-        if asked.is_some_and(|(_, member, open)| (*member, *open) == (id, life)) {
+        if asked.is_some_and(|(_, member, open)| (*member, *open) == (id, incarnation)) {
             self.clients.parked.insert(number);
         }
     }
 
-    /// Proposes again what waits at a member, if it knows a leader.
+    /// Proposes a member's parked commands again, if it knows a leader.
     pub(crate) fn propose_parked(&mut self, id: MemberId) -> Checked {
         let member = &self.members[&id];
         let running = member.running.as_ref();
-        let has_leader = running.is_some_and(|it| it.node.consensus().leader().is_some());
+        let has_leader = running.is_some_and(|running| running.node.consensus().leader().is_some());
         if !has_leader || !member.is_active(self.now) || self.clients.parked.is_empty() {
             return Ok(());
         }
@@ -207,14 +208,14 @@ impl World {
         self.run_turn(id)
     }
 
-    /// A client has waited long enough.
-    pub(crate) fn give_up(&mut self, number: u64) {
+    /// Ends a request with an unknown outcome if it is still in flight.
+    pub(crate) fn time_out(&mut self, number: u64) {
         if self.clients.open.contains_key(&number) {
-            self.end(number, Told::Nothing);
+            self.end(number, Response::Unknown);
         }
     }
 
-    /// The members that a client was connected to has died.
+    /// Ends all in-flight requests to a member that has stopped.
     pub(crate) fn disconnect(&mut self, id: MemberId) {
         let open = self.clients.open.iter();
         let cut: Vec<u64> = open
@@ -222,26 +223,26 @@ impl World {
             .map(|(number, _)| *number)
             .collect();
         for number in cut {
-            self.end(number, Told::Nothing);
+            self.end(number, Response::Unknown);
         }
     }
 
-    /// A request ends for its client.
-    pub(crate) fn end(&mut self, number: u64, told: Told) {
+    /// Records a request's outcome and schedules the client's next request.
+    pub(crate) fn end(&mut self, number: u64, response: Response) {
         let Some((client, ..)) = self.clients.open.remove(&number) else {
             return;
         };
         self.clients.parked.remove(&number);
         let request = &mut self.clients.requests[number as usize - 1];
-        match &told {
-            Told::Nothing => self.summary.count("without an answer"),
+        match &response {
+            Response::Unknown => self.summary.count("unanswered"),
             _ => self.summary.count("answered"),
         }
-        if told != Told::Nothing {
+        if response != Response::Unknown {
             request.ended = Some(self.now);
         }
-        let (kind, kept) = (request.kind.clone(), told.clone());
-        request.told = told;
+        let (kind, kept) = (request.kind.clone(), response.clone());
+        request.response = response;
         self.clients.learn(number, kind, &kept);
         let mut pause = self.random.between(MILLISECOND, self.options.traffic.think);
         if let Some(holder) = self.clients.holders.get_mut(&client) {
@@ -249,94 +250,99 @@ impl World {
         } else if let Some(locker) = self.clients.lockers.get_mut(&client) {
             pause = locker.learn(number, &kept, &mut self.random);
         }
-        self.schedule(pause, Event::Ask(client));
+        self.schedule(pause, Event::NextRequest(client));
     }
 
-    /// A member may answer a read from the root it has published.
+    /// Serves a linearizable read from the member's published root.
     pub(crate) fn answer_read(&mut self, id: MemberId, number: u64) -> Checked {
-        let Some((_, asked, life)) = self.clients.open.get(&number).copied() else {
+        let Some((_, asked, incarnation)) = self.clients.open.get(&number).copied() else {
             return Ok(());
         };
         let member = &self.members[&id];
         let Kind::Read { key } = &self.clients.requests[number as usize - 1].kind else {
-            return Err(finding!("member {id} answers a read that was none"));
+            return Err(finding!(
+                "member {id} responded with a read to a request that is not one"
+            ));
         };
-        if (asked, life) != (id, member.life) {
-            return Err(finding!("member {id} answers the read of another"));
+        if (asked, incarnation) != (id, member.incarnation) {
+            return Err(finding!(
+                "member {id} responded to a read sent to another member or incarnation"
+            ));
         }
         let Some(running) = &member.running else {
             return Ok(());
         };
         let answer = running.read(key);
-        let Some((revision, found)) = self.unless_rotten(id, answer)? else {
+        let Some((revision, found)) = self.unless_corrupt(id, answer)? else {
             return Ok(());
         };
         self.summary.count("linearizable reads");
-        self.end(number, Told::Saw { revision, found });
+        self.end(number, Response::Saw { revision, found });
         Ok(())
     }
 
-    /// A serializable read: whatever this member shows now.
-    fn glance(&mut self, id: MemberId, number: u64) -> Checked {
-        let Kind::Glance(key) = &self.clients.requests[number as usize - 1].kind else {
+    /// Serves a serializable read from the member's current state.
+    fn serializable_read(&mut self, id: MemberId, number: u64) -> Checked {
+        let Kind::SerializableRead(key) = &self.clients.requests[number as usize - 1].kind else {
             return Ok(());
         };
         let Some(running) = &self.members[&id].running else {
             return Ok(());
         };
         let answer = running.read(key);
-        if let Some((revision, found)) = self.unless_rotten(id, answer)? {
+        if let Some((revision, found)) = self.unless_corrupt(id, answer)? {
             self.summary.count("serializable reads");
-            self.end(number, Told::Saw { revision, found });
+            self.end(number, Response::Saw { revision, found });
         }
         Ok(())
     }
 
-    /// A member answers a question about a lease.
+    /// Delivers the response to a keep-alive or time-to-live request.
     pub(crate) fn answer_lease(&mut self, number: u64, answer: LeaseAnswer) {
-        self.summary.count("answers about leases");
+        self.summary.count("lease responses");
         self.end(
             number,
             match answer {
-                LeaseAnswer::KeptAlive(ttl) => Told::KeptAlive { ttl },
-                LeaseAnswer::TimeToLive(times) => Told::Left { times },
+                LeaseAnswer::KeptAlive(ttl) => Response::KeptAlive { ttl },
+                LeaseAnswer::TimeToLive(times) => Response::Left { times },
             },
         );
     }
 
-    /// A member answers a command.
+    /// Delivers the response to a command.
     pub(crate) fn answer(&mut self, id: MemberId, answered: Answered) {
         let number = answered.request.sequence;
-        let life = self.members[&id].life;
+        let incarnation = self.members[&id].incarnation;
         let asked = self.clients.open.get(&number);
-        if asked.is_none_or(|(_, member, open)| (*member, *open) != (id, life)) {
+        if asked.is_none_or(|(_, member, open)| (*member, *open) != (id, incarnation)) {
             return;
         }
         if matches!(answered.outcome, Ok(Applied::Auth { .. })) {
-            self.summary.count("changes of users");
+            self.summary.count("auth changes");
         }
         if matches!(answered.outcome, Err(Refusal::Auth(AuthRefusal::Denied))) {
-            self.summary.count("rights missed");
+            self.summary.count("permission denials");
         }
-        let told = match answered.outcome {
-            Ok(applied) => told(applied),
-            Err(_) => Told::Refused,
+        let response = match answered.outcome {
+            Ok(applied) => response_of(applied),
+            Err(_) => Response::Refused,
         };
-        self.end(number, told);
+        self.end(number, response);
     }
 }
 
 impl Clients {
-    /// What a client learns from an answer.
-    fn learn(&mut self, number: u64, kind: Kind, told: &Told) {
-        let (Told::Wrote { revision } | Told::Saw { revision, .. } | Told::Done { revision }) =
-            told
+    /// Updates the clients' knowledge of keys and leases from a response.
+    fn learn(&mut self, number: u64, kind: Kind, response: &Response) {
+        let (Response::Wrote { revision }
+        | Response::Saw { revision, .. }
+        | Response::Done { revision }) = response
         else {
             return;
         };
         self.newest = self.newest.max(*revision);
-        let changed = match told {
-            Told::Saw { found, .. } => found.as_ref().map_or(0, |found| found.mod_revision),
+        let changed = match response {
+            Response::Saw { found, .. } => found.as_ref().map_or(0, |found| found.mod_revision),
             _ if matches!(kind, Kind::Delete { .. }) => 0,
             _ => *revision,
         };
@@ -345,11 +351,11 @@ impl Clients {
             Kind::Compact { .. }
             | Kind::Administer
             | Kind::LogIn
-            | Kind::Glance(_)
+            | Kind::SerializableRead(_)
             | Kind::Fenced { .. }
             | Kind::KeepAlive { .. }
             | Kind::TimeToLive { .. } => {}
-            Kind::Pair {
+            Kind::PutTwo {
                 first: key, second, ..
             } => {
                 self.changed.insert(key, changed);
@@ -365,39 +371,39 @@ impl Clients {
     }
 }
 
-fn told(applied: Applied) -> Told {
+fn response_of(applied: Applied) -> Response {
     match applied {
         Applied::DeleteRange {
             revision,
             deleted: 0,
             ..
-        } => Told::Saw {
+        } => Response::Saw {
             revision,
             found: None,
         },
         Applied::Put { revision, .. } | Applied::DeleteRange { revision, .. } => {
-            Told::Wrote { revision }
+            Response::Wrote { revision }
         }
         Applied::Txn { revision, result } => match result.results.first() {
-            Some(OperationResult::Range { pairs, .. }) => Told::Saw {
+            Some(OperationResult::Range { pairs, .. }) => Response::Saw {
                 revision,
                 found: first_pair(pairs),
             },
-            _ => Told::Wrote { revision },
+            _ => Response::Wrote { revision },
         },
         Applied::Compacted { revision, .. }
         | Applied::Auth { revision, .. }
         | Applied::LeaseGranted { revision, .. }
-        | Applied::LeaseRevoked { revision, .. } => Told::Done { revision },
+        | Applied::LeaseRevoked { revision, .. } => Response::Done { revision },
         Applied::MemberAttributes(_)
         | Applied::ClusterVersion(_)
         | Applied::Downgrade(_)
         | Applied::MembersChanged
         | Applied::AlarmRaised(_)
         | Applied::AlarmEnded(_) => {
-            unreachable!("no client of the simulation asks for this")
+            unreachable!("simulated clients never send this request")
         }
-        Applied::TooLargeToAnswer => unreachable!("answers of the simulation are small"),
+        Applied::TooLargeToAnswer => unreachable!("simulated responses are small"),
     }
 }
 
@@ -408,7 +414,7 @@ fn first_pair(pairs: &KeyValues) -> Option<Found> {
     })
 }
 
-/// Puts if this key was last changed at this revision, and else reads it.
+/// A transaction that runs `put` if `key` has the mod revision `expected`, and otherwise reads `key`.
 fn put_if<'a>(key: &'a [u8], expected: i64, put: Put<'a>) -> Body<'a> {
     Body::Txn(Txn {
         compares: vec![Compare {
@@ -432,7 +438,7 @@ fn encode(
     auth: &AuthState,
 ) -> Checked<bytes::Bytes> {
     let values = values_of(request.sequence);
-    // A few names, so that what is added is also met again.
+    // Use only a few names, so that later commands refer to existing users and roles.
     let name = format!("user {}", request.sequence % 5).into_bytes();
     let put = |key, lease| Put {
         key,
@@ -441,10 +447,13 @@ fn encode(
         ..Put::default()
     };
     let body = match kind {
-        Kind::Read { .. } | Kind::Glance(_) | Kind::KeepAlive { .. } | Kind::TimeToLive { .. } => {
-            return Err(finding!("{kind:?} is no command"));
+        Kind::Read { .. }
+        | Kind::SerializableRead(_)
+        | Kind::KeepAlive { .. }
+        | Kind::TimeToLive { .. } => {
+            return Err(finding!("{kind:?} is not a command"));
         }
-        Kind::Pair { first, second } => Body::Txn(Txn {
+        Kind::PutTwo { first, second } => Body::Txn(Txn {
             compares: Vec::new(),
             success: vec![
                 Operation::Put(put(first, 0)),

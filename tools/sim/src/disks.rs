@@ -1,7 +1,7 @@
-//! Disks that are slow, full, fail or rot, and what becomes of their members.
+//! Disk faults (slow, full, failing and corrupting disks) and the handling of the affected members.
 
 use super::faults::Fault;
-use super::member::DAMAGED_PAGE;
+use super::member::CORRUPT_PAGE;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use super::{Checked, Finding, finding};
@@ -9,81 +9,86 @@ use reeve_raft::MemberId;
 use std::path::{Path, PathBuf};
 
 impl World {
-    /// Something happens to a member's disk.
-    pub(crate) fn spoil(&mut self, id: MemberId, fault: Fault) {
+    /// Injects a disk fault into a member.
+    pub(crate) fn inject_disk_fault(&mut self, id: MemberId, fault: Fault) {
         let Some(member) = self.members.get(&id) else {
             return;
         };
-        let trouble = std::rc::Rc::clone(&member.trouble);
+        let disk_faults = std::rc::Rc::clone(&member.disk_faults);
         let length = self.random.between(200 * MILLISECOND, 6 * SECOND);
         match fault {
             Fault::SlowDisk => {
                 self.summary.count("slow disks");
-                trouble.drag.set(self.random.pick(&[5, 30, 100]));
-                self.schedule(length, Event::Mend(id, fault));
+                disk_faults.slowdown.set(self.random.pick(&[5, 30, 100]));
+                self.schedule(length, Event::RepairDisk(id, fault));
             }
             Fault::FullDisk => {
                 self.summary.count("full disks");
-                let room = self.random.pick(&[0, 4096, 64 << 10]);
-                member.medium.set_capacity(member.medium.used() + room);
-                trouble.full_until.set(u64::MAX);
-                self.schedule(length, Event::Mend(id, fault));
+                let free_bytes = self.random.pick(&[0, 4096, 64 << 10]);
+                member
+                    .medium
+                    .set_capacity(member.medium.used() + free_bytes);
+                disk_faults.full_until.set(u64::MAX);
+                self.schedule(length, Event::RepairDisk(id, fault));
             }
             Fault::FailingDisk => {
                 self.summary.count("failing disks");
                 let operations = self.random.between(1, 30);
-                trouble.failing.set(operations);
+                disk_faults.error_countdown.set(operations);
             }
-            _ => self.rot(id),
+            _ => self.corrupt_disk(id),
         }
     }
 
-    pub(crate) fn mend(&mut self, id: MemberId, fault: Fault) {
+    pub(crate) fn repair_disk(&mut self, id: MemberId, fault: Fault) {
         let Some(member) = self.members.get(&id) else {
             return;
         };
         match fault {
-            Fault::SlowDisk => member.trouble.drag.set(1),
+            Fault::SlowDisk => member.disk_faults.slowdown.set(1),
             _ => {
                 member.medium.set_capacity(u64::MAX);
-                member.trouble.empty(self.now);
+                member.disk_faults.empty(self.now);
             }
         }
     }
 
-    /// Bits turn over in what lies on a disk, or a write is lost. One member at a time: a cluster does not survive more.
-    fn rot(&mut self, id: MemberId) {
+    /// Flips bits on a member's disk, or makes it lose a write. Only one member is affected at a time, because a cluster cannot
+    /// survive more.
+    fn corrupt_disk(&mut self, id: MemberId) {
         let now = self.configuration();
         let is_bad = |id: &MemberId| {
             let member = &self.members[id];
-            let trouble = &member.trouble;
-            member.is_gone() || trouble.is_rotten.get() || trouble.losing.get() > 0
+            let disk_faults = &member.disk_faults;
+            member.is_gone()
+                || disk_faults.is_corrupt.get()
+                || disk_faults.lost_write_countdown.get() > 0
         };
-        // A member of which the others do not all know yet may not be counted on either.
+        // A member that has not applied the latest membership cannot be relied on either.
         let is_settled = |id: &MemberId| {
             let running = self.members[id].running.as_ref();
             running.is_some_and(|running| *running.node.members() == now)
         };
-        let is_well = |id: MemberId| is_settled(&id) && !is_bad(&id);
-        if !now.members().all(is_well) || now.voters().len() < 3 || !now.contains(id) {
+        let is_healthy = |id: MemberId| is_settled(&id) && !is_bad(&id);
+        if !now.members().all(is_healthy) || now.voters().len() < 3 || !now.contains(id) {
             return;
         }
         let member = &self.members[&id];
         if self.random.chance(300) {
             let writes = self.random.between(1, 10);
-            member.trouble.losing.set(writes);
+            member.disk_faults.lost_write_countdown.set(writes);
             self.summary.count("disks that lose writes");
             return;
         }
-        let Some(path) = self.rotting_file(id) else {
+        let Some(path) = self.file_to_corrupt(id) else {
             return;
         };
         let member = &self.members[&id];
         let Some(bytes) = member.medium.read_file(&path) else {
             return;
         };
-        self.summary.count("rotten disks");
-        member.trouble.is_rotten.set(true);
+        self.summary.count("corrupt disks");
+        member.disk_faults.is_corrupt.set(true);
         let written: Vec<usize> = bytes
             .chunks(512)
             .enumerate()
@@ -100,12 +105,11 @@ impl World {
         }
     }
 
-    /// The page file, or an old segment of the log: what rots at the log's end cannot be told from what a crash has torn
-    /// off.
-    fn rotting_file(&mut self, id: MemberId) -> Option<PathBuf> {
+    /// Chooses the page file or an old WAL segment. Corruption at the end of the WAL is indistinguishable from a torn tail.
+    fn file_to_corrupt(&mut self, id: MemberId) -> Option<PathBuf> {
         let files = self.members[&id].medium.files();
         let is_segment = |path: &&PathBuf| {
-            path.starts_with("/wal") && path.extension().is_some_and(|it| it == "wal")
+            path.starts_with("/wal") && path.extension().is_some_and(|extension| extension == "wal")
         };
         let mut segments: Vec<&PathBuf> = files.iter().filter(is_segment).collect();
         segments.sort();
@@ -117,39 +121,40 @@ impl World {
         files.iter().any(|path| path == pages).then(|| pages.into())
     }
 
-    /// A member has stopped by itself, or cannot start. That is right if its disk is at fault; a full one alone ends nobody who
-    /// runs.
+    /// Handles a member that stopped by itself or failed to start. That is acceptable only after a disk fault, and a full disk
+    /// alone must not stop a running member.
     pub(crate) fn stopped(&mut self, id: MemberId, why: &str) -> Checked {
-        let (is_rotten, is_full, has_failed) = {
-            let trouble = &self.members[&id].trouble;
+        let (is_corrupt, is_full, has_failed) = {
+            let disk_faults = &self.members[&id].disk_faults;
             (
-                trouble.is_rotten.get(),
-                trouble.is_full(self.now),
-                trouble.has_failed.get(),
+                disk_faults.is_corrupt.get(),
+                disk_faults.is_full(self.now),
+                disk_faults.has_failed.get(),
             )
         };
         if has_failed || (is_full && self.members[&id].running.is_none()) {
-            self.summary.count(match has_failed {
-                true => "members stopped by a failed write",
-                false => "members stopped by a full disk",
+            self.summary.count(if has_failed {
+                "members stopped by a failed write"
+            } else {
+                "members stopped by a full disk"
             });
             if self.members[&id].running.is_some() {
                 self.crash(id);
             } else if let Some(member) = self.members.get_mut(&id) {
-                // It could not even start.
-                member.bury();
+                // The member failed during startup.
+                member.mark_stopped();
                 self.schedule(SECOND, Event::Restart(id));
             }
             return Ok(());
         }
-        if is_rotten {
+        if is_corrupt {
             self.lose(id);
             return Ok(());
         }
-        Err(finding!("member {id} stops: {why}"))
+        Err(finding!("member {id} stopped unexpectedly: {why}"))
     }
 
-    /// A member's disk is given up.
+    /// Permanently stops a member whose disk is corrupt.
     fn lose(&mut self, id: MemberId) {
         self.summary.count("members lost with their disks");
         let now = self.now;
@@ -160,14 +165,14 @@ impl World {
             member.is_lost = true;
         }
         self.disconnect(id);
-        // An operator hears of it.
+        // An operator replaces it after a delay.
         let delay = self.random.between(100 * MILLISECOND, 2 * SECOND);
         self.schedule(delay, Event::Replace);
     }
 
-    /// Takes a damaged member out, and a new one in.
+    /// Replaces a member whose disk is corrupt.
     pub(crate) fn replace(&mut self) -> Checked {
-        if self.calm {
+        if self.faults_stopped {
             return Ok(());
         }
         self.change_members()?;
@@ -178,8 +183,8 @@ impl World {
         Ok(())
     }
 
-    /// What a member answers, unless its disk is found damaged with that.
-    pub(crate) fn unless_rotten<T>(
+    /// Passes on the result of a read. If the read hit injected corruption, stops the member and returns `None`.
+    pub(crate) fn unless_corrupt<T>(
         &mut self,
         id: MemberId,
         outcome: Checked<T>,
@@ -187,7 +192,8 @@ impl World {
         match outcome {
             Ok(value) => Ok(Some(value)),
             Err(Finding(text))
-                if text.starts_with(DAMAGED_PAGE) && self.members[&id].trouble.is_rotten.get() =>
+                if text.starts_with(CORRUPT_PAGE)
+                    && self.members[&id].disk_faults.is_corrupt.get() =>
             {
                 self.stopped(id, &text)?;
                 Ok(None)

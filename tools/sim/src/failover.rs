@@ -1,7 +1,7 @@
-//! Fast failover: members that are told that a peer is down, rightly or wrongly.
+//! Tests fast failover, in which members are notified, correctly or not, that a peer is down.
 //!
-//! The server reports a peer down only if a new connection is refused, too. The simulator is harsher and reports every
-//! connection reset, which shows what Raft makes of a wrong report.
+//! The server reports a peer as down only if a new connection is also refused. The simulator is harsher and reports every
+//! connection reset, which tests how Raft handles false reports.
 
 use super::options::{MILLISECOND, Options, SECOND};
 use super::world::{Event, World};
@@ -10,7 +10,7 @@ use reeve_raft::MemberId;
 
 /// Incidents in one scripted run.
 const INCIDENTS: u64 = 10;
-/// Time between two of them.
+/// Time between two incidents.
 const INTERVAL: u64 = 4 * SECOND;
 
 /// What happens to the leader of a healthy cluster.
@@ -18,7 +18,7 @@ const INTERVAL: u64 = 4 * SECOND;
 pub enum Incident {
     /// Its process is killed, which closes its connections.
     Kill,
-    /// It loses power, so its peers hear nothing.
+    /// It loses power, so its peers get no notification.
     PowerLoss,
     /// Its connections to one follower are reset.
     ResetOne,
@@ -29,7 +29,7 @@ pub enum Incident {
 /// The effect of one incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// Terms that began before the next incident.
+    /// Number of terms that began before the next incident.
     pub elections: u64,
     /// Milliseconds until a new leader had applied an entry of its term; `None` if the leader did not change.
     pub milliseconds: Option<u64>,
@@ -42,14 +42,14 @@ pub struct Failover {
 pub fn run_incidents(seed: u64, voters: u64, incident: Incident) -> Result<Vec<Failover>, Finding> {
     let mut world = World::new(Options::healthy(seed, voters))?;
     world.run_until(INTERVAL)?;
-    let outcomes = (0..INCIDENTS).map(|_| world.suffer(incident));
+    let outcomes = (0..INCIDENTS).map(|_| world.run_incident(incident));
     let outcomes = outcomes.collect::<Checked<Vec<_>>>()?;
     world.run()?;
     Ok(outcomes)
 }
 
 impl World {
-    fn suffer(&mut self, incident: Incident) -> Checked<Failover> {
+    fn run_incident(&mut self, incident: Incident) -> Checked<Failover> {
         let leader = self.some_leader();
         let leader = leader.ok_or_else(|| finding!("a healthy cluster has no leader"))?;
         let (start, term) = (self.now, self.highest_term());
@@ -83,7 +83,7 @@ impl World {
 
     /// Resets the connections between a member and one or all of its peers. Both ends reconnect at once.
     pub(crate) fn reset_links(&mut self, id: MemberId, all: bool) {
-        let mut peers = self.everybody();
+        let mut peers = self.member_ids();
         peers.retain(|peer| *peer != id);
         if !all && !peers.is_empty() {
             peers = vec![self.random.pick(&peers)];

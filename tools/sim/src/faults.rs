@@ -1,32 +1,32 @@
-//! What goes wrong.
+//! Schedules and injects faults: crashes, pauses, partitions and failures targeted at new leaders.
 
 use super::Checked;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use reeve_raft::MemberId;
 
-/// A kind of trouble.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// A member is killed or loses power between two events.
     Crash,
-    /// A member loses power at one of its next operations of the disk.
-    Fuse,
+    /// A member crashes during one of its next disk operations.
+    CrashDuringIo,
     /// Some members cannot reach the others.
     Partition,
-    /// A member stands still.
+    /// A member is paused.
     Pause,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
-    /// Two halves cannot reach each other; one member reaches both.
+    /// The cluster is partitioned into two sides, but one member still reaches both.
     Bridge,
-    /// Members come and go.
+    /// A member is added, promoted or removed.
     Membership,
     SlowDisk,
     FullDisk,
     FailingDisk,
-    RottingDisk,
-    /// No trouble by itself: an operator has a member give room back.
+    CorruptDisk,
+    /// Not a fault in itself: an operator defragments a member.
     Defragmentation,
     /// A member's connections to one or all peers are reset.
     LinkReset,
@@ -36,7 +36,7 @@ impl World {
     pub(crate) fn schedule_faults(&mut self) {
         for fault in [
             Fault::Crash,
-            Fault::Fuse,
+            Fault::CrashDuringIo,
             Fault::Partition,
             Fault::Pause,
             Fault::Transfer,
@@ -45,7 +45,7 @@ impl World {
             Fault::SlowDisk,
             Fault::FullDisk,
             Fault::FailingDisk,
-            Fault::RottingDisk,
+            Fault::CorruptDisk,
             Fault::Defragmentation,
             Fault::LinkReset,
         ] {
@@ -57,7 +57,7 @@ impl World {
         let faults = &self.options.faults;
         let every = match fault {
             Fault::Crash => faults.crash,
-            Fault::Fuse => faults.fuse,
+            Fault::CrashDuringIo => faults.crash_during_io,
             Fault::Partition => faults.partition,
             Fault::Bridge => faults.bridge,
             Fault::Pause => faults.pause,
@@ -66,7 +66,7 @@ impl World {
             Fault::SlowDisk => faults.slow_disk,
             Fault::FullDisk => faults.full_disk,
             Fault::FailingDisk => faults.failing_disk,
-            Fault::RottingDisk => faults.rotting_disk,
+            Fault::CorruptDisk => faults.corrupt_disk,
             Fault::Defragmentation => faults.defragmentation,
             Fault::LinkReset => faults.link_reset,
         };
@@ -77,19 +77,22 @@ impl World {
     }
 
     pub(crate) fn fault(&mut self, fault: Fault) -> Checked {
-        if self.calm {
+        if self.faults_stopped {
             return Ok(());
         }
         self.schedule_fault(fault);
-        let mut id = self.random.pick(&self.everybody());
+        let mut id = self.random.pick(&self.member_ids());
         if self.random.chance(300) {
             id = self.some_leader().unwrap_or(id);
         }
         match fault {
             Fault::Crash => self.crash_some(id),
-            Fault::Fuse => {
+            Fault::CrashDuringIo => {
                 let operations = self.random.between(1, 30);
-                self.members[&id].trouble.fuse.set(operations);
+                self.members[&id]
+                    .disk_faults
+                    .crash_countdown
+                    .set(operations);
             }
             Fault::Partition => self.partition(id),
             Fault::Bridge => self.bridge(id),
@@ -105,8 +108,8 @@ impl World {
             Fault::Transfer => return self.transfer(id),
             Fault::Membership => return self.change_members(),
             Fault::Defragmentation => return self.defragment(id),
-            Fault::SlowDisk | Fault::FullDisk | Fault::FailingDisk | Fault::RottingDisk => {
-                self.spoil(id, fault);
+            Fault::SlowDisk | Fault::FullDisk | Fault::FailingDisk | Fault::CorruptDisk => {
+                self.inject_disk_fault(id, fault);
             }
         }
         Ok(())
@@ -120,17 +123,17 @@ impl World {
         self.schedule(length, Event::Work(id));
     }
 
-    /// One member dies, sometimes all of them.
+    /// Crashes one member, or occasionally all of them.
     fn crash_some(&mut self, id: MemberId) {
         let all = self.random.chance(100);
-        for victim in self.everybody() {
+        for victim in self.member_ids() {
             if victim == id || all {
                 self.crash(victim);
             }
         }
     }
 
-    /// A member dies and comes back soon or later.
+    /// Crashes a member and restarts it after a random delay.
     pub(crate) fn crash(&mut self, id: MemberId) {
         let longest = self.random.pick(&self.options.down);
         let (is_killed, seed) = (self.random.chance(300), self.random.next());
@@ -149,16 +152,14 @@ impl World {
         }
         if is_killed {
             member.kill(now);
-            for peer in self.everybody() {
+            for peer in self.member_ids() {
                 self.report_down(id, peer);
             }
         } else {
             member.lose_power(now, seed);
         }
-        self.summary.count(match is_killed {
-            true => "kills",
-            false => "losses of power",
-        });
+        self.summary
+            .count(if is_killed { "kills" } else { "power losses" });
         self.disconnect(id);
         self.schedule(down, Event::Restart(id));
     }
@@ -167,7 +168,7 @@ impl World {
         let side: Vec<MemberId> = match self.random.between(0, 2) {
             0 => vec![id],
             _ => {
-                let all = self.everybody().into_iter();
+                let all = self.member_ids().into_iter();
                 all.filter(|_| self.random.chance(500)).collect()
             }
         };
@@ -177,26 +178,26 @@ impl World {
             .pick(&[both, both, (true, false), (false, true)]);
         self.summary.count(match ways {
             (true, true) => "partitions",
-            _ => "partitions of one direction",
+            _ => "one-way partitions",
         });
         let longest = self.random.pick(&[SECOND, 8 * SECOND]);
         let length = self.random.between(100 * MILLISECOND, longest);
         self.cut(&side, ways, length);
     }
 
-    /// Two sides that only one member reaches: neither hears of the other's leader.
+    /// Partitions the cluster into two sides that only `middle` can reach, so neither side sees the other's leader.
     fn bridge(&mut self, middle: MemberId) {
-        self.summary.count("members between two sides");
+        self.summary.count("bridged partitions");
         let length = self.random.between(100 * MILLISECOND, 4 * SECOND);
-        let others = self.everybody().into_iter().filter(|id| *id != middle);
+        let others = self.member_ids().into_iter().filter(|id| *id != middle);
         let (one, other): (Vec<MemberId>, Vec<MemberId>) =
             others.partition(|_| self.random.chance(500));
         self.cut_between(&one, &other, (true, true), length);
     }
 
-    /// Cuts the links from and to one side for a while.
+    /// Cuts the outgoing links, incoming links or both between `side` and the other members for `length`.
     fn cut(&mut self, side: &[MemberId], ways: (bool, bool), length: u64) {
-        let all = self.everybody().into_iter();
+        let all = self.member_ids().into_iter();
         let others: Vec<MemberId> = all.filter(|other| !side.contains(other)).collect();
         self.cut_between(side, &others, ways, length);
     }
@@ -219,51 +220,55 @@ impl World {
         }
     }
 
-    /// A member has become leader; some do not live long.
-    pub(crate) fn maybe_topple(&mut self, id: MemberId) {
-        if self.calm || !self.random.chance(self.options.faults.topple_permille) {
+    /// Sometimes isolates or crashes a newly elected leader.
+    pub(crate) fn maybe_depose(&mut self, id: MemberId) {
+        if self.faults_stopped || !self.random.chance(self.options.faults.depose_permille) {
             return;
         }
         if self.random.chance(400) {
-            // Nobody hears of it, and the first entry of its term stays with it alone.
-            self.summary.count("leaders unheard of");
+            // Isolate it immediately, so that the first entry of its term is not replicated.
+            self.summary.count("leaders isolated on election");
             let length = self.random.between(300 * MILLISECOND, 2 * SECOND);
             self.cut(&[id], (true, true), length);
         } else {
             let longest = 3 * self.options.network.delay + 3 * self.options.flush;
             let delay = self.random.between(0, longest);
-            self.schedule(delay, Event::Topple(id));
+            self.schedule(delay, Event::Depose(id));
         }
     }
 
-    /// Some leaders fall just when the first answers to what they send come in.
-    pub(crate) fn maybe_fall_early(&mut self, id: MemberId) {
+    /// Sometimes fails a new leader just as its first append responses arrive.
+    pub(crate) fn maybe_fail_early(&mut self, id: MemberId) {
         let span = 4 * (self.options.network.delay + self.options.flush);
         let is_new = self.elected.get(&id).is_some_and(|at| self.now < at + span);
-        if is_new && !self.calm && self.random.chance(self.options.faults.fall_early_permille) {
+        if is_new
+            && !self.faults_stopped
+            && self.random.chance(self.options.faults.fail_early_permille)
+        {
             self.elected.remove(&id);
-            self.summary.count("leaders that fell early");
+            self.summary.count("leaders that failed early");
             if self.random.chance(500) {
-                // What it makes of the answer reaches nobody.
+                // Isolate it, so that no other member learns the effect of the response.
                 let length = self.random.between(500 * MILLISECOND, 2 * SECOND);
                 self.cut(&[id], (true, true), length);
                 return;
             }
-            // One that is back soon may be elected again, before others have made its entries obsolete.
+            // A leader that restarts quickly may be re-elected before another leader overwrites its entries.
             let delay = self.random.between(0, self.options.network.delay);
-            let life = self.members[&id].life;
-            self.schedule(delay, Event::Die { id, life });
+            let incarnation = self.members[&id].incarnation;
+            self.schedule(delay, Event::Die { id, incarnation });
         }
     }
 
-    /// Some leaders are cut off with the newest members, just when they have applied a change of the members and the
-    /// others have not.
+    /// Sometimes isolates a leader together with the newest members, just after it has applied a membership change and before the
+    /// others have.
     pub(crate) fn maybe_split(&mut self, id: MemberId) {
         let leads = self.members[&id]
             .running
             .as_ref()
             .is_some_and(|running| running.node.consensus().is_leader());
-        if self.calm || !leads || !self.random.chance(self.options.faults.split_permille) {
+        if self.faults_stopped || !leads || !self.random.chance(self.options.faults.split_permille)
+        {
             return;
         }
         let now = self.now;
@@ -277,12 +282,12 @@ impl World {
         }
     }
 
-    /// Takes a leader away from the others.
-    pub(crate) fn topple(&mut self, id: MemberId) {
-        if self.calm {
+    /// Crashes or isolates a leader.
+    pub(crate) fn depose(&mut self, id: MemberId) {
+        if self.faults_stopped {
             return;
         }
-        self.summary.count("leaders toppled");
+        self.summary.count("leaders deposed");
         if self.random.chance(500) {
             self.crash(id);
         } else {

@@ -1,9 +1,8 @@
-//! What clients asked for and what they were told, held against what happened.
+//! Checks the clients' requests and responses for linearizability against the cluster's history.
 //!
-//! Every write has a revision, and revisions are one total order; a read names the revision at which it was answered. So
-//! no search for an order is needed (as in Wing and Gong, "Testing and Verifying Concurrent Objects", 1993): the history is
-//! linearizable if each answer is right at its own revision, and no revision is older than what had been answered
-//! before the request was made.
+//! Every write has a revision, revisions are totally ordered, and every read reports its revision. No search for an order is
+//! therefore needed (unlike in Wing and Gong, "Testing and Verifying Concurrent Objects", 1993). The history is linearizable if
+//! each response is correct at its own revision, and no revision is older than one returned before the request was sent.
 
 use super::log::{Change, History};
 use super::member::Found;
@@ -12,16 +11,16 @@ use reeve_raft::MemberId;
 use reeve_random::SplitMix64;
 use std::collections::BTreeMap;
 
-/// What a client asks for. The value that a request writes is its number, so it is unique.
+/// The kind of a request. Written values contain the request's number, so they are unique.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read {
         key: Vec<u8>,
     },
     /// A serializable read.
-    Glance(Vec<u8>),
+    SerializableRead(Vec<u8>),
     /// Puts two keys in one transaction.
-    Pair {
+    PutTwo {
         first: Vec<u8>,
         second: Vec<u8>,
     },
@@ -32,17 +31,17 @@ pub(crate) enum Kind {
     Delete {
         key: Vec<u8>,
     },
-    /// Puts if the key was last changed at this revision, and else reads.
+    /// Puts the key if its mod revision is `expected`, and otherwise reads it.
     Swap {
         key: Vec<u8>,
         expected: i64,
         lease: i64,
     },
-    /// Writes what a lock guards if that was taken at this revision, and else reads it.
+    /// Writes the guarded key if the lock was acquired at revision `lock`, and otherwise reads the lock.
     Fenced {
         lock: i64,
     },
-    /// A lease with the request's number as its id.
+    /// Grants a lease whose ID is the request's number.
     Grant {
         seconds: i64,
     },
@@ -62,12 +61,12 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Whether it is refused while the disk is full.
+    /// Whether the request adds data, and is therefore rejected while the disk is full.
     pub(crate) fn grows(&self) -> bool {
         matches!(
             self,
             Kind::Put { .. }
-                | Kind::Pair { .. }
+                | Kind::PutTwo { .. }
                 | Kind::Swap { .. }
                 | Kind::Fenced { .. }
                 | Kind::Grant { .. }
@@ -94,22 +93,22 @@ pub(crate) fn values_of(number: u64) -> [Vec<u8>; 2] {
     })
 }
 
-/// What the client was told.
+/// The outcome of a request as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
-    /// Nothing: it may have happened, or may yet happen.
-    Nothing,
+pub(crate) enum Response {
+    /// No response. The request may have taken effect, or may still do so.
+    Unknown,
     /// Written at this revision.
     Wrote { revision: i64 },
-    /// Nothing changed; this is what was there at this revision.
+    /// The request changed nothing and read this state at this revision.
     Saw { revision: i64, found: Option<Found> },
-    /// Done at this revision, which it has not made.
+    /// The request succeeded at this revision without creating a new one.
     Done { revision: i64 },
-    /// The lease lives on for so many seconds; 0 if it has ended.
+    /// The lease was renewed with this TTL in seconds; 0 if it has expired.
     KeptAlive { ttl: i64 },
-    /// Seconds granted and left.
+    /// The lease's granted and remaining TTL in seconds; `None` if it has expired.
     Left { times: Option<(i64, i64)> },
-    /// It was in order, but does not fit what is there.
+    /// The request was well-formed but was rejected.
     Refused,
 }
 
@@ -117,25 +116,28 @@ pub(crate) enum Told {
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) number: u64,
-    /// The member that was asked.
+    /// The member that received the request.
     pub(crate) asked: MemberId,
-    /// It was still catching up then, so that no answer was to be expected in time.
+    /// Whether that member was still catching up, so that a timely response could not be expected.
     pub(crate) was_behind: bool,
     pub(crate) kind: Kind,
-    /// It was made in the name of somebody who may do little.
-    pub(crate) is_guests: bool,
+    /// Whether the request was sent as the guest user, who has limited permissions.
+    pub(crate) is_from_guest: bool,
     pub(crate) called: u64,
     pub(crate) ended: Option<u64>,
-    pub(crate) told: Told,
+    pub(crate) response: Response,
 }
 
 impl Request {
     fn revision(&self) -> Option<i64> {
-        match self.told {
-            Told::Wrote { revision } | Told::Saw { revision, .. } | Told::Done { revision } => {
-                Some(revision)
-            }
-            Told::Nothing | Told::Refused | Told::KeptAlive { .. } | Told::Left { .. } => None,
+        match self.response {
+            Response::Wrote { revision }
+            | Response::Saw { revision, .. }
+            | Response::Done { revision } => Some(revision),
+            Response::Unknown
+            | Response::Refused
+            | Response::KeptAlive { .. }
+            | Response::Left { .. } => None,
         }
     }
 
@@ -145,30 +147,30 @@ impl Request {
     }
 }
 
-/// Holds all requests against the log of what happened.
+/// Checks all requests against the cluster's history.
 pub(crate) fn check(requests: &[Request], log: &History) -> Checked {
     check_order(requests, log)?;
     for request in requests {
-        check_answer(request, log)?;
+        check_response(request, log)?;
     }
     Ok(())
 }
 
-/// No answer is older than what had been answered before it was asked for.
+/// No response has a revision older than one that was returned before its request was sent.
 fn check_order(requests: &[Request], log: &History) -> Checked {
     let written = written_values(log)?;
     let mut moments: Vec<(u64, u8, usize)> = Vec::new();
-    for (place, request) in requests.iter().enumerate() {
-        // What ends in the very moment in which another begins is not before it.
-        moments.push((request.called, 0, place));
+    for (position, request) in requests.iter().enumerate() {
+        // A request that ends at the same instant as another starts is concurrent with it.
+        moments.push((request.called, 0, position));
         if let (Some(ended), Some(_)) = (request.ended, request.revision()) {
-            moments.push((ended, 1, place));
+            moments.push((ended, 1, position));
         }
     }
     moments.sort_unstable();
     let (mut floor, mut witness) = (0, 0);
-    for (_, is_end, place) in moments {
-        let request = &requests[place];
+    for (_, is_end, position) in moments {
+        let request = &requests[position];
         if is_end == 1 {
             let revision = request.revision().unwrap_or(0);
             if revision > floor {
@@ -177,10 +179,10 @@ fn check_order(requests: &[Request], log: &History) -> Checked {
             continue;
         }
         let effect = written.get(&request.value()).copied();
-        let is_write = effect.is_some() || matches!(request.told, Told::Wrote { .. });
+        let is_write = effect.is_some() || matches!(request.response, Response::Wrote { .. });
         let least = match request.kind {
-            // It may be as old as it likes.
-            Kind::Glance(_) => 0,
+            // A serializable read may be arbitrarily stale.
+            Kind::SerializableRead(_) => 0,
             _ if is_write => floor + 1,
             _ => floor,
         };
@@ -197,11 +199,11 @@ fn check_order(requests: &[Request], log: &History) -> Checked {
     Ok(())
 }
 
-/// The revision at which each value was written; each was written once.
+/// The revision at which each value was written. Fails if a value was written twice.
 fn written_values(log: &History) -> Checked<BTreeMap<Vec<u8>, i64>> {
     let mut written = BTreeMap::new();
-    for (revision, happened) in log.iter() {
-        for value in happened
+    for (revision, record) in log.iter() {
+        for value in record
             .changes
             .iter()
             .filter_map(|change| change.value.clone())
@@ -210,7 +212,7 @@ fn written_values(log: &History) -> Checked<BTreeMap<Vec<u8>, i64>> {
                 let number = value.split(|byte| *byte == b' ').next().unwrap_or_default();
                 let value = String::from_utf8_lossy(number);
                 return Err(finding!(
-                    "request {value} was carried out twice, at {first} and {revision}"
+                    "request {value} was applied twice, at {first} and {revision}"
                 ));
             }
         }
@@ -218,42 +220,49 @@ fn written_values(log: &History) -> Checked<BTreeMap<Vec<u8>, i64>> {
     Ok(written)
 }
 
-fn check_answer(request: &Request, log: &History) -> Checked {
-    match (&request.kind, &request.told) {
+fn check_response(request: &Request, log: &History) -> Checked {
+    match (&request.kind, &request.response) {
         (
             Kind::Put { key, .. }
             | Kind::Delete { key }
             | Kind::Swap { key, .. }
-            | Kind::Pair { first: key, .. },
-            Told::Wrote { revision },
+            | Kind::PutTwo { first: key, .. },
+            Response::Wrote { revision },
         ) => {
             let value = (!matches!(request.kind, Kind::Delete { .. })).then(|| request.value());
-            let is_it = |change: &Change| change.key == *key && change.value == value;
-            let happened = log.at(*revision);
-            if !happened.is_some_and(|happened| happened.changes.iter().any(is_it)) {
-                return Err(finding!("lost: {request:?}, but the log has {happened:?}"));
+            let matches_write = |change: &Change| change.key == *key && change.value == value;
+            let record = log.at(*revision);
+            if !record.is_some_and(|record| record.changes.iter().any(matches_write)) {
+                return Err(finding!(
+                    "lost write: {request:?}, but the log has {record:?}"
+                ));
             }
-            if let Kind::Pair { second, .. } = &request.kind {
+            if let Kind::PutTwo { second, .. } = &request.kind {
                 let [_, value] = values_of(request.number);
-                let is_it = |change: &Change| {
+                let matches_write = |change: &Change| {
                     change.key == *second && change.value.as_ref() == Some(&value)
                 };
-                if !happened.is_some_and(|happened| happened.changes.iter().any(is_it)) {
+                if !record.is_some_and(|record| record.changes.iter().any(matches_write)) {
                     return Err(finding!(
-                        "half done: {request:?}, but the log has {happened:?}"
+                        "partially applied: {request:?}, but the log has {record:?}"
                     ));
                 }
             }
             if let Kind::Swap { expected, .. } = &request.kind {
                 let before = present(log, key, revision - 1).map_or(0, |(at, _)| at);
                 if before != *expected {
-                    return Err(finding!("{request:?} was carried out on revision {before}"));
+                    return Err(finding!(
+                        "{request:?} succeeded although the mod revision was {before}"
+                    ));
                 }
             }
         }
         (
-            Kind::Read { key } | Kind::Glance(key) | Kind::Delete { key } | Kind::Swap { key, .. },
-            Told::Saw { revision, found },
+            Kind::Read { key }
+            | Kind::SerializableRead(key)
+            | Kind::Delete { key }
+            | Kind::Swap { key, .. },
+            Response::Saw { revision, found },
         ) => {
             let there = present(log, key, *revision).map(|(mod_revision, value)| Found {
                 value: value.to_vec(),
@@ -261,14 +270,14 @@ fn check_answer(request: &Request, log: &History) -> Checked {
             });
             if there != *found {
                 return Err(finding!(
-                    "wrong answer: {request:?}, but there was {there:?}"
+                    "wrong response: {request:?}, but the store had {there:?}"
                 ));
             }
             if let Kind::Swap { expected, .. } = &request.kind
                 && there.is_none_or(|there| there.mod_revision == *expected)
                 && (*expected == 0) == found.is_none()
             {
-                return Err(finding!("{request:?} ought to have been carried out"));
+                return Err(finding!("{request:?} should have succeeded"));
             }
         }
         _ => {}
@@ -276,7 +285,7 @@ fn check_answer(request: &Request, log: &History) -> Checked {
     Ok(())
 }
 
-/// Value of a key at a revision, and when it was put.
+/// The mod revision and value of a key at a revision.
 fn present<'a>(log: &'a History, key: &[u8], revision: i64) -> Option<(i64, &'a [u8])> {
     let (at, change) = log.last_change(key, revision)?;
     Some((at, change.value.as_deref()?))
@@ -286,27 +295,27 @@ fn present<'a>(log: &'a History, key: &[u8], revision: i64) -> Option<(i64, &'a 
 mod tests {
     use super::*;
 
-    fn request(number: u64, kind: Kind, times: (u64, u64), told: Told) -> Request {
+    fn request(number: u64, kind: Kind, times: (u64, u64), response: Response) -> Request {
         Request {
             number,
             asked: 1,
             was_behind: false,
             kind,
-            is_guests: false,
+            is_from_guest: false,
             called: times.0,
             ended: Some(times.1),
-            told,
+            response,
         }
     }
 
     fn read(number: u64, times: (u64, u64), revision: i64) -> Request {
         let found = None;
         let kind = Kind::Read { key: b"k".to_vec() };
-        request(number, kind, times, Told::Saw { revision, found })
+        request(number, kind, times, Response::Saw { revision, found })
     }
 
     #[test]
-    fn a_read_older_than_an_earlier_answer_is_found() {
+    fn a_stale_read_is_detected() {
         let log = History::default();
         let stale = [read(1, (0, 10), 5), read(2, (11, 12), 4)];
         assert!(check(&stale, &log).is_err());
@@ -315,12 +324,12 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_write_that_never_happened_is_found() {
+    fn a_lost_write_is_detected() {
         let kind = Kind::Put {
             key: b"k".to_vec(),
             lease: 0,
         };
-        let lost = request(1, kind, (0, 1), Told::Wrote { revision: 2 });
+        let lost = request(1, kind, (0, 1), Response::Wrote { revision: 2 });
         assert!(check(&[lost], &History::default()).is_err());
     }
 }

@@ -1,13 +1,13 @@
-//! Clients that hold a lease: they attach a key to it, keep it alive for a while, and then let go.
+//! Clients that hold a lease: they attach a key to it, keep it alive for a while, and then let it expire.
 
-use super::history::{Kind, Told};
+use super::history::{Kind, Response};
 use super::options::{MILLISECOND, SECOND};
 use super::random::Random;
 
 /// Clients from this number on are holders.
 pub(crate) const FIRST_HOLDER: u64 = 1000;
 
-/// One holder.
+/// The state of one lease holder.
 #[derive(Clone, Debug)]
 pub(crate) struct Holder {
     key: Vec<u8>,
@@ -20,7 +20,7 @@ pub(crate) struct Holder {
 enum Phase {
     Granting,
     Attaching,
-    /// Keepalives that are left.
+    /// Holding the lease, with this many keep-alives left to send.
     Holding(u64),
 }
 
@@ -49,22 +49,25 @@ impl Holder {
         }
     }
 
-    /// Takes the outcome of a request. Answers when the next one is made.
-    pub(crate) fn learn(&mut self, number: u64, told: &Told, random: &mut Random) -> u64 {
+    /// Handles the outcome of a request and returns the delay until the next one.
+    pub(crate) fn learn(&mut self, number: u64, response: &Response, random: &mut Random) -> u64 {
         let soon = random.between(MILLISECOND, 50 * MILLISECOND);
-        match (self.phase, told) {
-            (Phase::Granting, Told::Done { .. }) => {
+        match (self.phase, response) {
+            (Phase::Granting, Response::Done { .. }) => {
                 self.lease = number.cast_signed();
                 self.phase = Phase::Attaching;
                 soon
             }
             (Phase::Granting, _) => soon,
-            // Without an answer it may be attached all the same.
-            (Phase::Attaching, Told::Wrote { .. } | Told::Nothing) => {
+            // Without a response, the key may still have been attached.
+            (Phase::Attaching, Response::Wrote { .. } | Response::Unknown) => {
                 self.phase = Phase::Holding(random.between(1, 20));
                 soon
             }
-            (Phase::Holding(_), Told::KeptAlive { ttl: 0 } | Told::Left { times: None })
+            (
+                Phase::Holding(_),
+                Response::KeptAlive { ttl: 0 } | Response::Left { times: None },
+            )
             | (Phase::Attaching, _) => {
                 self.begin_again(random);
                 soon

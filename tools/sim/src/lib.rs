@@ -1,14 +1,17 @@
-//! The simulator: whole clusters of real nodes in one thread and virtual time, from one seed each.
+//! A deterministic simulator that runs whole clusters of real nodes on one thread, in virtual time, one cluster per seed.
 //!
-//! Each member is a [`Node`](reeve_node::Node) with its real log, tree and consensus core on a simulated disk. Messages are
-//! lost, repeated, delayed and overtaken (`network`), links are cut one way or both, members stand still, are killed, or
-//! lose power in the midst of any write (`faults`), disks are slow, full, fail and rot (`disks`), leaders move and members
-//! come and go, and defragment (`operators`); clients write, read, watch, hold leases and take locks on every member (`clients`,
-//! `watches`, `holders`, `lockers`), in some runs with names and rights that change (`users`). Nothing comes from outside: the same seed takes the same course to the last message, which the hash over
-//! its trace shows.
+//! Each member is a [`Node`](reeve_node::Node) with its real WAL, trees and Raft on a simulated disk. The simulator injects:
+//! - lost, duplicated, delayed and reordered messages (`network`);
+//! - one-way and two-way partitions, pauses, kills, and power loss during any write (`faults`);
+//! - slow, full, failing and corrupting disks (`disks`);
+//! - leadership transfers, membership changes and defragmentation (`operators`).
 //!
-//! What is checked while this goes on is in `checks` and `watches`, what clients were told in `history` and `causes`. At
-//! the end the faults are over, and the cluster must work again.
+//! Meanwhile clients write, read, watch, hold leases and acquire locks on every member (`clients`, `watches`, `holders`,
+//! `lockers`), in some runs with changing users and permissions (`users`). There is no external input: the same seed reproduces the
+//! same run down to the last message, which the trace hash confirms.
+//!
+//! `checks` and `watches` verify invariants during the run, and `history` and `causes` verify the clients' responses afterwards. In
+//! the final phase the faults stop and the cluster must recover.
 
 mod causes;
 mod checks;
@@ -39,24 +42,24 @@ pub use summary::Summary;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use world::World;
 
-/// What a run has found: a sentence that says which promise was broken.
+/// A failed check, with a message that describes the violated guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Finding(pub String);
 
-/// What a check answers.
+/// The result of a check.
 pub(crate) type Checked<T = ()> = Result<T, Finding>;
 
-/// A finding, from the parts of a sentence.
+/// Creates a [`Finding`] from a format string.
 macro_rules! finding {
     ($($part:tt)*) => { $crate::Finding(format!($($part)*)) };
 }
 pub(crate) use finding;
 
-/// Runs one seed to its end.
+/// Runs one seed to completion.
 ///
 /// # Errors
-/// [`Finding`]. An assertion that fails in the code under test is one like any other.
+/// [`Finding`] if a check fails or the code under test panics.
 pub fn run(options: &Options) -> Result<Summary, Finding> {
     options.planted.plant_in_engine();
     let world = || World::new(options.clone())?.run();
@@ -69,7 +72,7 @@ pub fn run(options: &Options) -> Result<Summary, Finding> {
     })
 }
 
-/// The command that runs a seed again.
+/// The command line that reproduces a run.
 #[must_use]
 pub fn replay_command(options: &Options) -> String {
     let planted = match &options.planted_name {

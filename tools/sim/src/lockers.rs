@@ -1,9 +1,9 @@
-//! Clients that take turns at a lock: who has it writes under it, in the way that locks are made of leases and transactions.
+//! Clients that compete for a lock built from a lease and a transaction. The holder writes a guarded key.
 //!
-//! A client may lose the lock without knowing, so each write names the revision at which the lock was taken. Nobody lets go of
-//! it: it is free when the lease has run out.
+//! A client may lose the lock without noticing, so each write is fenced by the revision at which the lock was acquired. The lock is
+//! never released explicitly, only by lease expiry.
 
-use super::history::{Kind, Request, Told};
+use super::history::{Kind, Request, Response};
 use super::log::{Change, History};
 use super::options::{MILLISECOND, SECOND};
 use super::random::Random;
@@ -13,13 +13,13 @@ use std::collections::BTreeMap;
 /// Clients from this number on are lockers.
 pub(crate) const FIRST_LOCKER: u64 = 2000;
 
-/// The lock, and what is written under it.
+/// The lock's key, and the key that it guards.
 pub(crate) const LOCK: &[u8] = b"lock";
 pub(crate) const GUARDED: &[u8] = b"guarded";
 
 const SECONDS: i64 = 2;
 
-/// One of them.
+/// The state of one competing client.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Locker {
     lease: i64,
@@ -31,7 +31,7 @@ enum Phase {
     #[default]
     Granting,
     Waiting,
-    /// The lock was taken at this revision; so many requests are left.
+    /// The lock was acquired at revision `lock`, and `left` requests remain.
     Holding {
         lock: i64,
         left: u64,
@@ -53,25 +53,25 @@ impl Locker {
         }
     }
 
-    /// Takes the outcome of a request. Answers when the next one is made.
-    pub(crate) fn learn(&mut self, number: u64, told: &Told, random: &mut Random) -> u64 {
-        self.phase = match (self.phase, told) {
-            (Phase::Granting, Told::Done { .. }) => {
+    /// Handles the outcome of a request and returns the delay until the next one.
+    pub(crate) fn learn(&mut self, number: u64, response: &Response, random: &mut Random) -> u64 {
+        self.phase = match (self.phase, response) {
+            (Phase::Granting, Response::Done { .. }) => {
                 self.lease = number.cast_signed();
                 Phase::Waiting
             }
-            (Phase::Waiting, Told::Wrote { revision }) => Phase::Holding {
+            (Phase::Waiting, Response::Wrote { revision }) => Phase::Holding {
                 lock: *revision,
                 left: random.between(2, 12),
             },
-            // Another one has it.
-            (Phase::Waiting, Told::Saw { .. }) => Phase::Waiting,
+            // Another client holds the lock.
+            (Phase::Waiting, Response::Saw { .. }) => Phase::Waiting,
             (
                 Phase::Holding {
                     lock,
                     left: left @ 1..,
                 },
-                Told::Wrote { .. } | Told::KeptAlive { ttl: 1.. } | Told::Nothing,
+                Response::Wrote { .. } | Response::KeptAlive { ttl: 1.. } | Response::Unknown,
             ) => Phase::Holding {
                 lock,
                 left: left - 1,
@@ -82,8 +82,8 @@ impl Locker {
     }
 }
 
-/// Nobody took the lock while another one had it, and whoever wrote under it had it at that moment. Answers how often it was
-/// taken.
+/// Checks that the lock had at most one holder at a time, and that only its current holder wrote the guarded key. Returns the
+/// number of acquisitions.
 pub(crate) fn check(requests: &[Request], log: &History) -> Checked<u64> {
     let mut fenced = BTreeMap::new();
     for request in requests {
@@ -91,28 +91,30 @@ pub(crate) fn check(requests: &[Request], log: &History) -> Checked<u64> {
             continue;
         };
         fenced.insert(request.value(), lock);
-        if let Told::Wrote { revision } = request.told {
+        if let Response::Wrote { revision } = request.response {
             let value = Some(request.value());
-            let is_it = |change: &Change| change.key == GUARDED && change.value == value;
-            let happened = log.at(revision);
-            if !happened.is_some_and(|happened| happened.changes.iter().any(is_it)) {
-                return Err(finding!("lost: {request:?}, but the log has {happened:?}"));
+            let matches_write = |change: &Change| change.key == GUARDED && change.value == value;
+            let record = log.at(revision);
+            if !record.is_some_and(|record| record.changes.iter().any(matches_write)) {
+                return Err(finding!(
+                    "lost write: {request:?}, but the log has {record:?}"
+                ));
             }
         }
     }
     let (mut holder, mut taken) = (0, 0);
-    for (revision, happened) in log.iter() {
-        for change in &happened.changes {
+    for (revision, record) in log.iter() {
+        for change in &record.changes {
             let value = change.value.as_ref();
             if change.key == GUARDED && value.and_then(|value| fenced.get(value)) != Some(&holder) {
                 return Err(finding!(
-                    "{change:?} was written at {revision} while the lock was that of {holder}"
+                    "{change:?} was written at {revision} while the lock acquired at {holder} was held"
                 ));
             }
             if change.key == LOCK {
                 if value.is_some() && holder != 0 {
                     return Err(finding!(
-                        "the lock was taken at {revision}, and at {holder} already"
+                        "the lock was acquired at {revision} while still held since {holder}"
                     ));
                 }
                 holder = if value.is_some() { revision } else { 0 };

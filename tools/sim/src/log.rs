@@ -1,4 +1,4 @@
-//! The one history of the cluster, as its members publish it: what happened at each revision.
+//! The cluster's history: the changes at each revision, as published by its members.
 
 use super::watches::change_of;
 use super::{Checked, finding};
@@ -15,23 +15,23 @@ pub(crate) struct Change {
     pub(crate) lease: i64,
 }
 
-/// What happened at a revision, and when the first member had published it.
+/// The changes at one revision, and the time when a member first published them.
 #[derive(Clone, Debug)]
-pub(crate) struct Happened {
+pub(crate) struct RevisionRecord {
     pub(crate) at: u64,
     pub(crate) changes: Vec<Change>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    revisions: BTreeMap<i64, Happened>,
+    revisions: BTreeMap<i64, RevisionRecord>,
 }
 
 impl History {
-    /// Takes in what a member has published: nothing is left out, and it is what the others have published.
+    /// Records a member's published events. Checks that they have no gaps and match those of the other members.
     pub(crate) fn publish(&mut self, id: MemberId, published: &PublishedRoot, now: u64) -> Checked {
         let Some(events) = &published.events else {
-            // After a snapshot; what happened in between has been published by others.
+            // The member installed a snapshot. Other members have published the skipped revisions.
             return Ok(());
         };
         let mut batch: BTreeMap<i64, Vec<Change>> = BTreeMap::new();
@@ -47,15 +47,15 @@ impl History {
             ));
         }
         for (revision, changes) in batch {
-            let happened = Happened { at: now, changes };
+            let record = RevisionRecord { at: now, changes };
             let known = self
                 .revisions
                 .entry(revision)
-                .or_insert_with(|| happened.clone());
-            if known.changes != happened.changes {
+                .or_insert_with(|| record.clone());
+            if known.changes != record.changes {
                 return Err(finding!(
                     "members differ at revision {revision}: {id} says {:?}, another {:?}",
-                    happened.changes,
+                    record.changes,
                     known.changes
                 ));
             }
@@ -63,21 +63,21 @@ impl History {
         Ok(())
     }
 
-    pub(crate) fn at(&self, revision: i64) -> Option<&Happened> {
+    pub(crate) fn at(&self, revision: i64) -> Option<&RevisionRecord> {
         self.revisions.get(&revision)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &Happened)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, &RevisionRecord)> {
         self.revisions
             .iter()
-            .map(|(revision, happened)| (*revision, happened))
+            .map(|(revision, record)| (*revision, record))
     }
 
     /// The last change of a key at or before a revision.
     pub(crate) fn last_change(&self, key: &[u8], revision: i64) -> Option<(i64, &Change)> {
         let before = self.revisions.range(..=revision).rev();
-        let mut changes = before.flat_map(|(revision, happened)| {
-            let changes = happened.changes.iter().rev();
+        let mut changes = before.flat_map(|(revision, record)| {
+            let changes = record.changes.iter().rev();
             changes.map(move |change| (*revision, change))
         });
         changes.find(|(_, change)| change.key == key)

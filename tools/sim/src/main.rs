@@ -1,4 +1,4 @@
-//! The simulator.
+//! Entry point of `reeve-sim`.
 
 use std::process::ExitCode;
 

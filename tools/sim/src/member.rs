@@ -1,4 +1,4 @@
-//! One member: its disk, which outlives it, and its node while it runs.
+//! A simulated member: its disk, which survives crashes, and its node while it is running.
 
 use super::options::{MICROSECOND, MILLISECOND, Options, SECOND, TICK};
 use super::random::Random;
@@ -26,71 +26,71 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a finding about a damaged page begins.
-pub(crate) const DAMAGED_PAGE: &str = "a page is damaged";
+/// Prefix of a finding about a corrupt page.
+pub(crate) const CORRUPT_PAGE: &str = "a page is corrupt";
 
 const PAGES: &str = "/pages";
-/// Often, so that members are compared between faults.
-const COMPARISON_TICKS: u64 = 20;
-/// No write takes longer.
-const SLOWEST: u64 = 3 * SECOND;
-/// Number of the error EIO.
+/// A short interval, so that corruption checks complete between faults.
+const CORRUPTION_CHECK_TICKS: u64 = 20;
+/// Upper limit on the latency of a disk operation.
+const MAX_LATENCY: u64 = 3 * SECOND;
+/// The errno value of EIO.
 const INPUT_OUTPUT_ERROR: i32 = 5;
-/// Few enough for page faults to be frequent.
+/// Small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
 /// Address space for the page file.
 const RANGE_BYTES: u64 = 64 << 20;
 
-/// What a disk does to its member.
+/// The latency and fault state of a member's disk.
 #[derive(Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct DiskFaults {
     random: RefCell<Random>,
-    /// Longest write or flush.
-    pub(crate) slowest: Cell<u64>,
-    /// How many times longer those of the log take.
+    /// Maximum latency of a write or fsync.
+    pub(crate) max_latency: Cell<u64>,
+    /// Latency multiplier for WAL writes and fsyncs.
     log_factor: u64,
-    /// How often power fails while a snapshot is installed.
+    /// Probability of a power loss during a snapshot installation.
     pub(crate) die_installing_permille: Cell<u64>,
-    /// Operations until the member dies; 0 if it does not.
-    pub(crate) fuse: Cell<u64>,
-    /// It is to die now.
-    pub(crate) blown: Cell<bool>,
-    /// How many times longer everything takes for a while.
-    pub(crate) drag: Cell<u64>,
-    /// Writes and flushes until one fails; 0 if none does.
-    pub(crate) failing: Cell<u64>,
-    /// One has failed in this life.
+    /// Number of disk operations until the member crashes; 0 means never.
+    pub(crate) crash_countdown: Cell<u64>,
+    /// The countdown has expired and the member must crash now.
+    pub(crate) must_crash: Cell<bool>,
+    /// Temporary latency multiplier for all operations.
+    pub(crate) slowdown: Cell<u64>,
+    /// Number of writes and fsyncs until one fails; 0 means never.
+    pub(crate) error_countdown: Cell<u64>,
+    /// A write or fsync has failed in this incarnation.
     pub(crate) has_failed: Cell<bool>,
-    /// Writes of the page file until one is lost or lands elsewhere; 0 if none does.
-    pub(crate) losing: Cell<u64>,
-    /// What is on the disk is no longer what was written.
-    pub(crate) is_rotten: Cell<bool>,
-    /// Until when an operation may fail because the disk is full, or was when it began.
+    /// Number of page file writes until one is lost or misdirected; 0 means never.
+    pub(crate) lost_write_countdown: Cell<u64>,
+    /// The disk's contents differ from what was written.
+    pub(crate) is_corrupt: Cell<bool>,
+    /// Until this time, an operation may fail because the disk is full or was full when the operation started.
     pub(crate) full_until: Cell<u64>,
 }
 
-/// Counts down; true at the end.
-fn strikes(left: &Cell<u64>) -> bool {
+/// Decrements a countdown and returns true when it reaches zero.
+fn count_down(left: &Cell<u64>) -> bool {
     let before = left.get();
     left.set(before.saturating_sub(1));
     before == 1
 }
 
-impl Trouble {
+impl DiskFaults {
     fn decide(&self, request: &Request<'_>) -> Verdict {
-        if strikes(&self.fuse) {
-            self.blown.set(true);
+        if count_down(&self.crash_countdown) {
+            self.must_crash.set(true);
         }
         self.maybe_die_installing(request);
-        let slowest = self.slowest.get() * self.drag.get();
+        let max_latency = self.max_latency.get() * self.slowdown.get();
         let longest = match request.action {
             Action::Write | Action::Sync if request.path.starts_with("/wal") => {
-                slowest * self.log_factor
+                max_latency * self.log_factor
             }
-            Action::Write | Action::Sync => slowest,
-            _ => slowest.min(100 * MICROSECOND),
+            Action::Write | Action::Sync => max_latency,
+            _ => max_latency.min(100 * MICROSECOND),
         };
-        let longest = longest.min(SLOWEST);
+        let longest = longest.min(MAX_LATENCY);
         let delay = self.random.borrow_mut().between(longest / 10, longest);
         Verdict {
             delay: Delay::Nanoseconds(delay),
@@ -98,91 +98,96 @@ impl Trouble {
         }
     }
 
-    /// Some members lose power just when a snapshot gets the name of the page file.
+    /// Sometimes crashes the member just as a received snapshot is renamed to the page file.
     fn maybe_die_installing(&self, request: &Request<'_>) {
         let path = request.path.to_string_lossy();
         let installs = request.action == Action::Rename && path.starts_with(PAGES);
         let mut random = self.random.borrow_mut();
         if installs && random.chance(self.die_installing_permille.get()) {
-            self.fuse.set(random.between(1, 8));
+            self.crash_countdown.set(random.between(1, 8));
         }
     }
 
     fn fault(&self, request: &Request<'_>) -> Option<Fault> {
         let is_change = matches!(request.action, Action::Write | Action::Sync);
-        if is_change && strikes(&self.failing) {
+        if is_change && count_down(&self.error_countdown) {
             self.has_failed.set(true);
             return Some(Fault::Error(INPUT_OUTPUT_ERROR));
         }
-        // What is lost at the end of the log cannot be told from what a crash has torn off.
+        // Spare the WAL, because a lost write at its end is indistinguishable from a torn tail.
         let is_page = request.action == Action::Write && !request.path.starts_with("/wal");
-        if is_page && strikes(&self.losing) {
-            self.is_rotten.set(true);
+        if is_page && count_down(&self.lost_write_countdown) {
+            self.is_corrupt.set(true);
             let offset = request.offset + 4096 * self.random.borrow_mut().between(1, 8);
-            let lands = self.random.borrow_mut().chance(500);
-            return Some(match lands {
-                true => Fault::Misdirected { offset },
-                false => Fault::LostWrite,
+            let is_misdirected = self.random.borrow_mut().chance(500);
+            return Some(if is_misdirected {
+                Fault::Misdirected { offset }
+            } else {
+                Fault::LostWrite
             });
         }
         None
     }
 
-    /// Whether the disk is full, or was a moment ago.
+    /// Whether the disk is full or was full recently.
     pub(crate) fn is_full(&self, now: u64) -> bool {
         self.full_until.get() > now
     }
 
-    /// There is room again.
+    /// Marks the disk as having free space again.
     pub(crate) fn empty(&self, now: u64) {
-        let until = self.full_until.get().min(now + 2 * SLOWEST);
+        let until = self.full_until.get().min(now + 2 * MAX_LATENCY);
         self.full_until.set(until);
     }
 
-    /// All is well from now on, but for what is on the disk.
+    /// Cancels all pending faults. Existing corruption remains.
     pub(crate) fn end(&self) {
-        for countdown in [&self.fuse, &self.failing, &self.losing] {
+        for countdown in [
+            &self.crash_countdown,
+            &self.error_countdown,
+            &self.lost_write_countdown,
+        ] {
             countdown.set(0);
         }
-        self.blown.set(false);
-        self.drag.set(1);
+        self.must_crash.set(false);
+        self.slowdown.set(1);
     }
 }
 
-/// What runs.
+/// The state of a running member.
 pub(crate) struct Running {
     pub(crate) node: Node<SimulatedDisk>,
     pub(crate) space: Arc<PageSpace>,
     pub(crate) reader: Reader,
     pub(crate) turn: Turn,
-    /// The member part of the ids of requests made in this life.
+    /// The member part of the request IDs in this incarnation.
     pub(crate) nonce: u64,
 }
 
-/// One member. See the module.
+/// A simulated member.
 pub(crate) struct Member {
     pub(crate) id: MemberId,
     pub(crate) medium: SimulatedMedium,
-    pub(crate) trouble: Rc<Trouble>,
+    pub(crate) disk_faults: Rc<DiskFaults>,
     pub(crate) running: Option<Running>,
-    /// Counts starts, so that what belongs to an earlier life is recognised.
-    pub(crate) life: u64,
+    /// The number of starts, used to recognize events meant for an earlier incarnation.
+    pub(crate) incarnation: u64,
     pub(crate) paused_until: u64,
-    /// This member's clock goes at `rate` / 1000 of the true speed.
+    /// This member's clock runs at `rate` / 1000 of the true speed.
     pub(crate) rate: u64,
-    /// What its clock shows at the beginning.
+    /// The clock's initial value.
     clock: u64,
-    /// Its disk is damaged: it is not started again, but replaced.
+    /// The disk is corrupt, so the member is replaced instead of restarted.
     pub(crate) is_lost: bool,
-    /// It has left the cluster for good.
+    /// The member has left the cluster permanently.
     pub(crate) has_left: bool,
     /// Commit index up to which terms were compared.
     pub(crate) checked: u64,
-    /// Applied index at which the store was hashed last.
+    /// Applied index at which the store was last hashed.
     pub(crate) hashed: u64,
 }
 
-/// A pair that a read has found.
+/// The value and mod revision that a read returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
     pub(crate) value: Vec<u8>,
@@ -191,29 +196,29 @@ pub(crate) struct Found {
 
 impl Member {
     pub(crate) fn new(id: MemberId, options: &Options, random: &mut Random) -> Self {
-        let trouble = Rc::new(Trouble {
+        let disk_faults = Rc::new(DiskFaults {
             random: RefCell::new(Random::new(random.next())),
-            slowest: Cell::new(options.flush),
+            max_latency: Cell::new(options.flush),
             log_factor: random.pick(&options.log_factors),
             die_installing_permille: Cell::new(options.faults.die_installing_permille),
-            fuse: Cell::new(0),
-            blown: Cell::new(false),
-            drag: Cell::new(1),
-            failing: Cell::new(0),
+            crash_countdown: Cell::new(0),
+            must_crash: Cell::new(false),
+            slowdown: Cell::new(1),
+            error_countdown: Cell::new(0),
             has_failed: Cell::new(false),
-            losing: Cell::new(0),
-            is_rotten: Cell::new(false),
+            lost_write_countdown: Cell::new(0),
+            is_corrupt: Cell::new(false),
             full_until: Cell::new(0),
         });
         let medium = SimulatedMedium::new();
-        let host = Rc::clone(&trouble);
+        let host = Rc::clone(&disk_faults);
         medium.set_host(move |request: &Request<'_>| host.decide(request));
         Member {
             id,
             medium,
-            trouble,
+            disk_faults,
             running: None,
-            life: 0,
+            incarnation: 0,
             paused_until: 0,
             rate: random.between(1000 - options.skew_permille, 1000 + options.skew_permille),
             clock: random.between(0, 1000 * SECOND),
@@ -224,37 +229,37 @@ impl Member {
         }
     }
 
-    /// Whether it runs and does not stand still.
+    /// Whether the member is running and not paused.
     pub(crate) fn is_active(&self, now: u64) -> bool {
         self.running.is_some() && self.paused_until <= now
     }
 
-    /// What its clock shows, in milliseconds.
+    /// The member's local time in milliseconds.
     pub(crate) fn local_ms(&self, now: u64) -> u64 {
         (self.clock + now / 1000 * self.rate) / MILLISECOND
     }
 
-    /// Whether it may come back.
+    /// Whether the member has stopped permanently.
     pub(crate) fn is_gone(&self) -> bool {
         self.is_lost || self.has_left
     }
 
-    /// Starts the member from what its disk holds. It takes the time that the disk takes.
+    /// Starts the member from its disk. It stays paused for the simulated duration of the recovery I/O.
     ///
     /// # Errors
-    /// Why it cannot start.
+    /// The reason why it failed to start.
     pub(crate) fn start(&mut self, options: &Options, seed: u64, now: u64) -> Result<(), String> {
         self.medium.advance_to(now);
-        self.life += 1;
+        self.incarnation += 1;
         self.checked = 0;
         self.hashed = 0;
-        let nonce = self.id << 32 | self.life;
-        let slowest = self.trouble.slowest.get();
+        let nonce = self.id << 32 | self.incarnation;
+        let max_latency = self.disk_faults.max_latency.get();
         if options.is_quick_to_start {
-            self.trouble.slowest.set(10 * MICROSECOND);
+            self.disk_faults.max_latency.set(10 * MICROSECOND);
         }
         let running = self.open(options, seed, nonce);
-        self.trouble.slowest.set(slowest);
+        self.disk_faults.max_latency.set(max_latency);
         self.running = Some(running?);
         self.paused_until = self.medium.now();
         Ok(())
@@ -344,7 +349,7 @@ impl Member {
             request_nonce: nonce,
             seed,
             incarnation: nonce,
-            // Neither beside a planted bug, whose seeds are known.
+            // Pacing and padding are disabled with a planted bug, because they would change the seeds known to find it.
             checkpoints: CheckpointOptions {
                 pace: match options.planted_name {
                     None => [0, 20, 2000][(options.seed / 3 % 3) as usize],
@@ -361,42 +366,42 @@ impl Member {
                 Some(_) => u64::MAX,
             },
             snapshots: options.snapshots,
-            comparison_ticks: COMPARISON_TICKS,
+            comparison_ticks: CORRUPTION_CHECK_TICKS,
             auto_compaction: (options.planted_name.is_none() && options.seed.is_multiple_of(3))
                 .then_some(AutoCompaction::Periodic(Duration::from_secs(5))),
             planted: options.planted,
         }
     }
 
-    /// The power is cut: what is not flushed is lost, kept or torn as the seed says.
+    /// Cuts the power. The seed decides whether each unsynced write is lost, kept or torn.
     pub(crate) fn lose_power(&mut self, now: u64, seed: u64) {
         self.medium.advance_to(now);
         self.medium.lose_power_by_chance(seed);
-        self.bury();
+        self.mark_stopped();
     }
 
-    /// The process is killed: what the kernel has begun is finished.
+    /// Kills the process. I/O that was already submitted to the kernel completes.
     pub(crate) fn kill(&mut self, now: u64) {
         self.medium.advance_to(now);
-        self.bury();
+        self.mark_stopped();
         while let Some(due) = self.medium.next_due() {
             self.medium.advance_to(due);
         }
     }
 
-    /// The process is gone, whatever has ended it.
-    pub(crate) fn bury(&mut self) {
+    /// Drops the running state after the process has ended for any reason.
+    pub(crate) fn mark_stopped(&mut self) {
         self.running = None;
-        let drag = self.trouble.drag.get();
-        self.trouble.end();
-        self.trouble.drag.set(drag);
-        self.trouble.has_failed.set(false);
+        let slowdown = self.disk_faults.slowdown.get();
+        self.disk_faults.end();
+        self.disk_faults.slowdown.set(slowdown);
+        self.disk_faults.has_failed.set(false);
         self.paused_until = 0;
     }
 }
 
 impl Running {
-    /// Follows the node to another store.
+    /// Switches to the node's new store if it was replaced.
     pub(crate) fn follow_store(&mut self) {
         if std::mem::take(&mut self.turn.store_replaced) {
             self.reader = self.node.reader();
@@ -412,7 +417,7 @@ impl Running {
         }
     }
 
-    /// What the root published now holds under a key, and its revision.
+    /// Reads a key from the currently published root. Returns the root's revision and the key-value.
     pub(crate) fn read(&self, key: &[u8]) -> Checked<(i64, Option<Found>)> {
         let request = RangeRequest {
             key,
@@ -431,7 +436,7 @@ impl Running {
         Ok((revision, found))
     }
 
-    /// Goes on with a scan of past events.
+    /// Runs one step of a scan over past events.
     pub(crate) fn scan(
         &self,
         scan: &mut WatchScan<'_>,
@@ -442,7 +447,7 @@ impl Running {
         self.space.with_pages(step).map_err(stopped)
     }
 
-    /// A hash over all that members have in common in the root published now.
+    /// Hashes the replicated state in the currently published root.
     pub(crate) fn hash(&self) -> Checked<u32> {
         let mut task = HashTask::new();
         let (hash, _) =
@@ -452,13 +457,13 @@ impl Running {
 }
 
 fn refused(refusal: Refusal) -> super::Finding {
-    finding!("a read at the current revision is refused: {refusal}")
+    finding!("a read at the current revision was rejected: {refusal}")
 }
 
 fn stopped(stop: Stop) -> super::Finding {
     match stop {
-        Stop::Damage(damage) => finding!("{DAMAGED_PAGE}: {damage}"),
-        stop => finding!("a read stops: {stop}"),
+        Stop::Damage(damage) => finding!("{CORRUPT_PAGE}: {damage}"),
+        stop => finding!("a read failed: {stop}"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Links between members: what is sent is lost, repeated, delayed and overtaken.
+//! The simulated network, which loses, duplicates, delays and reorders messages.
 
 use super::options::{MICROSECOND, MILLISECOND, SECOND};
 use super::world::{Event, World};
@@ -6,14 +6,14 @@ use super::{Checked, finding};
 use bytes::Bytes;
 use reeve_raft::{Body, MemberId, Message};
 
-/// What is on its way.
+/// A message or parcel in transit.
 #[derive(Clone)]
 pub(crate) struct Sent {
     from: MemberId,
     to: MemberId,
     content: Content,
-    /// It reaches only this life of its recipient.
-    life: Option<u64>,
+    /// If set, only this incarnation of the recipient receives it.
+    incarnation: Option<u64>,
 }
 
 #[derive(Clone)]
@@ -29,12 +29,15 @@ impl World {
         if let Content::Message(message) = &sent.content
             && matches!(message.body, Body::AppendResponse { .. })
         {
-            self.maybe_fall_early(id);
+            self.maybe_fail_early(id);
         }
         let Some(member) = self.members.get_mut(&id) else {
             return Ok(());
         };
-        if sent.life.is_some_and(|life| life != member.life) {
+        if sent
+            .incarnation
+            .is_some_and(|incarnation| incarnation != member.incarnation)
+        {
             return Ok(());
         }
         let paused_until = member.paused_until;
@@ -55,22 +58,25 @@ impl World {
                 running.node.take_parcel(from, &bytes)
             }
         };
-        taken.map_err(|error| finding!("member {id} refuses what {from} sends: {error}"))?;
+        taken.map_err(|error| finding!("member {id} rejected a message from {from}: {error}"))?;
         self.run_turn(id)
     }
 
-    /// A message is sent; its fate is drawn.
+    /// Sends a Raft message, subject to random network faults.
     pub(crate) fn transmit(&mut self, message: Message) {
         self.maybe_die_voting(&message);
-        // Of what a leader was sent before a restart it remembers nothing: it relies on links that end with the process.
+        // A restarted leader does not remember the proposals that it received earlier. It relies on connections ending with the
+        // process.
         let is_proposal = matches!(message.body, Body::Propose { .. });
         let recipient = self.members.get(&message.to);
-        let life = recipient.filter(|_| is_proposal).map(|member| member.life);
+        let incarnation = recipient
+            .filter(|_| is_proposal)
+            .map(|member| member.incarnation);
         self.send(Sent {
             from: message.from,
             to: message.to,
             content: Content::Message(message),
-            life,
+            incarnation,
         });
     }
 
@@ -79,7 +85,7 @@ impl World {
             from,
             to: parcel.to,
             content: Content::Parcel(parcel.bytes),
-            life: None,
+            incarnation: None,
         });
     }
 
@@ -87,11 +93,11 @@ impl World {
         let network = &self.options.network;
         let cut = self.cuts.contains(&(sent.from, sent.to));
         let (loss, repeat) = (network.loss_permille, network.repeat_permille);
-        if cut || !self.calm && self.random.chance(loss) {
+        if cut || !self.faults_stopped && self.random.chance(loss) {
             self.summary.count("messages lost");
             return;
         }
-        if !self.calm && self.random.chance(repeat) {
+        if !self.faults_stopped && self.random.chance(repeat) {
             self.summary.count("messages repeated");
             let delay = self.delay();
             self.schedule(delay, Event::Deliver(Box::new(sent.clone())));
@@ -100,17 +106,17 @@ impl World {
         self.schedule(delay, Event::Deliver(Box::new(sent)));
     }
 
-    /// Some members die as soon as they have voted, and whom they have voted for may not reach them any more.
+    /// Sometimes crashes a member right after it grants a vote, and may also cut the link from the candidate to it.
     fn maybe_die_voting(&mut self, message: &Message) {
         let votes = matches!(message.body, Body::VoteResponse { granted: true });
         let often = self.options.faults.die_voting_permille;
-        if !votes || self.calm || !self.random.chance(often) {
+        if !votes || self.faults_stopped || !self.random.chance(often) {
             return;
         }
-        self.summary.count("deaths of voters");
-        let (id, life) = (message.from, self.members[&message.from].life);
+        self.summary.count("crashes after a vote");
+        let (id, incarnation) = (message.from, self.members[&message.from].incarnation);
         let delay = self.random.between(0, self.options.network.delay);
-        self.schedule(delay, Event::Die { id, life });
+        self.schedule(delay, Event::Die { id, incarnation });
         if self.random.chance(500) {
             let length = self.random.between(100 * MILLISECOND, 2 * SECOND);
             self.cut_between(&[message.to], &[id], (true, false), length);
@@ -118,7 +124,7 @@ impl World {
     }
 
     fn delay(&mut self) -> u64 {
-        if self.calm {
+        if self.faults_stopped {
             return self.random.between(100 * MICROSECOND, MILLISECOND);
         }
         let (delay, late) = (

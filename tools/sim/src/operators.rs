@@ -1,4 +1,4 @@
-//! What operators do: they move leadership, add and remove members, replace those whose disks are damaged, and defragment.
+//! Operator actions: transferring leadership, adding and removing members, replacing members with corrupt disks, and defragmenting.
 
 use super::Checked;
 use super::finding;
@@ -8,17 +8,17 @@ use super::world::{Event, World};
 use reeve_node::MembersChanged;
 use reeve_raft::{ChangeKind, ConfigurationChange, ConfigurationState, MemberId};
 
-/// Clusters do not grow beyond this.
-const MOST_MEMBERS: usize = 7;
+/// Maximum cluster size.
+const MAX_MEMBERS: usize = 7;
 
 impl World {
-    /// All members that are not gone for good.
-    pub(crate) fn everybody(&self) -> Vec<MemberId> {
+    /// All members that have not stopped permanently.
+    pub(crate) fn member_ids(&self) -> Vec<MemberId> {
         let here = self.members.values().filter(|member| !member.is_gone());
         here.map(|member| member.id).collect()
     }
 
-    /// The members as of the last change that has taken effect anywhere.
+    /// The latest membership that any member has applied.
     pub(crate) fn configuration(&self) -> ConfigurationState {
         let last = self.configurations.last_key_value();
         last.map_or_else(
@@ -27,13 +27,13 @@ impl World {
         )
     }
 
-    /// Somebody who may be leader, as an operator would find it.
+    /// A random member that believes it is the leader. It may be stale.
     pub(crate) fn some_leader(&mut self) -> Option<MemberId> {
         let leads = |id: &MemberId| {
             let running = self.members[id].running.as_ref();
             running.is_some_and(|running| running.node.consensus().is_leader())
         };
-        let leaders: Vec<MemberId> = self.everybody().into_iter().filter(leads).collect();
+        let leaders: Vec<MemberId> = self.member_ids().into_iter().filter(leads).collect();
         (!leaders.is_empty()).then(|| self.random.pick(&leaders))
     }
 
@@ -43,7 +43,7 @@ impl World {
         };
         let member = self.members.get_mut(&leader);
         if let Some(running) = member.and_then(|member| member.running.as_mut()) {
-            // It may lead already, or a transfer may be under way: then nothing happens.
+            // The transfer has no effect if the target is already the leader or another transfer is in progress.
             if running.node.transfer_leadership(to).is_ok() {
                 self.summary.count("leader moves");
             }
@@ -51,7 +51,7 @@ impl World {
         self.run_turn(leader)
     }
 
-    /// An operator has a member give back the room of its page file that it does not need.
+    /// Defragments a member, which shrinks its page file.
     pub(crate) fn defragment(&mut self, id: MemberId) -> Checked {
         let member = self.members.get_mut(&id);
         if let Some(running) = member.and_then(|member| member.running.as_mut()) {
@@ -61,20 +61,25 @@ impl World {
         self.run_turn(id)
     }
 
-    /// An operator changes the members; a hasty one asks for two changes at once.
+    /// Proposes a membership change, or sometimes two at once.
     pub(crate) fn change_members(&mut self) -> Checked {
-        let is_well = !self
+        let is_healthy = !self
             .configuration()
             .members()
             .any(|id| self.members[&id].is_gone());
-        let has_room = self.everybody().len() + 1 < MOST_MEMBERS;
-        if is_well && has_room && self.random.chance(self.options.faults.hasty_permille) {
+        let can_grow = self.member_ids().len() + 1 < MAX_MEMBERS;
+        if is_healthy
+            && can_grow
+            && self
+                .random
+                .chance(self.options.faults.double_change_permille)
+        {
             for _ in 0..2 {
                 let member = self.new_member();
-                self.ask_for_change(ChangeKind::AddVoter, member)?;
+                self.propose_change(ChangeKind::AddVoter, member)?;
             }
         } else if let Some((kind, member)) = self.choose_change() {
-            self.ask_for_change(kind, member)?;
+            self.propose_change(kind, member)?;
         }
         Ok(())
     }
@@ -84,7 +89,7 @@ impl World {
         let lost = now.members().find(|id| self.members[id].is_gone());
         let learners = now.learners().to_vec();
         let voters = now.voters().to_vec();
-        // Whoever is damaged is replaced before anything else is tried.
+        // Remove a lost member before making any other change.
         if let Some(lost) = lost {
             return Some((ChangeKind::Remove, lost));
         }
@@ -92,7 +97,7 @@ impl World {
             return Some((ChangeKind::AddVoter, self.random.pick(&learners)));
         }
         if voters.len() < 3 || self.random.chance(500) {
-            return (self.everybody().len() < MOST_MEMBERS).then(|| {
+            return (self.member_ids().len() < MAX_MEMBERS).then(|| {
                 let kind = self
                     .random
                     .pick(&[ChangeKind::AddLearner, ChangeKind::AddVoter]);
@@ -104,7 +109,7 @@ impl World {
         (voters.len() > 3 || now.is_learner(member)).then_some((ChangeKind::Remove, member))
     }
 
-    /// An id that no member has had.
+    /// Creates a member with an unused ID.
     fn new_member(&mut self) -> MemberId {
         let id = self
             .members
@@ -115,22 +120,22 @@ impl World {
         id
     }
 
-    fn ask_for_change(&mut self, kind: ChangeKind, member: MemberId) -> Checked {
+    fn propose_change(&mut self, kind: ChangeKind, member: MemberId) -> Checked {
         let change = ConfigurationChange {
             kind,
             member,
             context: bytes::Bytes::new(),
         };
-        let mut is_taken = false;
-        // Whom the operator asks first may not know a leader, or be down.
-        for id in self.some_leader().into_iter().chain(self.everybody()) {
+        let mut is_accepted = false;
+        // Try the members in turn, because the first may be down or know no leader.
+        for id in self.some_leader().into_iter().chain(self.member_ids()) {
             let known = self.members.get_mut(&id);
             let Some(running) = known.and_then(|member| member.running.as_mut()) else {
                 continue;
             };
             if running.node.propose_members(&change).is_ok() {
-                self.summary.count("changes of members asked for");
-                is_taken = true;
+                self.summary.count("membership changes proposed");
+                is_accepted = true;
                 if kind != ChangeKind::Remove {
                     self.newcomers.push((self.now, member));
                 }
@@ -140,11 +145,14 @@ impl World {
         }
         let latest = self.random.pick(&[20 * MILLISECOND, SECOND]);
         let delay = self.random.between(MILLISECOND, latest);
-        let added = self.members.get_mut(&member).filter(|it| it.life == 0);
+        let added = self
+            .members
+            .get_mut(&member)
+            .filter(|added| added.incarnation == 0);
         if let Some(added) = added {
-            // Whom nobody has taken in is not started at all.
-            added.has_left = !is_taken;
-            if is_taken {
+            // If no member accepted the proposal, the new member is never started.
+            added.has_left = !is_accepted;
+            if is_accepted {
                 self.schedule(0, Event::Tick(member));
                 self.schedule(delay, Event::Restart(member));
             }
@@ -152,10 +160,10 @@ impl World {
         Ok(())
     }
 
-    /// A change has taken effect on a member: it is the same on all, and who was removed leaves.
+    /// Handles an applied membership change: checks that all members agree on it, and schedules a removed member to stop.
     pub(crate) fn members_changed(&mut self, id: MemberId, changed: MembersChanged) -> Checked {
         let Ok(state) = changed.outcome else {
-            self.summary.count("changes of members refused");
+            self.summary.count("membership changes refused");
             return Ok(());
         };
         let is_new = !self.configurations.contains_key(&changed.index);
@@ -168,7 +176,7 @@ impl World {
             ));
         }
         if is_new {
-            self.summary.count("changes of members");
+            self.summary.count("membership changes");
             self.maybe_split(id);
         }
         if !state.contains(id) {
@@ -178,7 +186,7 @@ impl World {
         Ok(())
     }
 
-    /// A removed member stops for good.
+    /// Stops a removed member permanently.
     pub(crate) fn leave(&mut self, id: MemberId) {
         let now = self.now;
         if self.configuration().contains(id) {
@@ -196,26 +204,26 @@ impl World {
         }
     }
 
-    /// Members that are gone are taken out of the configuration, and those that it does not name are switched off.
+    /// Removes permanently stopped members from the configuration, and stops running members that are not in it.
     pub(crate) fn tidy_up(&mut self) -> Checked {
-        if !self.calm {
+        if !self.faults_stopped {
             return Ok(());
         }
         let now = self.configuration();
-        for id in self.everybody() {
+        for id in self.member_ids() {
             if !now.contains(id) && self.is_settled() {
                 self.leave(id);
             }
         }
         if let Some(lost) = now.members().find(|id| self.members[id].is_gone()) {
-            self.ask_for_change(ChangeKind::Remove, lost)?;
+            self.propose_change(ChangeKind::Remove, lost)?;
         }
         self.schedule(10 * TICK, Event::TidyUp);
         Ok(())
     }
 
-    /// Whether the faults have been over for long enough for all changes to have been heard of.
+    /// Whether the faults stopped long enough ago for every membership change to have propagated.
     fn is_settled(&self) -> bool {
-        self.now > self.options.faulty + 5 * SECOND
+        self.now > self.options.fault_phase + 5 * SECOND
     }
 }

@@ -1,88 +1,88 @@
-//! What kind of cluster and trouble a seed stands for. Seeds differ in which faults occur at all, so that rare
-//! combinations are not drowned (Groce et al., "Swarm Testing", ISSTA 2012).
+//! Derives the cluster configuration and fault mix from a seed. Each seed enables only some kinds of fault, so that common faults
+//! do not mask rare combinations (Groce et al., "Swarm Testing", ISSTA 2012).
 
 use super::random::Random;
 use reeve_node::{CheckpointOptions, Planted, SnapshotOptions};
 use reeve_raft::MemberId;
 
-/// Nanoseconds.
+/// One microsecond, in nanoseconds.
 pub(crate) const MICROSECOND: u64 = 1000;
-/// Nanoseconds.
+/// One millisecond, in nanoseconds.
 pub(crate) const MILLISECOND: u64 = 1000 * MICROSECOND;
-/// Nanoseconds.
+/// One second, in nanoseconds.
 pub(crate) const SECOND: u64 = 1000 * MILLISECOND;
-/// Between two ticks of a member whose clock is right.
+/// The tick interval of a member with an accurate clock.
 pub(crate) const TICK: u64 = 100 * MILLISECOND;
 /// Length of the phase with faults.
-const FAULTY: u64 = 60 * SECOND;
-/// The phase after it, in which everything has to work again.
-pub(crate) const CALM: u64 = 40 * SECOND;
+const FAULT_PHASE: u64 = 60 * SECOND;
+/// Length of the final phase without faults, in which the cluster must recover.
+pub(crate) const RECOVERY_PHASE: u64 = 40 * SECOND;
 
 /// Everything that a run depends on. Times are in nanoseconds.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// From which all of it follows.
+    /// The seed from which all other options and all random events derive.
     pub seed: u64,
-    /// The defect to run with.
+    /// The planted bug to enable.
     pub planted: Planted,
-    /// Its name.
+    /// The name of the planted bug.
     pub planted_name: Option<String>,
     pub(crate) voters: u64,
-    /// Clients say who they are, and an administrator changes users and roles.
+    /// Whether authentication is enabled, with an administrator changing users and roles.
     pub(crate) users: bool,
-    pub(crate) faulty: u64,
+    pub(crate) fault_phase: u64,
     pub(crate) traffic: Traffic,
     pub(crate) network: Network,
     pub(crate) faults: Faults,
-    /// Longest write or flush.
+    /// Maximum latency of a write or fsync.
     pub(crate) flush: u64,
-    /// Longest time for which a member stays down.
+    /// Maximum downtimes of a crashed member; one is chosen per crash.
     pub(crate) down: [u64; 3],
     /// Whether the disk is fast while a member starts.
     pub(crate) is_quick_to_start: bool,
-    /// How many times longer writes of the log take than others; drawn for each member.
+    /// Latency multipliers for WAL writes; one is chosen per member.
     pub(crate) log_factors: [u64; 3],
-    /// Clocks are wrong by so much.
+    /// Maximum clock rate error.
     pub(crate) skew_permille: u64,
     /// Ticks without a leader before an election.
     pub(crate) election_ticks: u32,
     pub(crate) pre_vote: bool,
-    /// Bytes of entries in one message.
+    /// Maximum bytes of entries in one message.
     pub(crate) append_bytes: u64,
     pub(crate) segment_bytes: u64,
     pub(crate) log_cache_bytes: usize,
     /// Bytes of committed entries that may wait to be applied.
     pub(crate) apply_bytes: u64,
-    /// Bytes of entries that are read into memory at a start.
+    /// Bytes of entries that are loaded into memory at startup.
     pub(crate) recovered_bytes: u64,
     pub(crate) checkpoints: CheckpointOptions,
     pub(crate) snapshots: SnapshotOptions,
 }
 
-/// What clients do.
+/// The client workload.
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
     pub(crate) clients: u64,
     pub(crate) keys: u64,
-    /// Longest pause of a client between two requests.
+    /// Maximum pause between two requests of a client.
     pub(crate) think: u64,
     pub(crate) watchers: u64,
-    /// Changes that a scan for a watcher looks at in one step.
+    /// Number of changes that a watcher's catch-up scan examines per step.
     pub(crate) scan: u32,
-    /// Clients that keep a lease alive.
+    /// Number of clients that keep a lease alive.
     pub(crate) holders: u64,
-    /// Clients that want the same lock.
+    /// Number of clients that compete for the lock.
     pub(crate) lockers: u64,
 }
 
-/// What the network does to messages.
+/// Network faults.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) loss_permille: u64,
     pub(crate) repeat_permille: u64,
-    /// Longest usual delay of a message.
+    /// Maximum normal delay of a message.
     pub(crate) delay: u64,
-    /// Messages that take up to a hundred times longer.
+    /// Share of messages that take up to 100 times longer.
     pub(crate) late_permille: u64,
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Network {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
     pub(crate) crash: u64,
-    pub(crate) fuse: u64,
+    pub(crate) crash_during_io: u64,
     pub(crate) partition: u64,
     pub(crate) bridge: u64,
     pub(crate) pause: u64,
@@ -99,20 +99,20 @@ pub(crate) struct Faults {
     pub(crate) slow_disk: u64,
     pub(crate) full_disk: u64,
     pub(crate) failing_disk: u64,
-    pub(crate) rotting_disk: u64,
+    pub(crate) corrupt_disk: u64,
     pub(crate) defragmentation: u64,
     pub(crate) link_reset: u64,
-    /// How often a new leader falls at once, by a crash or a cut.
-    pub(crate) topple_permille: u64,
-    /// How often a member loses power as soon as it has voted.
+    /// Probability that a new leader is immediately crashed or isolated.
+    pub(crate) depose_permille: u64,
+    /// Probability that a member crashes right after granting a vote.
     pub(crate) die_voting_permille: u64,
-    /// How often two changes of the members are asked for at once.
-    pub(crate) hasty_permille: u64,
-    /// How often a leader is cut off with the newest members as soon as it has applied a change.
+    /// Probability that two membership changes are proposed at once.
+    pub(crate) double_change_permille: u64,
+    /// Probability that a leader is isolated with the newest members right after applying a membership change.
     pub(crate) split_permille: u64,
-    /// How often a leader falls when the first answers to what it sends come in.
-    pub(crate) fall_early_permille: u64,
-    /// How often a member loses power while it installs a snapshot.
+    /// Probability that a new leader fails when its first append responses arrive.
+    pub(crate) fail_early_permille: u64,
+    /// Probability that a member crashes while installing a snapshot.
     pub(crate) die_installing_permille: u64,
 }
 
@@ -125,11 +125,11 @@ fn every(r: &mut Random, permille: u64, average: u64) -> u64 {
 }
 
 impl Faults {
-    /// Those of one run, about half of them.
+    /// Chooses the faults for one run, enabling about half of them.
     fn of(r: &mut Random) -> Self {
         Faults {
             crash: every(r, 700, 5 * SECOND),
-            fuse: every(r, 700, 5 * SECOND),
+            crash_during_io: every(r, 700, 5 * SECOND),
             partition: every(r, 600, 5 * SECOND),
             bridge: every(r, 300, 5 * SECOND),
             pause: every(r, 400, 6 * SECOND),
@@ -138,21 +138,21 @@ impl Faults {
             slow_disk: every(r, 300, 8 * SECOND),
             full_disk: every(r, 300, 12 * SECOND),
             failing_disk: every(r, 300, 8 * SECOND),
-            rotting_disk: every(r, 300, 8 * SECOND),
+            corrupt_disk: every(r, 300, 8 * SECOND),
             defragmentation: 0,
             link_reset: 0,
-            topple_permille: r.pick(&[0, 0, 300, 700]),
+            depose_permille: r.pick(&[0, 0, 300, 700]),
             die_voting_permille: 0,
-            hasty_permille: r.pick(&[300, 700, 900]),
+            double_change_permille: r.pick(&[300, 700, 900]),
             split_permille: r.pick(&[0, 900, 900]),
-            fall_early_permille: 0,
+            fail_early_permille: 0,
             die_installing_permille: r.pick(&[0, 300, 700]),
         }
     }
 }
 
 impl Options {
-    /// The run of this seed.
+    /// The options for this seed.
     #[must_use]
     pub fn of_seed(seed: u64) -> Self {
         let mut random = Random::new(seed);
@@ -163,7 +163,7 @@ impl Options {
             planted_name: None,
             voters: r.pick(&[3, 3, 5]),
             users: false,
-            faulty: FAULTY,
+            fault_phase: FAULT_PHASE,
             traffic: Traffic {
                 clients: r.pick(&[4, 6, 8]),
                 keys: r.pick(&[2, 5, 10]),
@@ -210,12 +210,12 @@ impl Options {
             },
             snapshots: SnapshotOptions::default(),
         };
-        let mild = mild.short_of_log(&mut Random::new(seed ^ 0x5eed));
+        let mild = mild.with_short_log(&mut Random::new(seed ^ 0x5eed));
         let mut mild = mild.with_locks(&mut Random::new(seed ^ 0x10c4));
         mild.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
         match seed % 4 {
-            0 => mild.stormy(r).tempestuous(r),
-            2 => mild.stormy(r),
+            0 => mild.with_frequent_elections(r).with_only_elections(r),
+            2 => mild.with_frequent_elections(r),
             _ => mild,
         }
     }
@@ -224,7 +224,7 @@ impl Options {
     pub(crate) fn healthy(seed: u64, voters: u64) -> Self {
         Self {
             voters,
-            faulty: 45 * SECOND,
+            fault_phase: 45 * SECOND,
             traffic: Traffic {
                 clients: 3,
                 keys: 5,
@@ -251,8 +251,8 @@ impl Options {
         }
     }
 
-    /// In many runs the log keeps little, so that members that lag get snapshots, and little of it is held in memory.
-    fn short_of_log(mut self, r: &mut Random) -> Self {
+    /// In many runs, retains few Raft entries so that lagging members need snapshots, and keeps few of them in memory.
+    fn with_short_log(mut self, r: &mut Random) -> Self {
         self.checkpoints.keep_entries = r.pick(&[0, 0, 10, 100, 1 << 40]);
         self.apply_bytes = r.pick(&[1, 500, 5000, 64 << 20]);
         self.recovered_bytes = r.pick(&[0, 0, 500, 64 << 20]);
@@ -263,23 +263,23 @@ impl Options {
             resend_ticks: r.pick(&[1, 5]),
             patience_ticks: r.pick(&[30, 100]),
             pause_ticks: r.pick(&[2, 20]),
-            // All is well again for a minute at the end.
+            // Short enough for a retry within the recovery phase.
             longest_pause_ticks: 40,
             ..SnapshotOptions::default()
         };
         self
     }
 
-    /// Many runs have clients that want a lock, and operators who defragment.
+    /// In many runs, adds lock clients and defragmentation.
     fn with_locks(mut self, r: &mut Random) -> Self {
         self.traffic.lockers = r.pick(&[0, 2, 3]);
         self.faults.defragmentation = every(r, 500, 6 * SECOND);
         self
     }
 
-    /// A quick cluster in which leaders fall as soon as they are elected and members die as soon as they have voted:
-    /// what it takes to meet the rare interleavings of elections and old entries.
-    fn stormy(self, r: &mut Random) -> Self {
+    /// Uses short election timeouts, fails leaders right after their election and crashes members right after they vote. This
+    /// reaches rare interleavings of elections and entries from old terms.
+    fn with_frequent_elections(self, r: &mut Random) -> Self {
         Self {
             network: Network {
                 loss_permille: r.pick(&[0, 0, 50]),
@@ -291,16 +291,16 @@ impl Options {
                 crash: 0,
                 pause: 0,
                 bridge: every(r, 500, 2 * SECOND),
-                topple_permille: r.pick(&[300, 700]),
+                depose_permille: r.pick(&[300, 700]),
                 die_voting_permille: r.pick(&[0, 200, 500]),
-                fall_early_permille: r.pick(&[0, 500, 900]),
+                fail_early_permille: r.pick(&[0, 500, 900]),
                 ..self.faults
             },
             flush: r.pick(&[1, 20, 100]) * MILLISECOND,
             down: [MILLISECOND, 5 * MILLISECOND, 20 * MILLISECOND],
             is_quick_to_start: true,
             skew_permille: r.pick(&[20, 50]),
-            // With less, clocks that differ make elections without any fault, and each gives all leases their life again.
+            // With fewer ticks, clock skew alone would cause elections, and each election renews all leases.
             election_ticks: r.pick(&[3, 4]),
             pre_vote: r.chance(300),
             append_bytes: r.pick(&[1 << 20, 100]),
@@ -308,8 +308,8 @@ impl Options {
         }
     }
 
-    /// Nothing but elections: no other fault keeps a leader from being followed by the next.
-    fn tempestuous(self, r: &mut Random) -> Self {
+    /// Disables the other faults that would delay one leader from following the next.
+    fn with_only_elections(self, r: &mut Random) -> Self {
         Self {
             network: Network {
                 loss_permille: 0,
@@ -325,9 +325,9 @@ impl Options {
                 slow_disk: 0,
                 full_disk: 0,
                 failing_disk: 0,
-                rotting_disk: 0,
-                topple_permille: 700,
-                fall_early_permille: 900,
+                corrupt_disk: 0,
+                depose_permille: 700,
+                fail_early_permille: 900,
                 ..self.faults
             },
             flush: r.pick(&[1, 5]) * MILLISECOND,
@@ -338,7 +338,7 @@ impl Options {
         }
     }
 
-    /// The same with clients that have names and rights.
+    /// Enables authentication.
     #[must_use]
     pub fn with_users(self) -> Self {
         Self {
@@ -347,12 +347,12 @@ impl Options {
         }
     }
 
-    /// The same with a defect; `None` if this build has none of that name.
+    /// Enables a planted bug. Returns `None` if this build has no bug of that name.
     #[must_use]
     pub fn planting(mut self, name: &str) -> Option<Self> {
         let planted = Planted::named(name)?;
         let planted_name = Some(name.to_owned());
-        // The seeds that find a planted bug are known; what came later would change their course.
+        // Disable the features that would change the runs of the seeds known to find each bug.
         self.traffic.lockers = 0;
         self.faults.defragmentation = 0;
         self.faults.link_reset = 0;
@@ -363,7 +363,7 @@ impl Options {
         })
     }
 
-    /// The members with which the cluster begins.
+    /// The initial members.
     pub(crate) fn first_members(&self) -> Vec<MemberId> {
         (1..=self.voters).collect()
     }

@@ -1,4 +1,4 @@
-//! The program `reeve-sim`.
+//! The command line of `reeve-sim`.
 
 use super::{Options, Summary, replay_command, run};
 use clap::Parser;
@@ -30,7 +30,7 @@ struct Arguments {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // A finding tells all that a panic's own message would.
+    // Suppress panic messages, because the finding includes them.
     std::panic::set_hook(Box::new(|_| {}));
     let mut total = Summary::default();
     let mut findings = 0;
@@ -41,19 +41,19 @@ pub fn main() -> ExitCode {
         }
         if let Some(name) = &arguments.plant {
             let Some(planted) = options.planting(name) else {
-                say(&format!("this build has no defect {name}"));
+                print_line(&format!("this build has no planted bug named {name}"));
                 return ExitCode::from(2);
             };
             options = planted;
         }
         match run(&options) {
             Ok(summary) => {
-                say(&format!("seed {seed}: {summary}"));
+                print_line(&format!("seed {seed}: {summary}"));
                 total.add(&summary);
             }
             Err(finding) => {
                 let replay = replay_command(&options);
-                say(&format!("seed {seed}: FOUND: {finding}\nreplay: {replay}"));
+                print_line(&format!("seed {seed}: FOUND: {finding}\nreplay: {replay}"));
                 findings += 1;
                 if !arguments.keep_going {
                     return ExitCode::FAILURE;
@@ -61,15 +61,15 @@ pub fn main() -> ExitCode {
             }
         }
     }
-    say(&format!(
+    print_line(&format!(
         "{} seeds, {findings} findings: {total}",
         arguments.seeds
     ));
     ExitCode::from(u8::from(findings > 0))
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
-    // Who closes the output does not want to know.
+    // Ignore a closed pipe.
     let _ = writeln!(out, "{line}");
 }

@@ -1,8 +1,8 @@
-//! The one source of chance of a simulated cluster.
+//! The only source of randomness in a simulated cluster.
 
 use reeve_random::SplitMix64;
 
-/// Draws all that happens by chance.
+/// A seeded random number generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(SplitMix64);
 
@@ -22,12 +22,12 @@ impl Random {
         low + self.next() % (high.saturating_sub(low) + 1)
     }
 
-    /// True `permille` times in a thousand.
+    /// Returns true with a probability of `permille` / 1000.
     pub(crate) fn chance(&mut self, permille: u64) -> bool {
         self.next() % 1000 < permille
     }
 
-    /// One of these, of which there must be one.
+    /// A random element of `from`, which must not be empty.
     pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[(self.next() % from.len() as u64) as usize]
     }

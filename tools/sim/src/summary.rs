@@ -1,23 +1,23 @@
-//! What a run was like.
+//! Event counts and the trace hash of a run.
 
 use std::collections::BTreeMap;
 
-/// Counts of a run that has found nothing.
+/// Statistics of a run that passed all checks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// A hash over everything that happened. The same seed gives the same one.
+    /// A hash of the whole run. Equal seeds produce equal hashes.
     pub trace: u64,
     counts: BTreeMap<&'static str, u64>,
 }
 
 impl Summary {
-    /// How often something has happened.
+    /// The count of the event `what`.
     #[must_use]
     pub fn of(&self, what: &str) -> u64 {
         self.counts.get(what).copied().unwrap_or(0)
     }
 
-    /// Something has happened.
+    /// Counts one event.
     pub(crate) fn count(&mut self, what: &'static str) {
         self.count_many(what, 1);
     }
@@ -26,7 +26,7 @@ impl Summary {
         *self.counts.entry(what).or_default() += times;
     }
 
-    /// Takes in another run.
+    /// Adds the counts and trace of another run.
     pub fn add(&mut self, other: &Summary) {
         self.trace = self.trace.rotate_left(7) ^ other.trace;
         for (what, times) in &other.counts {
@@ -34,7 +34,7 @@ impl Summary {
         }
     }
 
-    /// Mixes something that happened into the trace.
+    /// Mixes values into the trace hash.
     pub(crate) fn note(&mut self, what: &[u64]) {
         for word in what {
             let mixed = (self.trace ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);

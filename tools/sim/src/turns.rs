@@ -1,4 +1,4 @@
-//! A member's turn, and what becomes of what it gives out.
+//! Runs one turn of a member, then checks and routes its output.
 
 use super::options::{MICROSECOND, MILLISECOND};
 use super::world::{Event, Fetch, World};
@@ -8,7 +8,7 @@ use reeve_raft::MemberId;
 use std::sync::Arc;
 
 impl World {
-    /// Lets a member take a turn, and does what it asks.
+    /// Runs a turn of the member, if it is active, and handles its output.
     pub(crate) fn run_turn(&mut self, id: MemberId) -> Checked {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else {
@@ -26,9 +26,9 @@ impl World {
         if let Err(error) = running.node.turn(now_ms, &mut running.turn) {
             return self.stopped(id, &error.to_string());
         }
-        if member.trouble.blown.get() {
-            // Nothing of this turn has left the member.
-            self.summary.count("fuses");
+        if member.disk_faults.must_crash.get() {
+            // Crash before any output of this turn leaves the member.
+            self.summary.count("crashes during disk I/O");
             self.crash(id);
             return Ok(());
         }
@@ -57,10 +57,10 @@ impl World {
         for is_for_snapshot in [false, true] {
             self.fetch_pages(id, turn, is_for_snapshot);
         }
-        self.hear(id, turn)?;
+        self.check_log_messages(id, turn)?;
         if turn.work_left {
             self.schedule(20 * MICROSECOND, Event::Work(id));
-        } else if turn.work_later && self.put_off.insert(id) {
+        } else if turn.work_later && self.deferred.insert(id) {
             self.schedule(MILLISECOND, Event::Later(id));
         }
         for answered in turn.answers.drain(..) {
@@ -78,42 +78,44 @@ impl World {
         Ok(())
     }
 
-    /// Takes what a member has to say to its operator.
-    fn hear(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
+    /// Counts a member's info messages and warnings. An unexpected warning is a finding.
+    fn check_log_messages(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
         for report in turn.reports.drain(..) {
             if report.contains(phrases::SNAPSHOT_INSTALLED) {
                 self.summary.count("snapshots installed");
             }
         }
-        let trouble = &self.members[&id].trouble;
-        let is_unwell = trouble.is_full(self.now) || trouble.has_failed.get();
+        let disk_faults = &self.members[&id].disk_faults;
+        let has_disk_fault = disk_faults.is_full(self.now) || disk_faults.has_failed.get();
         for notice in turn.notices.drain(..) {
             if notice.contains(phrases::SLOW_DISK) {
-                self.summary.count("leaders that gave way");
-            } else if notice.contains(phrases::DISK_FULL) && is_unwell {
-                self.summary
-                    .count("members that say that their disk is full");
-            } else if notice.contains(phrases::APPLY_STALLED) && is_unwell {
-                self.summary.count("members that wait for room");
-            } else if notice.contains(phrases::SNAPSHOT_NOT_STORED) && is_unwell {
+                self.summary.count("transfers due to a slow disk");
+            } else if notice.contains(phrases::DISK_FULL) && has_disk_fault {
+                self.summary.count("full disk warnings");
+            } else if notice.contains(phrases::APPLY_STALLED) && has_disk_fault {
+                self.summary.count("members waiting for free space");
+            } else if notice.contains(phrases::SNAPSHOT_NOT_STORED) && has_disk_fault {
                 self.summary.count("snapshots that a disk refused");
             } else if notice.contains(phrases::AUTO_COMPACTION_FAILED) {
-                // Its leader may be cut off, or fall.
+                // The leader may be isolated or may have crashed.
                 self.summary.count("compactions tried again");
             } else {
-                return Err(finding!("member {id} has something to say: {notice}"));
+                return Err(finding!(
+                    "member {id} logged an unexpected warning: {notice}"
+                ));
             }
         }
         Ok(())
     }
 
     fn fetch_pages(&mut self, id: MemberId, turn: &mut Turn, is_for_snapshot: bool) {
-        let faults = match is_for_snapshot {
-            false => std::mem::take(&mut turn.faults),
-            true => std::mem::take(&mut turn.background_faults),
+        let faults = if is_for_snapshot {
+            std::mem::take(&mut turn.background_faults)
+        } else {
+            std::mem::take(&mut turn.faults)
         };
         let member = &self.members[&id];
-        let (life, Some(running)) = (member.life, &member.running) else {
+        let (incarnation, Some(running)) = (member.incarnation, &member.running) else {
             return;
         };
         if faults.is_empty() {
@@ -121,7 +123,7 @@ impl World {
         }
         let fetch = Fetch {
             id,
-            life,
+            incarnation,
             space: Arc::clone(&running.space),
             faults,
             is_for_snapshot,
@@ -134,7 +136,7 @@ impl World {
         let published: Vec<_> = turn.published.drain(..).collect();
         for published in &published {
             self.log.publish(id, published, self.now)?;
-            self.tell_watchers(id, published)?;
+            self.notify_watchers(id, published)?;
         }
         let Some(member) = self.members.get_mut(&id) else {
             return Ok(());
@@ -175,7 +177,7 @@ impl World {
             if self.checks.leader(raft)? {
                 self.summary.count("leaders");
                 self.elected.insert(id, self.now);
-                self.maybe_topple(id);
+                self.maybe_depose(id);
             }
             self.schedule(0, Event::ProposeParked(id));
         }
@@ -187,7 +189,7 @@ impl World {
             return Ok(());
         };
         let hash = running.hash();
-        if let Some(hash) = self.unless_rotten(id, hash)?
+        if let Some(hash) = self.unless_corrupt(id, hash)?
             && self.checks.hash(id, applied, hash)?
         {
             self.summary.count("stores compared");

@@ -1,22 +1,22 @@
-//! Clients with names: an administrator changes users and roles all the time, the others say who they are, and one of them
-//! may change a few keys only.
+//! Authentication and authorization: an administrator continually changes users and roles, all requests carry a user, and a guest
+//! user may write only a few keys.
 
-use super::history::{Kind, Request, Told};
+use super::history::{Kind, Request, Response};
 use super::{Checked, finding};
 use reeve_engine::auth::{Access, AuthState, Permission, ROOT, Secret};
 use reeve_engine::command::{AuthCommand, Header, RequestId};
 
-/// Who may change the keys from [`FROM`] up to [`TO`], and no others.
+/// A user who may write only the keys from [`FROM`] up to [`TO`].
 pub(crate) const GUEST: &[u8] = b"guest";
-const FEW: &[u8] = b"few";
+const GUEST_ROLE: &[u8] = b"few";
 const FROM: &[u8] = b"key 0";
 const TO: &[u8] = b"key 2";
 
-/// One in so many commands is the guest's.
-const GUESTS: u64 = 4;
+/// One in this many commands is sent as the guest.
+const GUEST_SHARE: u64 = 4;
 
-/// What it takes until everybody has to say who they are. Until then the steps are made again and again, in this order.
-const BEGINNING: [AuthCommand<'static>; 7] = [
+/// The commands that set up and enable authentication. They are repeated in this order until it is enabled.
+const SETUP: [AuthCommand<'static>; 7] = [
     AuthCommand::UserAdd {
         user: ROOT,
         password: Secret(b"hash"),
@@ -26,9 +26,9 @@ const BEGINNING: [AuthCommand<'static>; 7] = [
         user: ROOT,
         role: ROOT,
     },
-    AuthCommand::RoleAdd { role: FEW },
+    AuthCommand::RoleAdd { role: GUEST_ROLE },
     AuthCommand::RoleGrantPermission {
-        role: FEW,
+        role: GUEST_ROLE,
         permission: Permission {
             access: Access::ReadWrite,
             key: FROM,
@@ -42,7 +42,7 @@ const BEGINNING: [AuthCommand<'static>; 7] = [
     },
     AuthCommand::UserGrantRole {
         user: GUEST,
-        role: FEW,
+        role: GUEST_ROLE,
     },
     AuthCommand::Enable,
 ];
@@ -50,7 +50,7 @@ const BEGINNING: [AuthCommand<'static>; 7] = [
 /// The administrator's next command.
 pub(crate) fn change<'a>(number: u64, name: &'a [u8], state: &AuthState) -> AuthCommand<'a> {
     if !state.enabled {
-        return BEGINNING[(number % BEGINNING.len() as u64) as usize];
+        return SETUP[(number % SETUP.len() as u64) as usize];
     }
     let (user, role) = (name, name);
     let password = Secret(name);
@@ -79,19 +79,19 @@ pub(crate) fn change<'a>(number: u64, name: &'a [u8], state: &AuthState) -> Auth
     }
 }
 
-/// Whether a request is the guest's, where everybody has to say who they are.
-pub(crate) fn is_guests(kind: &Kind, number: u64) -> bool {
+/// Whether a request is sent as the guest once authentication is enabled.
+pub(crate) fn is_from_guest(kind: &Kind, number: u64) -> bool {
     let writes = matches!(
         kind,
         Kind::Put { lease: 0, .. }
-            | Kind::Pair { .. }
+            | Kind::PutTwo { .. }
             | Kind::Delete { .. }
             | Kind::Swap { lease: 0, .. }
     );
-    writes && number.is_multiple_of(GUESTS)
+    writes && number.is_multiple_of(GUEST_SHARE)
 }
 
-/// What a command carries beside its body.
+/// A command's header, with its user and auth revision.
 pub(crate) fn header(request: RequestId, kind: &Kind, state: &AuthState) -> Header<'static> {
     if !state.enabled {
         return Header {
@@ -101,8 +101,8 @@ pub(crate) fn header(request: RequestId, kind: &Kind, state: &AuthState) -> Head
     }
     let (user, auth_revision) = match kind {
         Kind::LogIn => (&b""[..], state.revision),
-        _ if is_guests(kind, request.sequence) => (GUEST, state.revision),
-        // Holders of leases are not to be troubled by changes of users.
+        _ if is_from_guest(kind, request.sequence) => (GUEST, state.revision),
+        // Never stale, so that changes to users do not disturb lease holders.
         _ => (ROOT, u64::MAX),
     };
     Header {
@@ -112,18 +112,23 @@ pub(crate) fn header(request: RequestId, kind: &Kind, state: &AuthState) -> Head
     }
 }
 
-/// The guest has changed nothing but what it may.
+/// Checks that the guest accessed only its permitted keys.
 pub(crate) fn check(requests: &[Request]) -> Checked {
-    for request in requests.iter().filter(|request| request.is_guests) {
+    for request in requests.iter().filter(|request| request.is_from_guest) {
         let keys = match &request.kind {
-            Kind::Pair { first, second } => vec![first, second],
+            Kind::PutTwo { first, second } => vec![first, second],
             Kind::Put { key, .. } | Kind::Delete { key } | Kind::Swap { key, .. } => vec![key],
             _ => Vec::new(),
         };
         let may = |key: &&Vec<u8>| FROM <= key.as_slice() && key.as_slice() < TO;
-        let was_done = matches!(request.told, Told::Wrote { .. } | Told::Saw { .. });
+        let was_done = matches!(
+            request.response,
+            Response::Wrote { .. } | Response::Saw { .. }
+        );
         if was_done && !keys.iter().all(may) {
-            return Err(finding!("the guest may not do this: {request:?}"));
+            return Err(finding!(
+                "the guest's request should have been denied: {request:?}"
+            ));
         }
     }
     Ok(())

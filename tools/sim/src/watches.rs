@@ -1,26 +1,24 @@
-//! Watchers: each follows an interval of keys, on one member after another, and must be told everything once and in
-//! order.
+//! Watchers that move between members and must receive every event exactly once and in order.
 //!
-//! A watcher reads what lies behind it from the store in small steps, and is then told what each published root adds, as
-//! the server's watch hub does it.
+//! As in the server, a watcher first catches up from the store in small steps, and then receives the events of each published root.
 
 use super::log::{Change, History};
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use super::{Checked, finding};
 use reeve_engine::command::{Interval, Refusal};
-use reeve_engine::mvcc::{ChangeKind, Event as Told, Revision, Step, WatchScan};
+use reeve_engine::mvcc::{ChangeKind, Event as StoreEvent, Revision, Step, WatchScan};
 use reeve_node::PublishedRoot;
 use reeve_raft::MemberId;
 
-/// Where a watcher is connected.
+/// A watcher's state, with the member and incarnation that it is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Nowhere,
-    /// It reads what lies behind it.
-    Behind(MemberId, u64),
-    /// It is told what happens.
-    Live(MemberId, u64),
+enum WatchState {
+    Disconnected,
+    /// Catching up from the store.
+    Unsynced(MemberId, u64),
+    /// Receiving events as they are published.
+    Synced(MemberId, u64),
 }
 
 /// One watcher.
@@ -28,19 +26,19 @@ enum Place {
 pub(crate) struct Watcher {
     /// `None` watches all keys.
     key: Option<Vec<u8>>,
-    place: Place,
-    /// First revision that it has not been told of.
+    state: WatchState,
+    /// The first revision that it has not received.
     next: i64,
-    /// What it was told, in this order.
-    told: Vec<(Revision, Change)>,
-    /// First revision that it has asked for.
+    /// The events that it received, in order.
+    received: Vec<(Revision, Change)>,
+    /// Its start revision.
     from: i64,
-    /// Revisions that were compacted before it could be told of them: from the first up to, without, the second.
+    /// Half-open ranges of revisions that were compacted before it received them.
     missed: Vec<(i64, i64)>,
 }
 
-/// A change as watchers are told of it.
-pub(crate) fn change_of(event: &Told<'_>) -> Change {
+/// Converts a store event to a [`Change`].
+pub(crate) fn change_of(event: &StoreEvent<'_>) -> Change {
     let pair = event.key_value();
     Change {
         key: event.key.to_vec(),
@@ -53,55 +51,55 @@ impl Watcher {
     pub(crate) fn new(key: Option<Vec<u8>>) -> Self {
         Watcher {
             key,
-            place: Place::Nowhere,
+            state: WatchState::Disconnected,
             next: 1,
-            told: Vec::new(),
+            received: Vec::new(),
             from: 1,
             missed: Vec::new(),
         }
     }
 
-    fn wants(&self, event: &Told<'_>) -> bool {
-        let is_its = self.key.as_ref().is_none_or(|key| *key == event.key);
-        is_its && event.revision.main >= self.next
+    fn wants(&self, event: &StoreEvent<'_>) -> bool {
+        let matches_key = self.key.as_ref().is_none_or(|key| *key == event.key);
+        matches_key && event.revision.main >= self.next
     }
 
-    fn tell(&mut self, revision: Revision, change: Change) -> Checked {
-        if let Some((before, _)) = self.told.last()
+    fn receive(&mut self, revision: Revision, change: Change) -> Checked {
+        if let Some((before, _)) = self.received.last()
             && *before >= revision
         {
-            return Err(finding!(
-                "a watcher is told of {revision:?} after {before:?}"
-            ));
+            return Err(finding!("a watcher received {revision:?} after {before:?}"));
         }
-        self.told.push((revision, change));
+        self.received.push((revision, change));
         Ok(())
     }
 
-    /// Everything up to a revision was told once and in order, and nothing that has not happened.
+    /// Checks that the watcher received exactly the history's events, in order, except for compacted ones.
     fn check(&self, log: &History) -> Checked {
-        let mut told = self.told.iter();
-        for (revision, happened) in log.iter() {
+        let mut received = self.received.iter();
+        for (revision, record) in log.iter() {
             let is_missed = |(from, to): &(i64, i64)| (*from..*to).contains(&revision);
             if revision < self.from || self.missed.iter().any(is_missed) {
                 continue;
             }
-            let changes = happened.changes.iter();
-            for change in changes.filter(|it| self.key.as_ref().is_none_or(|key| *key == it.key)) {
-                let (at, heard) = match told.next() {
-                    Some((at, heard)) => (at.main, Some(heard)),
+            let changes = record.changes.iter();
+            for change in
+                changes.filter(|change| self.key.as_ref().is_none_or(|key| *key == change.key))
+            {
+                let (at, actual) = match received.next() {
+                    Some((at, actual)) => (at.main, Some(actual)),
                     None => (0, None),
                 };
-                if at != revision || heard != Some(change) {
+                if at != revision || actual != Some(change) {
                     return Err(finding!(
-                        "a watcher of {:?} was told of {heard:?} at {at} instead of {change:?} at {revision}",
+                        "a watcher of {:?} received {actual:?} at {at} instead of {change:?} at {revision}",
                         self.key
                     ));
                 }
             }
         }
-        match told.next() {
-            Some(more) => Err(finding!("a watcher was told of {more:?}")),
+        match received.next() {
+            Some(more) => Err(finding!("a watcher received the extra event {more:?}")),
             None => Ok(()),
         }
     }
@@ -116,17 +114,17 @@ impl World {
         }
     }
 
-    /// A watcher goes on: it connects, or reads a little more of what lies behind it.
+    /// Advances a watcher: it connects, continues catching up, or may switch members.
     pub(crate) fn watch(&mut self, number: usize) -> Checked {
-        match self.watchers[number].place {
-            Place::Nowhere => self.connect(number),
-            Place::Behind(id, life) => return self.catch_up(number, id, life),
-            Place::Live(id, life) => {
-                // Clients move now and then.
-                if self.is_there(id, life) && !self.random.chance(100) {
+        match self.watchers[number].state {
+            WatchState::Disconnected => self.connect(number),
+            WatchState::Unsynced(id, incarnation) => return self.catch_up(number, id, incarnation),
+            WatchState::Synced(id, incarnation) => {
+                // Watchers occasionally move to another member.
+                if self.is_running(id, incarnation) && !self.random.chance(100) {
                     self.schedule(2 * SECOND, Event::Watch(number));
                 } else {
-                    self.watchers[number].place = Place::Nowhere;
+                    self.watchers[number].state = WatchState::Disconnected;
                     self.schedule(10 * MILLISECOND, Event::Watch(number));
                 }
             }
@@ -134,16 +132,16 @@ impl World {
         Ok(())
     }
 
-    fn is_there(&self, id: MemberId, life: u64) -> bool {
+    fn is_running(&self, id: MemberId, incarnation: u64) -> bool {
         let member = self.members.get(&id);
-        member.is_some_and(|member| member.life == life && member.is_active(self.now))
+        member.is_some_and(|member| member.incarnation == incarnation && member.is_active(self.now))
     }
 
     fn connect(&mut self, number: usize) {
-        let id = self.random.pick(&self.everybody());
+        let id = self.random.pick(&self.member_ids());
         let member = &self.members[&id];
         let pause = if member.is_active(self.now) {
-            self.watchers[number].place = Place::Behind(id, member.life);
+            self.watchers[number].state = WatchState::Unsynced(id, member.incarnation);
             self.summary.count("watches begun");
             MILLISECOND
         } else {
@@ -152,9 +150,9 @@ impl World {
         self.schedule(pause, Event::Watch(number));
     }
 
-    fn catch_up(&mut self, number: usize, id: MemberId, life: u64) -> Checked {
-        if !self.is_there(id, life) {
-            self.watchers[number].place = Place::Nowhere;
+    fn catch_up(&mut self, number: usize, id: MemberId, incarnation: u64) -> Checked {
+        if !self.is_running(id, incarnation) {
+            self.watchers[number].state = WatchState::Disconnected;
             self.schedule(10 * MILLISECOND, Event::Watch(number));
             return Ok(());
         }
@@ -176,7 +174,7 @@ impl World {
                 other => break other,
             }
         };
-        let Some(outcome) = self.unless_rotten(id, outcome)? else {
+        let Some(outcome) = self.unless_corrupt(id, outcome)? else {
             self.schedule(MILLISECOND, Event::Watch(number));
             return Ok(());
         };
@@ -185,15 +183,15 @@ impl World {
         match outcome {
             Step::Done(summary) => {
                 for (revision, change) in events {
-                    watcher.tell(revision, change)?;
+                    watcher.receive(revision, change)?;
                 }
                 watcher.next = watcher.next.max(summary.next);
                 if watcher.next > published {
-                    watcher.place = Place::Live(id, life);
+                    watcher.state = WatchState::Synced(id, incarnation);
                 }
             }
             Step::Refused(Refusal::Compacted { compacted }) if watcher.next < compacted => {
-                self.summary.count("watches overtaken by a compaction");
+                self.summary.count("watches compacted");
                 watcher.missed.push((watcher.next, compacted));
                 watcher.next = compacted;
             }
@@ -203,26 +201,26 @@ impl World {
         Ok(())
     }
 
-    /// A member has published a root: its watchers are told.
-    pub(crate) fn tell_watchers(&mut self, id: MemberId, published: &PublishedRoot) -> Checked {
-        let life = self.members[&id].life;
+    /// Delivers the events of a published root to the member's synced watchers.
+    pub(crate) fn notify_watchers(&mut self, id: MemberId, published: &PublishedRoot) -> Checked {
+        let incarnation = self.members[&id].incarnation;
         self.published.insert(id, published.revision);
         for watcher in &mut self.watchers {
-            if watcher.place != Place::Live(id, life) {
+            if watcher.state != WatchState::Synced(id, incarnation) {
                 continue;
             }
             let Some(events) = &published.events else {
-                // What a snapshot has brought is not told: the store has it, as far as it is not compacted.
-                watcher.place = Place::Behind(id, life);
+                // A snapshot produces no events, so the watcher catches up from the store unless the revisions are compacted.
+                watcher.state = WatchState::Unsynced(id, incarnation);
                 continue;
             };
             for event in events.iter() {
                 if watcher.wants(&event) {
-                    watcher.tell(event.revision, change_of(&event))?;
-                    self.summary.count("events told at once");
+                    watcher.receive(event.revision, change_of(&event))?;
+                    self.summary.count("events delivered live");
                 }
             }
-            // This member may be behind the one that the watcher was on before.
+            // This member may lag behind the watcher's previous one.
             watcher.next = watcher.next.max(published.revision + 1);
         }
         Ok(())
@@ -232,7 +230,7 @@ impl World {
         for watcher in &self.watchers {
             watcher.check(&self.log)?;
             self.summary
-                .count_many("events told", watcher.told.len() as u64);
+                .count_many("events delivered", watcher.received.len() as u64);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The cluster, its network and its clock.
+//! The simulation's event loop, which owns the members, the event queue and the virtual clock.
 
 use super::causes;
 use super::checks::Checks;
@@ -8,9 +8,9 @@ use super::history;
 use super::holders::{FIRST_HOLDER, Holder};
 use super::lockers::{self, FIRST_LOCKER, Locker};
 use super::log::History;
-use super::member::{DAMAGED_PAGE, Member};
+use super::member::{CORRUPT_PAGE, Member};
 use super::network::Sent;
-use super::options::{CALM, MILLISECOND, Options, SECOND, TICK};
+use super::options::{MILLISECOND, Options, RECOVERY_PHASE, SECOND, TICK};
 use super::random::Random;
 use super::summary::Summary;
 use super::watches::Watcher;
@@ -20,50 +20,50 @@ use reeve_raft::{ConfigurationState, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Pages that a member has asked for, from the store that it had then.
+/// A pending load of pages from the store that a member had when it requested them.
 pub(crate) struct Fetch {
     pub(crate) id: MemberId,
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) space: Arc<PageSpace>,
     pub(crate) faults: Vec<PageFault>,
-    /// They are for a snapshot for another member.
+    /// Whether the pages are needed for sending a snapshot.
     pub(crate) is_for_snapshot: bool,
 }
 
-/// What is going to happen.
+/// A scheduled event.
 pub(crate) enum Event {
     Tick(MemberId),
     Deliver(Box<Sent>),
-    /// A member takes a turn, because something was left to do or it no longer stands still.
+    /// A member runs a turn because it has work left or its pause has ended.
     Work(MemberId),
-    /// A member takes a turn for what it has put off.
+    /// A member runs a turn for deferred work.
     Later(MemberId),
-    /// Pages that a member has asked for are brought in.
+    /// The pages that a member requested are loaded.
     Pages(Fetch),
-    /// A member dies, if it is still in this life.
+    /// A member crashes, unless it has restarted since.
     Die {
         id: MemberId,
-        life: u64,
+        incarnation: u64,
     },
     Restart(MemberId),
-    /// A member that was removed stops for good.
+    /// A removed member stops permanently.
     Leave(MemberId),
-    /// A member with a damaged disk is replaced.
+    /// A member with a corrupt disk is replaced.
     Replace,
-    /// A disk is in order again.
-    Mend(MemberId, Fault),
-    /// Operators look after members when the faults are over.
+    /// A disk fault ends.
+    RepairDisk(MemberId, Fault),
+    /// The operator cleans up the membership after the faults have stopped.
     TidyUp,
-    /// A watcher goes on.
+    /// A watcher takes its next step.
     Watch(usize),
-    Ask(u64),
-    GiveUp(u64),
-    /// A member proposes again what a leader has refused.
+    NextRequest(u64),
+    RequestTimeout(u64),
+    /// A member proposes the commands that a leader rejected again.
     ProposeParked(MemberId),
     Fault(Fault),
-    Topple(MemberId),
+    Depose(MemberId),
     Heal(MemberId, MemberId),
-    /// A member is told that a peer is down.
+    /// A member is notified that a peer is down.
     PeerDown {
         peer: MemberId,
         to: MemberId,
@@ -78,22 +78,22 @@ pub(crate) struct World {
     sequence: u64,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) cuts: BTreeSet<(MemberId, MemberId)>,
-    /// Members that will take a turn for what they have put off.
-    pub(crate) put_off: BTreeSet<MemberId>,
+    /// Members with a turn scheduled for deferred work.
+    pub(crate) deferred: BTreeSet<MemberId>,
     pub(crate) clients: Clients,
     pub(crate) summary: Summary,
-    /// The phase without faults.
-    pub(crate) calm: bool,
+    /// Whether the recovery phase has begun.
+    pub(crate) faults_stopped: bool,
     pub(crate) checks: Checks,
     pub(crate) log: History,
     pub(crate) watchers: Vec<Watcher>,
     /// The revision that each member has published.
     pub(crate) published: BTreeMap<MemberId, i64>,
-    /// When each member has become leader last.
+    /// When each member last became leader.
     pub(crate) elected: BTreeMap<MemberId, u64>,
     /// Members that an operator has added, and when.
     pub(crate) newcomers: Vec<(u64, MemberId)>,
-    /// The members, by the index of the entry that made them so.
+    /// Each membership, by the index of the entry that established it.
     pub(crate) configurations: BTreeMap<u64, ConfigurationState>,
 }
 
@@ -108,13 +108,13 @@ impl World {
             cuts: BTreeSet::new(),
             clients: Clients::default(),
             summary: Summary::default(),
-            calm: false,
+            faults_stopped: false,
             checks: Checks::default(),
             log: History::default(),
             watchers: Vec::new(),
             published: BTreeMap::new(),
             elected: BTreeMap::new(),
-            put_off: BTreeSet::new(),
+            deferred: BTreeSet::new(),
             newcomers: Vec::new(),
             configurations: BTreeMap::new(),
             options,
@@ -127,15 +127,15 @@ impl World {
             world.start(id)?;
         }
         for client in 0..world.options.traffic.clients {
-            world.schedule(SECOND, Event::Ask(client));
+            world.schedule(SECOND, Event::NextRequest(client));
         }
         for holder in FIRST_HOLDER..FIRST_HOLDER + world.options.traffic.holders {
             world.clients.holders.insert(holder, Holder::new(holder));
-            world.schedule(SECOND, Event::Ask(holder));
+            world.schedule(SECOND, Event::NextRequest(holder));
         }
         for locker in FIRST_LOCKER..FIRST_LOCKER + world.options.traffic.lockers {
             world.clients.lockers.insert(locker, Locker::default());
-            world.schedule(SECOND, Event::Ask(locker));
+            world.schedule(SECOND, Event::NextRequest(locker));
         }
         world.add_watchers();
         world.schedule_faults();
@@ -155,12 +155,12 @@ impl World {
     }
 
     fn run_phases(&mut self) -> Checked {
-        let end = self.options.faulty;
+        let end = self.options.fault_phase;
         self.run_until(end)?;
-        self.calm_down()?;
-        self.run_until(end + CALM / 2)?;
+        self.stop_faults()?;
+        self.run_until(end + RECOVERY_PHASE / 2)?;
         self.clients.stopped = true;
-        self.run_until(end + CALM)?;
+        self.run_until(end + RECOVERY_PHASE)?;
         self.check_recovery()?;
         self.summary.count_many("revisions", self.log.len());
         let requests = &self.clients.requests;
@@ -174,7 +174,7 @@ impl World {
         self.check_watchers()
     }
 
-    /// The members as they are, for the reader of a finding.
+    /// Describes the state of every member, for inclusion in a finding.
     fn describe(&self) -> String {
         let mut text = format!("at {} ms; {:?}\n", self.now / MILLISECOND, self.options);
         for (id, member) in &self.members {
@@ -203,7 +203,7 @@ impl World {
         text
     }
 
-    /// The member whose disk has finished something first, and when.
+    /// The time and member of the next disk completion.
     fn next_disk(&self) -> Option<(u64, MemberId)> {
         let active = self.members.values();
         let active = active.filter(|member| member.is_active(self.now));
@@ -242,12 +242,12 @@ impl World {
             Event::Deliver(sent) => self.deliver(*sent),
             Event::Work(id) => self.run_turn(id),
             Event::Later(id) => {
-                self.put_off.remove(&id);
+                self.deferred.remove(&id);
                 self.run_turn(id)
             }
             Event::Pages(fetch) => self.bring_in(fetch),
-            Event::Die { id, life } => {
-                if self.members[&id].life == life && !self.calm {
+            Event::Die { id, incarnation } => {
+                if self.members[&id].incarnation == incarnation && !self.faults_stopped {
                     self.crash(id);
                 }
                 Ok(())
@@ -258,21 +258,21 @@ impl World {
                 Ok(())
             }
             Event::Replace => self.replace(),
-            Event::Mend(id, fault) => {
-                self.mend(id, fault);
+            Event::RepairDisk(id, fault) => {
+                self.repair_disk(id, fault);
                 Ok(())
             }
             Event::TidyUp => self.tidy_up(),
             Event::Watch(number) => self.watch(number),
-            Event::Ask(client) => self.ask(client),
-            Event::GiveUp(number) => {
-                self.give_up(number);
+            Event::NextRequest(client) => self.send_request(client),
+            Event::RequestTimeout(number) => {
+                self.time_out(number);
                 Ok(())
             }
             Event::ProposeParked(id) => self.propose_parked(id),
             Event::Fault(fault) => self.fault(fault),
-            Event::Topple(id) => {
-                self.topple(id);
+            Event::Depose(id) => {
+                self.depose(id);
                 Ok(())
             }
             Event::PeerDown { peer, to } => self.peer_down(peer, to),
@@ -292,7 +292,7 @@ impl World {
             return Ok(());
         }
         if let Err(why) = member.start(&self.options, seed, now) {
-            if member.trouble.is_full(now) {
+            if member.disk_faults.is_full(now) {
                 self.summary.count("starts refused by a full disk");
                 self.schedule(SECOND, Event::Restart(id));
                 return Ok(());
@@ -306,8 +306,8 @@ impl World {
                 .as_ref()
                 .map_or(0, |running| running.node.state().revision),
         );
-        if member.trouble.blown.get() {
-            self.summary.count("fuses");
+        if member.disk_faults.must_crash.get() {
+            self.summary.count("crashes during disk I/O");
             self.crash(id);
             return Ok(());
         }
@@ -332,13 +332,13 @@ impl World {
         self.run_turn(id)
     }
 
-    /// Brings in pages, and has them used before anything else can put them out again.
+    /// Loads the requested pages and runs a turn immediately, before they can be evicted again.
     fn bring_in(&mut self, fetch: Fetch) -> Checked {
         let (id, now) = (fetch.id, self.now);
         let Some(member) = self
             .members
             .get_mut(&id)
-            .filter(|member| member.life == fetch.life)
+            .filter(|member| member.incarnation == fetch.incarnation)
         else {
             return Ok(());
         };
@@ -349,12 +349,12 @@ impl World {
                 return Ok(());
             }
             let brought = fetch.space.bring_in(&fetch.faults);
-            // What was asked of a store that another has replaced is of no use any more.
+            // Ignore pages that were requested from a store that has since been replaced.
             let is_current = Arc::ptr_eq(&fetch.space, &running.space);
             if let Err(damage) = brought
                 && is_current
             {
-                return self.stopped(id, &format!("{DAMAGED_PAGE}: {damage}"));
+                return self.stopped(id, &format!("{CORRUPT_PAGE}: {damage}"));
             }
             match (is_current, fetch.is_for_snapshot) {
                 (false, _) => {}
@@ -365,21 +365,21 @@ impl World {
         self.run_turn(id)
     }
 
-    /// The faults end.
-    fn calm_down(&mut self) -> Checked {
-        self.calm = true;
+    /// Stops all faults and starts the recovery phase.
+    fn stop_faults(&mut self) -> Checked {
+        self.faults_stopped = true;
         self.cuts.clear();
-        for id in self.everybody() {
+        for id in self.member_ids() {
             if let Some(member) = self.members.get_mut(&id) {
                 member.paused_until = member.paused_until.min(self.now);
-                member.trouble.slowest.set(MILLISECOND);
-                member.trouble.end();
-                member.trouble.die_installing_permille.set(0);
-                member.trouble.empty(self.now);
+                member.disk_faults.max_latency.set(MILLISECOND);
+                member.disk_faults.end();
+                member.disk_faults.die_installing_permille.set(0);
+                member.disk_faults.empty(self.now);
                 member.medium.set_capacity(u64::MAX);
             }
-            // Who was never part of the cluster is not started now.
-            if self.members[&id].life > 0 {
+            // Do not start a member that never joined the cluster.
+            if self.members[&id].incarnation > 0 {
                 self.start(id)?;
                 self.run_turn(id)?;
             }
@@ -388,12 +388,13 @@ impl World {
         Ok(())
     }
 
-    /// There is a leader, and every member has everything and holds the same.
+    /// Checks that there is exactly one leader, that all members have applied everything and have equal stores, and that requests
+    /// succeed again.
     fn check_recovery(&mut self) -> Checked {
         let committed = self.checks.committed_index();
         let mut leaders = 0;
-        let everybody = self.configuration();
-        for id in everybody.members() {
+        let member_ids = self.configuration();
+        for id in member_ids.members() {
             let member = &self.members[&id];
             let Some(running) = &member.running else {
                 return Err(finding!("recovery: member {id} is down"));
@@ -409,18 +410,21 @@ impl World {
             if !running.node.lessor().is_empty() {
                 let left: Vec<i64> = running.node.lessor().ids().collect();
                 return Err(finding!(
-                    "recovery: leases {left:?} have not run out on {id}"
+                    "recovery: leases {left:?} have not expired on {id}"
                 ));
             }
             leaders += u64::from(running.node.consensus().is_leader());
         }
         if leaders != 1 {
-            return Err(finding!("recovery: {leaders} leaders although all is well"));
+            return Err(finding!(
+                "recovery: {leaders} leaders after the faults stopped"
+            ));
         }
-        // A snapshot whose recipient was restarted is given up after this time and begun anew; what it contains is not
-        // answered by its recipient. And a learner may have caught up only now, if messages are small and many are lost.
-        let patience = self.options.snapshots.patience_ticks * TICK;
-        let settled = self.options.faulty + 5 * SECOND + patience;
+        // A snapshot transfer whose recipient restarted is retried only after this timeout, and the recipient sends no responses
+        // for the entries that the snapshot covers. A learner may also need this long to catch up if messages are small and many
+        // are lost.
+        let timeout = self.options.snapshots.patience_ticks * TICK;
+        let settled = self.options.fault_phase + 5 * SECOND + timeout;
         let late = |request: &&history::Request| request.called > settled && !request.was_behind;
         let requests = self.clients.requests.iter().filter(late);
         let unanswered: Vec<_> = requests.filter(|request| request.ended.is_none()).collect();
@@ -428,7 +432,7 @@ impl World {
         let open = (traffic.clients + traffic.holders + traffic.lockers) as usize;
         if unanswered.len() > open {
             return Err(finding!(
-                "recovery: {} requests without an answer: {unanswered:?}",
+                "recovery: {} requests without a response: {unanswered:?}",
                 unanswered.len()
             ));
         }

@@ -1,6 +1,6 @@
-//! Whole clusters of real nodes under faults, one from each seed.
+//! Runs the simulator on a range of seeds, and checks that it finds planted bugs.
 //!
-//! `REEVE_SIM_SEEDS=1000 REEVE_SIM_FIRST_SEED=1 cargo test -p reeve-sim --test sim` runs other seeds than the usual ones.
+//! `REEVE_SIM_SEEDS=1000 REEVE_SIM_FIRST_SEED=1 cargo test -p reeve-sim --test sim` runs a different range.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,33 +15,33 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Seeds of a run while somebody waits for it, and of a thorough one (`REEVE_THOROUGH`, as in CI).
+/// Number of seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as in CI).
 const FEW_SEEDS: u64 = 15;
 const SEEDS: u64 = 100;
 /// A planted bug must be found within this many seeds.
 const SEEDS_PER_BUG: u64 = 200;
 
-/// What must have happened in a thorough run.
-const HAPPENS: [&str; 34] = [
-    "answers about leases",
-    "changes of members",
+/// Events that must occur at least once in a thorough run.
+const EXPECTED_EVENTS: [&str; 34] = [
+    "lease responses",
+    "membership changes",
     "commands proposed again",
-    "deaths of voters",
+    "crashes after a vote",
     "defragmentations",
     "disks that lose writes",
-    "events told",
-    "events told at once",
+    "events delivered",
+    "events delivered live",
     "failing disks",
     "full disks",
     "keys deleted with their lease",
     "kills",
     "leader moves",
-    "leaders that fell early",
-    "leaders toppled",
+    "leaders that failed early",
+    "leaders deposed",
     "links reset",
     "locks taken",
-    "losses of power",
-    "members between two sides",
+    "power losses",
+    "bridged partitions",
     "members lost with their disks",
     "members stopped by a failed write",
     "members that have left",
@@ -49,14 +49,14 @@ const HAPPENS: [&str; 34] = [
     "messages repeated",
     "parcels",
     "partitions",
-    "partitions of one direction",
+    "one-way partitions",
     "pauses",
     "serializable reads",
     "slow disks",
     "snapshots installed",
     "splits after a change",
     "watches begun",
-    "without an answer",
+    "unanswered",
 ];
 
 fn number(variable: &str, default: u64) -> u64 {
@@ -68,14 +68,14 @@ fn is_thorough() -> bool {
     std::env::var_os("REEVE_THOROUGH").is_some()
 }
 
-/// The seeds to be run: from which on, and how many.
+/// The first seed and the number of seeds to run.
 fn seeds() -> (u64, u64) {
     let usual = if is_thorough() { SEEDS } else { FEW_SEEDS };
     let first = number("REEVE_SIM_FIRST_SEED", 1);
     (first, number("REEVE_SIM_SEEDS", usual))
 }
 
-/// Runs seeds on all cores. Their outcomes come in the order of the seeds.
+/// Runs seeds on all cores and returns their outcomes in seed order.
 fn run_all(
     first: u64,
     seeds: u64,
@@ -102,13 +102,13 @@ fn run_all(
 }
 
 #[test]
-fn a_cluster_keeps_its_promises_whatever_happens() {
+fn invariants_hold_under_faults() {
     let (first, seeds) = seeds();
     let mut total = Summary::default();
     for (seed, outcome) in run_all(first, seeds, Options::of_seed) {
         match outcome {
             Ok(summary) => {
-                let requests = summary.of("answered") + summary.of("without an answer");
+                let requests = summary.of("answered") + summary.of("unanswered");
                 assert!(requests > 500, "seed {seed}: {requests} requests");
                 total.add(&summary);
             }
@@ -124,20 +124,20 @@ fn a_cluster_keeps_its_promises_whatever_happens() {
     }
 }
 
-/// The runs were not idle: everything that is to be tested has happened.
+/// Checks that the runs exercised every fault and feature.
 fn check_coverage(total: &Summary, seeds: u64) {
     assert!(total.of("answered") > 1000 * seeds);
     assert!(total.of("linearizable reads") > 200 * seeds);
     assert!(total.of("stores compared") > 100 * seeds);
     assert!(total.of("leaders") > 3 * seeds);
-    assert!(total.of("fuses") > seeds);
-    for what in HAPPENS {
-        assert!(total.of(what) > 0, "nothing was seen of: {what}");
+    assert!(total.of("crashes during disk I/O") > seeds);
+    for what in EXPECTED_EVENTS {
+        assert!(total.of(what) > 0, "never occurred: {what}");
     }
 }
 
 #[test]
-fn nobody_does_more_than_he_may_whatever_happens() {
+fn permissions_are_enforced_under_faults() {
     let (first, seeds) = seeds();
     let seeds = seeds.div_ceil(5);
     let with_users = |seed| Options::of_seed(seed).with_users();
@@ -152,16 +152,16 @@ fn nobody_does_more_than_he_may_whatever_happens() {
         }
     }
     println!("{seeds} seeds with users: {total}");
-    for what in ["changes of users", "rights missed"] {
-        assert!(total.of(what) > 10 * seeds, "little was seen of: {what}");
+    for what in ["auth changes", "permission denials"] {
+        assert!(total.of(what) > 10 * seeds, "occurred too rarely: {what}");
     }
 }
 
 #[test]
-fn a_seed_is_a_whole_story() {
+fn runs_are_deterministic() {
     for seed in [3, 5] {
         let runs = [0, 1].map(|_| run(&Options::of_seed(seed)).unwrap());
-        assert_eq!(runs[0], runs[1], "seed {seed} took two different ways");
+        assert_eq!(runs[0], runs[1], "seed {seed} produced two different runs");
     }
 }
 
@@ -210,12 +210,12 @@ fn failover_after_a_reset_of_all_links_takes_one_election_at_most() {
     );
 }
 
-/// How a planted bug shows in one of so many seeds. `first` spares an ordinary run those before it that find nothing.
+/// Checks that one of [`SEEDS_PER_BUG`] seeds finds a planted bug. Starting at `first` skips seeds known to find nothing.
 fn check_planted(bug: &str, first: u64) {
     let first = number("REEVE_SIM_FIRST_SEED", first);
     for seed in first..first + SEEDS_PER_BUG {
         let options = Options::of_seed(seed).planting(bug).unwrap();
-        // A bug may also leave a cluster that cannot go on; that does not count.
+        // A failure to recover does not count as finding the bug.
         if let Err(finding) = run(&options)
             && !finding.0.starts_with("recovery")
         {
@@ -227,12 +227,13 @@ fn check_planted(bug: &str, first: u64) {
     panic!("{bug} was not found in {SEEDS_PER_BUG} seeds");
 }
 
-/// One that shows in one of dozens of seeds: these take minutes, and what they test is the simulator.
+/// Checks a bug that only one seed in dozens finds. These checks take minutes and test only the simulator, so they run only in a
+/// thorough run.
 fn check_rare(bug: &str, first: u64) {
     if is_thorough() {
         check_planted(bug, first);
     } else {
-        println!("skipped: {bug} is looked for with REEVE_THOROUGH=1");
+        println!("skipped: {bug} requires REEVE_THOROUGH=1");
     }
 }
 
@@ -267,7 +268,7 @@ fn finds_a_page_that_is_reused_too_early() {
 }
 
 #[test]
-fn finds_a_lease_that_an_old_leader_lets_run_out() {
+fn finds_a_lease_expired_by_an_old_leader() {
     check_planted("lease-expired-by-old-leader", 4);
 }
 
@@ -287,7 +288,7 @@ fn finds_an_entry_that_is_applied_twice() {
 }
 
 #[test]
-fn finds_a_command_that_is_taken_twice() {
+fn finds_a_command_that_is_accepted_twice() {
     check_planted("repeat-taken", 4);
 }
 
@@ -302,6 +303,6 @@ fn finds_a_checkpoint_ahead_of_the_log() {
 }
 
 #[test]
-fn finds_an_entry_that_a_member_does_not_carry_out() {
+fn finds_an_entry_that_a_member_does_not_apply() {
     check_planted("entry-lost", 1);
 }

@@ -1,88 +1,91 @@
-//! The keys that all workers write. What a worker sees of them is a claim about a revision. It is judged when every write
-//! that had begun by then has been noted: the others have later revisions.
+//! The keys that all workers write.
+//!
+//! Each response about them is recorded as an observation at a revision. It is verified once every write that was in flight at that
+//! time has been added to the model. All other writes have later revisions.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::course::{Answer, Caller};
+use super::context::{Caller, Response};
 use super::keyspace::{Keyspace, Read};
 use super::values::{Pool, Value};
-use super::{Checked, wrong};
+use super::{Checked, violation};
 use reeve_bench::messages::requests::{self, Txn};
-use reeve_bench::messages::{answers, answers::bytes_of};
+use reeve_bench::messages::{responses, responses::bytes_of};
 use reeve_bench::method::Method;
 
-/// Few, so that the workers meet.
+/// Few keys, so that the workers conflict.
 const KEYS: usize = 100;
 
-/// What was seen.
+/// The content of an observation.
 enum Seen {
-    /// The answer to a read.
-    Answer { read: Read, message: Vec<u8> },
-    /// Whether the key's last change was the one at `compared`, where 0 stands for "there is no such key".
+    /// The response to a read.
+    Response { read: Read, message: Vec<u8> },
+    /// Whether the key's mod revision was equal to `compared`, where 0 means that the key does not exist.
     Modified {
         key: usize,
         compared: i64,
         equal: bool,
     },
-    /// Whether the key was there.
+    /// Whether the key existed.
     Exists { key: usize, exists: bool },
 }
 
-/// What was seen as of `revision`.
-struct Claim {
+/// An observation of the state at `revision`.
+struct Observation {
     revision: i64,
     seen: Seen,
-    /// The turns of the workers when it was made.
-    turns: Vec<u64>,
+    /// The workers' write phases at the time of the observation.
+    write_phases: Vec<u64>,
 }
 
-/// The keys, and what has not been judged yet.
+/// The model of the contested keys, and the observations that await verification.
 pub(super) struct Contested {
     keys: Keyspace,
-    claims: VecDeque<Claim>,
-    /// For each worker a number that grows when it begins to write and when the write has been noted: odd in between.
-    turns: Vec<u64>,
+    observations: VecDeque<Observation>,
+    /// A counter per worker, incremented when a write starts and again when it is in the model. It is odd while a write is in
+    /// flight.
+    write_phases: Vec<u64>,
 }
 
 impl Contested {
     pub(super) fn new(workers: usize) -> Self {
         Self {
             keys: Keyspace::new("contested/".into(), KEYS),
-            claims: VecDeque::new(),
-            turns: vec![0; workers],
+            observations: VecDeque::new(),
+            write_phases: vec![0; workers],
         }
     }
 
-    fn claim(&mut self, revision: i64, seen: Seen) {
-        // What lies before is forgotten: the answer came later than the next compaction.
+    fn observe(&mut self, revision: i64, seen: Seen) {
+        // If the response arrived after a later compaction, the model has already dropped that revision.
         if revision >= self.keys.known_from {
-            let turns = self.turns.clone();
-            self.claims.push_back(Claim {
+            let write_phases = self.write_phases.clone();
+            self.observations.push_back(Observation {
                 revision,
                 seen,
-                turns,
+                write_phases,
             });
         }
     }
 
-    /// Judges the claims that can be judged.
-    pub(super) fn judge(&mut self, pool: &Pool) -> Checked {
-        while let Some(claim) = self.claims.front() {
-            let mut turns = claim.turns.iter().zip(&self.turns);
-            if turns.any(|(then, now)| then % 2 == 1 && then == now) {
+    /// Verifies the observations whose concurrent writes have all been added to the model.
+    pub(super) fn verify(&mut self, pool: &Pool) -> Checked {
+        while let Some(observation) = self.observations.front() {
+            let mut write_phases = observation.write_phases.iter().zip(&self.write_phases);
+            if write_phases.any(|(then, now)| then % 2 == 1 && then == now) {
                 return Ok(());
             }
-            self.check(claim, pool)?;
-            self.claims.pop_front();
+            self.check(observation, pool)?;
+            self.observations.pop_front();
         }
         Ok(())
     }
 
-    fn check(&self, claim: &Claim, pool: &Pool) -> Checked {
-        let revision = claim.revision;
-        match &claim.seen {
-            Seen::Answer { read, message } => self.keys.check(read, revision, message, pool),
+    fn check(&self, observation: &Observation, pool: &Pool) -> Checked {
+        let revision = observation.revision;
+        match &observation.seen {
+            Seen::Response { read, message } => self.keys.check(read, revision, message, pool),
             Seen::Modified {
                 key,
                 compared,
@@ -92,7 +95,7 @@ impl Contested {
                 if (modified == *compared) == *equal {
                     return Ok(());
                 }
-                Err(wrong!(
+                Err(violation!(
                     "contested key {key} as of revision {revision} was compared with {compared}: found equal: {equal}, \
                      expected its modification at {modified}"
                 ))
@@ -102,7 +105,7 @@ impl Contested {
                 if live.is_some() == *exists {
                     return Ok(());
                 }
-                Err(wrong!(
+                Err(violation!(
                     "contested key {key} as of revision {revision}: found by a delete: {exists}, expected {live:?}"
                 ))
             }
@@ -113,29 +116,33 @@ impl Contested {
         &self.keys
     }
 
-    /// Judges all that is left, and reads the keys while nobody writes.
+    /// Verifies all remaining observations and reads all keys. No writes may be in flight.
     pub(super) fn check_everything(&mut self, caller: &mut Caller<'_>) -> Checked {
-        let pool = &caller.course.pool;
-        self.judge(pool)?;
-        self.forget_before(caller.course.compaction_done.load(SeqCst));
+        let pool = &caller.context.pool;
+        self.verify(pool)?;
+        self.forget_before(caller.context.compaction_done.load(SeqCst));
         let read = Read {
             keys: 0..KEYS,
             ..Read::default()
         };
         let write = |out: &mut Vec<u8>| self.keys.request(&read, |range| range.write(out));
-        let answer = caller.call(Method::Range, write)?;
-        self.keys.check(&read, i64::MAX, &answer.message, pool)
+        let response = caller.call(Method::Range, write)?;
+        self.keys.check(&read, i64::MAX, &response.message, pool)
     }
 
-    /// Forgets what no read at `revision` or later can show, and no claim needs.
+    /// Drops the history before `revision`, except what pending observations still need.
     pub(super) fn forget_before(&mut self, revision: i64) {
-        let claimed = self.claims.iter().map(|claim| claim.revision).min();
-        let revision = claimed.map_or(revision, |claimed| claimed.min(revision));
+        let oldest = self
+            .observations
+            .iter()
+            .map(|observation| observation.revision)
+            .min();
+        let revision = oldest.map_or(revision, |oldest| oldest.min(revision));
         self.keys.forget_before(revision);
     }
 }
 
-/// A worker's calls about the contested keys.
+/// Sends one worker's requests on the contested keys.
 pub(super) struct Contender<'a, 'b> {
     pub(super) caller: &'b mut Caller<'a>,
     pub(super) random: &'b mut fastrand::Rng,
@@ -143,111 +150,114 @@ pub(super) struct Contender<'a, 'b> {
 }
 
 impl Contender<'_, '_> {
-    /// Makes a call, and judges what can be judged.
+    /// Sends one random request, then verifies the observations that are ready.
     pub(super) fn step(&mut self, past: i64) -> Checked {
         let key = self.random.usize(..KEYS);
         match self.random.u32(0..100) {
-            0..25 => self.write(|it| it.put(key)),
-            25..40 => self.write(|it| it.delete(key)),
-            40..65 => self.write(|it| it.swap(key)),
+            0..25 => self.write(|contender| contender.put(key)),
+            25..40 => self.write(|contender| contender.delete(key)),
+            40..65 => self.write(|contender| contender.swap(key)),
             65..85 => self.read(0),
             _ => self.read(past),
         }?;
-        let course = self.caller.course;
-        course.contested().judge(&course.pool)
+        let context = self.caller.context;
+        context.contested().verify(&context.pool)
     }
 
-    /// A write: until it has been noted, nobody judges what may show it.
+    /// Runs a write. Observations that might include it are not verified until it is in the model.
     fn write(&mut self, write: impl FnOnce(&mut Self) -> Checked) -> Checked {
-        self.caller.course.contested().turns[self.worker] += 1;
+        self.caller.context.contested().write_phases[self.worker] += 1;
         let outcome = write(self);
-        self.caller.course.contested().turns[self.worker] += 1;
+        self.caller.context.contested().write_phases[self.worker] += 1;
         outcome
     }
 
     fn put(&mut self, key: usize) -> Checked {
-        let course = self.caller.course;
+        let context = self.caller.context;
         let value = Value::draw(self.random);
-        let name = course.contested().keys.name(key);
-        let answer = self.caller.call(Method::Put, |out| {
-            requests::put(out, &name, course.pool.bytes(value), 0);
+        let name = context.contested().keys.name(key);
+        let response = self.caller.call(Method::Put, |out| {
+            requests::put(out, &name, context.pool.bytes(value), 0);
         })?;
-        let revision = self.caller.wrote(&answer)?;
-        course
+        let revision = self.caller.wrote(&response)?;
+        context
             .contested()
             .keys
-            .note(key, (revision, 0), Some(value));
+            .record(key, (revision, 0), Some(value));
         Ok(())
     }
 
     fn delete(&mut self, key: usize) -> Checked {
-        let course = self.caller.course;
-        let name = course.contested().keys.name(key);
+        let context = self.caller.context;
+        let name = context.contested().keys.name(key);
         let delete = |out: &mut Vec<u8>| requests::delete(out, &name, &[]);
-        let answer = self.caller.call(Method::DeleteRange, delete)?;
-        let exists = answers::number_of(&answer.message, 2) != 0;
-        let mut as_of = answer.revision;
+        let response = self.caller.call(Method::DeleteRange, delete)?;
+        let exists = responses::number_of(&response.message, 2) != 0;
+        let mut as_of = response.revision;
         if exists {
-            let revision = self.caller.wrote(&answer)?;
-            course.contested().keys.note(key, (revision, 0), None);
+            let revision = self.caller.wrote(&response)?;
+            context.contested().keys.record(key, (revision, 0), None);
             as_of = revision - 1;
         }
-        course
+        context
             .contested()
-            .claim(as_of, Seen::Exists { key, exists });
+            .observe(as_of, Seen::Exists { key, exists });
         Ok(())
     }
 
-    /// Puts the key if it has not changed since the last change that is known, and reads it otherwise.
+    /// Puts the key if its mod revision is still the last known one, and otherwise reads it.
     fn swap(&mut self, key: usize) -> Checked {
-        let course = self.caller.course;
+        let context = self.caller.context;
         let value = Value::draw(self.random);
         let (name, compared) = {
-            let contested = course.contested();
+            let contested = context.contested();
             let newest = contested.keys.newest(key);
-            (contested.keys.name(key), newest.map_or(0, |it| it.modified))
+            (
+                contested.keys.name(key),
+                newest.map_or(0, |live| live.modified),
+            )
         };
         let range = requests::Range {
             key: &name,
             ..Default::default()
         };
-        let answer = self.caller.call(Method::Txn, |out| {
+        let response = self.caller.call(Method::Txn, |out| {
             Txn(out)
                 .if_revision(&name, compared)
-                .then_put(&name, course.pool.bytes(value), 0)
+                .then_put(&name, context.pool.bytes(value), 0)
                 .else_range(&range);
         })?;
-        let equal = answers::txn_succeeded(&answer.message);
-        let mut as_of = answer.revision;
+        let equal = responses::txn_succeeded(&response.message);
+        let mut as_of = response.revision;
         if equal {
-            let revision = self.caller.wrote(&answer)?;
-            course
+            let revision = self.caller.wrote(&response)?;
+            context
                 .contested()
                 .keys
-                .note(key, (revision, 0), Some(value));
+                .record(key, (revision, 0), Some(value));
             as_of = revision - 1;
         } else {
             let read = Read {
                 keys: key..key + 1,
                 ..Read::default()
             };
-            let message = last_range(&answer).to_vec();
-            course
+            let message = last_range(&response).to_vec();
+            context
                 .contested()
-                .claim(as_of, Seen::Answer { read, message });
+                .observe(as_of, Seen::Response { read, message });
         }
         let seen = Seen::Modified {
             key,
             compared,
             equal,
         };
-        course.contested().claim(as_of, seen);
+        context.contested().observe(as_of, seen);
         Ok(())
     }
 
-    /// Reads all of them.
+    /// Reads all contested keys.
     fn read(&mut self, revision: i64) -> Checked {
-        let course = self.caller.course;
+        let context = self.caller.context;
         let read = Read {
             keys: 0..KEYS,
             revision,
@@ -256,30 +266,30 @@ impl Contender<'_, '_> {
         };
         let mut request = Vec::new();
         let write = |range: &requests::Range<'_>| range.write(&mut request);
-        course.contested().keys.request(&read, write);
+        context.contested().keys.request(&read, write);
         let outcome = self
             .caller
             .call(Method::Range, |out| out.extend_from_slice(&request));
-        let answer = match outcome {
-            Err(error) if revision != 0 => return self.caller.excuse(revision, error),
+        let response = match outcome {
+            Err(error) if revision != 0 => return self.caller.expect_compacted(revision, error),
             outcome => outcome?,
         };
         let as_of = if revision == 0 {
-            answer.revision
+            response.revision
         } else {
             revision
         };
-        let message = answer.message;
-        course
+        let message = response.message;
+        context
             .contested()
-            .claim(as_of, Seen::Answer { read, message });
+            .observe(as_of, Seen::Response { read, message });
         Ok(())
     }
 }
 
-/// What the last operation of a transaction, a range, has answered.
-pub(super) fn last_range(answer: &Answer) -> &[u8] {
-    let operations = reeve_bench::messages::Fields(&answer.message);
+/// The range response of a transaction's last operation.
+pub(super) fn last_range(response: &Response) -> &[u8] {
+    let operations = reeve_bench::messages::Fields(&response.message);
     let last = operations.filter(|(number, _)| *number == 3).last();
     last.map_or(&[], |(_, operation)| bytes_of(operation.bytes(), 1))
 }

@@ -1,10 +1,10 @@
-//! Whether something grows without end.
+//! Detects unbounded growth in a series of samples.
 
-/// What may come and go without being growth.
+/// Fluctuation that does not count as growth.
 const SLACK_BYTES: u64 = 24 << 20;
 
-/// Compares the second quarter of `samples` with the last: something grows when it never falls back to about what it was at
-/// its highest. The first quarter is for what has to fill. Answers both figures if it grows.
+/// Reports growth if the minimum of the last quarter of `samples` is well above the maximum of the second quarter, and returns that
+/// maximum and minimum. The first quarter is ignored as warm-up.
 pub(super) fn find(samples: &[u64]) -> Option<(u64, u64)> {
     let quarter = samples.len() / 4;
     let before = *samples.get(quarter..2 * quarter)?.iter().max()?;
@@ -19,7 +19,7 @@ mod tests {
     const MB: u64 = 1_000_000;
 
     #[test]
-    fn what_fills_or_comes_and_goes_does_not_grow() {
+    fn warm_up_and_fluctuation_are_not_growth() {
         let fills: Vec<u64> = (0..100).map(|at| at.min(20) * 50 * MB).collect();
         assert_eq!(find(&fills), None);
         let saw: Vec<u64> = (0..100).map(|at| (100 + at % 10 * 30) * MB).collect();

@@ -1,26 +1,26 @@
-//! A model of some keys with their history, and what reads of them have to answer.
+//! A model of a set of keys and their history, which predicts the responses to reads.
 
 use std::ops::Range;
 
 use super::values::{Pool, Value};
-use super::{Checked, wrong};
-use reeve_bench::messages::answers::{self, KeyValue};
+use super::{Checked, violation};
 use reeve_bench::messages::requests;
+use reeve_bench::messages::responses::{self, KeyValue};
 
-/// A key as a revision shows it.
+/// The state of an existing key at some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Live {
     pub(super) created: i64,
     pub(super) modified: i64,
-    /// Its place among the changes of that revision.
+    /// The sub-revision: the position among the changes of that revision.
     pub(super) sub: i64,
     pub(super) version: i64,
     pub(super) value: Value,
 }
 
 impl Live {
-    /// What an answer has to show; without the value if there is no `pool`.
-    fn shown<'a>(&self, key: &'a [u8], pool: Option<&'a Pool>) -> KeyValue<'a> {
+    /// The key-value that a response must contain. The value is omitted if `pool` is `None`.
+    fn expected<'a>(&self, key: &'a [u8], pool: Option<&'a Pool>) -> KeyValue<'a> {
         KeyValue {
             key,
             create_revision: self.created,
@@ -53,18 +53,21 @@ impl Change {
     }
 }
 
-/// What is known of one key.
+/// The history of one key.
 #[derive(Clone, Debug, Default)]
 struct History {
-    /// As of the revision up to which history was forgotten.
+    /// The key's state at the revision up to which the history was dropped.
     first: Option<Live>,
-    /// The changes since, by revision.
+    /// The later changes, in revision order.
     changes: Vec<Change>,
 }
 
 impl History {
     fn at(&self, revision: i64) -> Option<Live> {
-        let seen = self.changes.iter().take_while(|it| it.revision <= revision);
+        let seen = self
+            .changes
+            .iter()
+            .take_while(|change| change.revision <= revision);
         seen.fold(self.first, Change::after)
     }
 }
@@ -78,38 +81,38 @@ pub(super) struct Event {
 }
 
 impl Event {
-    /// What a watcher gets: whether it is a deletion, and the pair.
-    pub(super) fn shown<'a>(&'a self, pool: &'a Pool) -> (bool, KeyValue<'a>) {
+    /// The event that a watcher must receive: a deletion flag and the key-value.
+    pub(super) fn expected<'a>(&'a self, pool: &'a Pool) -> (bool, KeyValue<'a>) {
         let deleted = KeyValue {
             key: &self.key,
             mod_revision: self.revision.0,
             ..KeyValue::default()
         };
         match self.live {
-            Some(live) => (false, live.shown(&self.key, Some(pool))),
+            Some(live) => (false, live.expected(&self.key, Some(pool))),
             None => (true, deleted),
         }
     }
 }
 
-/// A read of an interval of the keys.
+/// A range read.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Read {
     pub(super) keys: Range<usize>,
-    /// 0 for the current one.
+    /// The revision to read at; 0 means the current one.
     pub(super) revision: i64,
-    /// 0 for all.
+    /// Maximum number of keys; 0 means no limit.
     pub(super) limit: usize,
     pub(super) keys_only: bool,
     pub(super) count_only: bool,
     pub(super) serializable: bool,
 }
 
-/// Keys with a common prefix and a number each, in the order of their numbers.
+/// Numbered keys with a common prefix, which sort in numerical order.
 pub(super) struct Keyspace {
     pub(super) prefix: String,
     histories: Vec<History>,
-    /// What was before is not known any more.
+    /// The history before this revision has been dropped.
     pub(super) known_from: i64,
 }
 
@@ -131,8 +134,8 @@ impl Keyspace {
         format!("{}{key:07}", self.prefix).into_bytes()
     }
 
-    /// Notes a change, the one with the number `sub` of its revision. It may come after those of later revisions.
-    pub(super) fn note(&mut self, key: usize, (revision, sub): (i64, i64), value: Option<Value>) {
+    /// Records a change at a revision and sub-revision. Changes may be recorded out of order.
+    pub(super) fn record(&mut self, key: usize, (revision, sub): (i64, i64), value: Option<Value>) {
         let changes = &mut self.histories[key].changes;
         let at = changes.partition_point(|change| change.revision < revision);
         let change = Change {
@@ -143,7 +146,7 @@ impl Keyspace {
         changes.insert(at, change);
     }
 
-    /// The changes that HashKV goes over: those since the compaction, and older ones that still hold.
+    /// Collects the changes that HashKV covers: those since the compaction, and older ones that are still current.
     pub(super) fn hashed(&self, into: &mut Vec<Event>) {
         for (key, history) in self.histories.iter().enumerate() {
             if let Some(live) = history.first.filter(|_| history.changes.is_empty()) {
@@ -160,17 +163,20 @@ impl Keyspace {
     /// The changes of a key since the compaction.
     fn changes(&self, key: usize) -> impl Iterator<Item = Event> {
         let history = &self.histories[key];
-        history.changes.iter().scan(history.first, move |live, it| {
-            *live = Change::after(*live, it);
-            Some(Event {
-                revision: (it.revision, it.sub),
-                key: self.name(key),
-                live: *live,
+        history
+            .changes
+            .iter()
+            .scan(history.first, move |live, change| {
+                *live = Change::after(*live, change);
+                Some(Event {
+                    revision: (change.revision, change.sub),
+                    key: self.name(key),
+                    live: *live,
+                })
             })
-        })
     }
 
-    /// What a watcher of `keys` has to be told from revision `start` on.
+    /// The events that a watcher of `keys` must receive from revision `start` on.
     pub(super) fn watched(&self, keys: Range<usize>, start: i64) -> Vec<Event> {
         let mut changes: Vec<Event> = keys
             .flat_map(|key| self.changes(key))
@@ -190,13 +196,13 @@ impl Keyspace {
         self.at(key, i64::MAX)
     }
 
-    /// How many keys there are now.
+    /// The number of keys that currently exist.
     pub(super) fn live_keys(&self) -> usize {
         let live = |key: &usize| self.newest(*key).is_some();
         (0..self.len()).filter(live).count()
     }
 
-    /// Forgets what no read at `revision` or later can show.
+    /// Drops the history that no read at `revision` or later can see.
     pub(super) fn forget_before(&mut self, revision: i64) {
         if revision <= self.known_from {
             return;
@@ -205,11 +211,11 @@ impl Keyspace {
         for history in &mut self.histories {
             let first = history.at(revision);
             history.first = first;
-            history.changes.retain(|it| it.revision > revision);
+            history.changes.retain(|change| change.revision > revision);
         }
     }
 
-    /// Writes the request.
+    /// Builds the range request for `read` and passes it to `write`.
     pub(super) fn request(&self, read: &Read, write: impl FnOnce(&requests::Range<'_>)) {
         let (key, end) = (self.name(read.keys.start), self.name(read.keys.end));
         write(&requests::Range {
@@ -223,15 +229,21 @@ impl Keyspace {
         });
     }
 
-    /// Compares the answer to `read` with the state as of `revision`.
-    pub(super) fn check(&self, read: &Read, revision: i64, answer: &[u8], pool: &Pool) -> Checked {
+    /// Compares the response to `read` with the model's state at `revision`.
+    pub(super) fn check(
+        &self,
+        read: &Read,
+        revision: i64,
+        response: &[u8],
+        pool: &Pool,
+    ) -> Checked {
         let live = |key: usize| Some((key, self.at(key, revision)?));
         let live: Vec<(usize, Live)> = read.keys.clone().filter_map(live).collect();
         let what = || format!("{}{read:?} as of revision {revision}", self.prefix);
-        let count = answers::range_count(answer);
+        let count = responses::range_count(response);
         if count != live.len() as i64 {
-            return Err(wrong!(
-                "{}: counts {count} keys, expected {}",
+            return Err(violation!(
+                "{}: the count is {count}, expected {}",
                 what(),
                 live.len()
             ));
@@ -242,27 +254,31 @@ impl Keyspace {
             (false, limit) => live.len().min(limit),
         };
         let more = !read.count_only && wanted < live.len();
-        if answers::range_more(answer) != more {
-            return Err(wrong!("{}: expected `more` to be {more}", what()));
+        if responses::range_more(response) != more {
+            return Err(violation!("{}: expected `more` to be {more}", what()));
         }
-        let mut found = answers::range_keys(answer);
+        let mut found = responses::range_keys(response);
         for &(key, live) in &live[..wanted] {
             let Some(found) = found.next() else {
-                return Err(wrong!(
+                return Err(violation!(
                     "{}: key {key} is missing: expected {live:?}",
                     what()
                 ));
             };
             self.compare(key, live, &found, (!read.keys_only).then_some(pool))
-                .map_err(|text| wrong!("{}: {text}", what()))?;
+                .map_err(|text| violation!("{}: {text}", what()))?;
         }
         match found.next() {
-            Some(found) => Err(wrong!("{}: {} is too many", what(), describe(&found))),
+            Some(found) => Err(violation!(
+                "{}: unexpected extra key {}",
+                what(),
+                describe(&found)
+            )),
             None => Ok(()),
         }
     }
 
-    /// Compares one key that was found with what is expected; without its value if there is no `pool`.
+    /// Compares one returned key-value with the model. Expects no value if `pool` is `None`.
     fn compare(
         &self,
         key: usize,
@@ -271,7 +287,7 @@ impl Keyspace {
         pool: Option<&Pool>,
     ) -> Result<(), String> {
         let name = self.name(key);
-        let expected = live.shown(&name, pool);
+        let expected = live.expected(&name, pool);
         if *found == expected {
             return Ok(());
         }
@@ -283,7 +299,7 @@ impl Keyspace {
     }
 }
 
-/// A key for a message: of the value its length and its beginning.
+/// Formats a key-value for an error message, abbreviating the value to its length and first bytes.
 pub(super) fn describe(found: &KeyValue<'_>) -> String {
     let begin = &found.value[..found.value.len().min(8)];
     format!(

@@ -1,31 +1,30 @@
-//! `reeve-soak`: everything that clients do, together and for long, on a store much larger than the server's cache; with
-//! every answer checked.
+//! `reeve-soak`: runs a long mixed workload on a store much larger than the server's cache, and verifies every response.
 //!
-//! The program starts a server, as a user would, with little memory ([`server`]), and loads it from several connections at
-//! once. Each [`worker`] has keys of its own ([`keyspace`]): it alone writes them, so it knows what every read of them has to
-//! show, at any revision. Other keys are written by all ([`contested`]): what was read of them is judged by its revision, once
-//! all writes that can have come before it are known. The [`steward`] compacts and hashes meanwhile, and the [`record`]
-//! tells what the server took of memory and disk. At the end [`everything`] is looked at, before and after a new start.
+//! The program starts a server with a low memory limit ([`server`]) and sends requests on several connections. Each [`worker`] is
+//! the only writer of its own keys ([`keyspace`]), so it can predict every read of them at any revision. All workers also write a
+//! set of shared keys ([`contested`]), whose reads are verified once all writes that could precede them are known. Meanwhile
+//! [`maintenance`] compacts and hashes, and [`record`] samples the server's memory and disk usage. At the end, [`final_check`]
+//! verifies the whole store before and after a restart.
 
 mod contested;
-mod course;
-mod everything;
+mod context;
+mod final_check;
 mod growth;
 mod keyspace;
+mod maintenance;
 pub mod program;
 mod record;
 mod server;
-mod steward;
 mod values;
 mod worker;
 
 use reeve_bench::error::BenchError;
 
-/// An answer that is wrong, from the parts of a sentence.
-macro_rules! wrong {
+/// Creates an error for a wrong response from a format string.
+macro_rules! violation {
     ($($part:tt)*) => { reeve_bench::error::BenchError::Violation(format!($($part)*)) };
 }
-use wrong;
+use violation;
 
-/// What a check answers.
+/// The result of a check.
 type Checked<T = ()> = Result<T, BenchError>;

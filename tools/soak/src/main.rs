@@ -1,4 +1,4 @@
-//! The soak test.
+//! Entry point of `reeve-soak`.
 
 use std::process::ExitCode;
 

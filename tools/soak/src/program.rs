@@ -1,4 +1,4 @@
-//! The program `reeve-soak`.
+//! The command line and the phases of `reeve-soak`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use super::course::Course;
-use super::everything;
+use super::context::RunContext;
+use super::final_check;
 use super::record::Record;
 use super::server::Server;
 use super::worker::Worker;
-use super::{Checked, steward, values};
+use super::{Checked, maintenance, values};
 use reeve_bench::clock::{nanos, parse_duration};
 use reeve_bench::error::BenchError;
 use reeve_bench::report::printer;
@@ -22,11 +22,11 @@ use reeve_bench::report::table::latency;
 
 const MIB: u64 = 1 << 20;
 
-/// So many times the store may take with its history.
-const HISTORY: u64 = 4;
+/// The quota as a multiple of the store's size, which leaves space for history.
+const QUOTA_FACTOR: u64 = 4;
 
-/// The quota of a server that is not told one.
-const LEAST_QUOTA: u64 = 2 << 30;
+/// The server's default quota.
+const MIN_QUOTA: u64 = 2 << 30;
 
 /// Soak test: starts a memory-limited server, runs a mixed workload against it and verifies every response.
 #[derive(Debug, Parser)]
@@ -61,7 +61,7 @@ pub fn main() -> ExitCode {
     let options = Options::parse();
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-        // The second signal ends the process in the usual way.
+        // A second signal terminates the process immediately.
         let _ = signal_hook::flag::register_conditional_default(signal, Arc::clone(&interrupted));
         let _ = signal_hook::flag::register(signal, Arc::clone(&interrupted));
     }
@@ -69,7 +69,7 @@ pub fn main() -> ExitCode {
     match run(&options, seed, &interrupted) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            printer::complain(format!(
+            printer::error_line(format!(
                 "reeve-soak: seed {seed}: {error}\nthe server's data and log are in {}",
                 options.folder.display()
             ));
@@ -88,7 +88,7 @@ fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
             .map_err(BenchError::local("this program"))?
             .with_file_name("reeve"),
     };
-    let quota = (options.store * MIB * HISTORY).max(LEAST_QUOTA);
+    let quota = (options.store * MIB * QUOTA_FACTOR).max(MIN_QUOTA);
     let start = || Server::start(&program, folder, options.memory * MIB, quota);
     let mut server = start()?;
     let endpoint = &server.target.endpoints[0].authority;
@@ -97,22 +97,22 @@ fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
         server.pid()
     ));
 
-    let course = Course::new(seed, options.workers.into(), interrupted);
+    let context = RunContext::new(seed, options.workers.into(), interrupted);
     let bytes = options.store * MIB / u64::from(options.workers);
     let keys = (bytes / values::MEAN_BYTES).max(1) as usize;
     let mut workers = (0..options.workers.into())
-        .map(|number| Worker::new(&course, &server.target, number, keys))
+        .map(|number| Worker::new(&context, &server.target, number, keys))
         .collect::<Checked<Vec<_>>>()?;
-    together(&course, &mut workers, Worker::fill)?;
+    on_all_workers(&context, &mut workers, Worker::fill)?;
     printer::line(format!(
         "filled with {} keys",
         keys * usize::from(options.workers)
     ));
 
-    course.end_in(nanos(options.duration));
-    let record = load(&course, &server, &mut workers, options)?;
+    context.end_in(nanos(options.duration));
+    let record = load(&context, &server, &mut workers, options)?;
     printer::line(record.table());
-    for (method, time) in course.slowest().into_iter().take(5) {
+    for (method, time) in context.slowest().into_iter().take(5) {
         let time = latency(time as f64 / 1e3);
         printer::line(format!("longest {time}: {}", method.path()));
     }
@@ -120,8 +120,8 @@ fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
         for worker in &mut workers {
             worker.reconnect(&server.target)?;
         }
-        together(&course, &mut workers, Worker::read_everything)?;
-        everything::check(&course, &server.target, &mut workers)?;
+        on_all_workers(&context, &mut workers, Worker::read_everything)?;
+        final_check::check(&context, &server.target, &mut workers)?;
         server.stop()?;
         if is_last {
             break;
@@ -131,40 +131,41 @@ fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
     for (text, count) in Server::warnings(folder) {
         printer::line(format!("the server warned {count} times: {text}"));
     }
-    record.judge()?;
+    record.verify()?;
     printer::line("all responses were correct");
     fs::remove_dir_all(folder).map_err(in_folder())
 }
 
-/// The time that was asked for: all workers, compactions, hashes, and a look at the server every second.
+/// The main phase: runs the workers, compactions and hashes for the configured duration, and samples the server every second.
 fn load(
-    course: &Course,
+    context: &RunContext,
     server: &Server,
     workers: &mut [Worker<'_>],
     options: &Options,
 ) -> Checked<Record> {
     std::thread::scope(|scope| {
-        let steward = scope.spawn(|| course.heed(steward::run(course, &server.target)));
+        let maintenance =
+            scope.spawn(|| context.stop_on_error(maintenance::run(context, &server.target)));
         let (pid, data) = (server.pid(), options.folder.join("data"));
-        let record = scope.spawn(move || course.heed(Record::take(course, pid, &data)));
-        together(course, workers, Worker::run)?;
-        joined(steward)?;
+        let record = scope.spawn(move || context.stop_on_error(Record::take(context, pid, &data)));
+        on_all_workers(context, workers, Worker::run)?;
+        joined(maintenance)?;
         joined(record)
     })
 }
 
-/// Lets every worker do the same.
-fn together<'a>(
-    course: &Course,
+/// Runs `work` on all workers in parallel.
+fn on_all_workers<'a>(
+    context: &RunContext,
     workers: &mut [Worker<'a>],
     work: fn(&mut Worker<'a>) -> Checked,
 ) -> Checked {
     std::thread::scope(|scope| {
         let threads: Vec<_> = workers
             .iter_mut()
-            .map(|worker| scope.spawn(move || course.heed(work(worker))))
+            .map(|worker| scope.spawn(move || context.stop_on_error(work(worker))))
             .collect();
-        // All of them are waited for, and the first error counts.
+        // Join all threads, then return the first error.
         let outcomes: Vec<Checked> = threads.into_iter().map(joined).collect();
         outcomes.into_iter().collect()
     })

@@ -1,4 +1,4 @@
-//! The server under test: started as a user would, with little memory.
+//! Runs the server under test as an ordinary process with a low memory limit.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,21 +18,21 @@ use reeve_bench::clock::{nanos, now};
 use reeve_bench::error::BenchError;
 use reeve_bench::target::{Target, TlsFiles};
 
-/// How long a start and a stop may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time allowed for the server to start or stop.
+const START_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const MEMBER: &str = "soak";
 
 /// A running server; killed when dropped.
 pub(super) struct Server {
     process: Child,
     log: PathBuf,
-    /// How to reach it.
+    /// The server's endpoint.
     pub(super) target: Target,
 }
 
 impl Server {
-    /// Starts `program` on `folder`, and waits until it answers. It may use so many bytes of memory: the limit on resident
-    /// memory tells it, and needs no rights.
+    /// Starts `program` with its data in `folder` and waits until it is ready. The memory limit is passed as `RLIMIT_RSS`, which
+    /// the server reads and which requires no privileges.
     pub(super) fn start(
         program: &Path,
         folder: &Path,
@@ -60,20 +60,21 @@ impl Server {
             .stderr(lines)
             .spawn()
             .map_err(BenchError::local(program.display().to_string()))?;
-        let target = Target::new(&[client], &TlsFiles::default(), PATIENCE)?;
+        let target = Target::new(&[client], &TlsFiles::default(), START_STOP_TIMEOUT)?;
         let mut server = Self {
             process,
             log,
             target,
         };
-        server.wait_until_it_answers()?;
+        server.wait_until_ready()?;
         Ok(server)
     }
 
-    fn wait_until_it_answers(&mut self) -> Checked {
-        let deadline = now() + nanos(PATIENCE);
+    fn wait_until_ready(&mut self) -> Checked {
+        let deadline = now() + nanos(START_STOP_TIMEOUT);
         loop {
-            let client = Client::connect(&self.target, &self.target.endpoints[0], PATIENCE);
+            let client =
+                Client::connect(&self.target, &self.target.endpoints[0], START_STOP_TIMEOUT);
             let error = match client.and_then(|mut client| client.count(b"x", b"")) {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
@@ -89,24 +90,24 @@ impl Server {
         }
     }
 
-    /// Its number.
+    /// The server's process ID.
     pub(super) fn pid(&self) -> u32 {
         self.process.id()
     }
 
-    /// Stops it in good order.
+    /// Stops the server gracefully.
     pub(super) fn stop(mut self) -> Checked {
         let pid = Pid::from_raw(self.process.id().cast_signed());
         kill(pid, Signal::SIGTERM)
             .map_err(|error| BenchError::local("stopping the server")(error.into()))?;
-        let deadline = now() + nanos(PATIENCE);
+        let deadline = now() + nanos(START_STOP_TIMEOUT);
         let status = loop {
             match self.process.try_wait() {
                 Ok(None) if now() < deadline => std::thread::sleep(Duration::from_millis(20)),
                 other => break other.map_err(BenchError::local("the server"))?,
             }
         };
-        // As etcd, it ends itself by the signal when all has been put in order.
+        // Like etcd, the server re-raises the signal after a clean shutdown.
         let is_orderly = |status: &ExitStatus| status.signal() == Some(Signal::SIGTERM as i32);
         if status.as_ref().is_some_and(is_orderly) {
             return Ok(());
@@ -118,7 +119,7 @@ impl Server {
         )))
     }
 
-    /// What it has warned of: texts of its log, each once, with how often it came.
+    /// The distinct messages above info level in the server's log, with their counts.
     pub(super) fn warnings(folder: &Path) -> Vec<(String, usize)> {
         let mut warnings: Vec<(String, usize)> = Vec::new();
         let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
@@ -137,7 +138,7 @@ impl Server {
     }
 }
 
-/// Two that are free at this moment: both are held until both are known.
+/// Two free addresses. Both sockets stay bound until both ports are known, so that the ports differ.
 fn free_addresses() -> io::Result<[SocketAddr; 2]> {
     let held = [
         TcpListener::bind("127.0.0.1:0")?,

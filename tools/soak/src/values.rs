@@ -1,14 +1,14 @@
-//! The values that are written: pieces of one pool of random bytes, so that a model need not hold them.
+//! Values are slices of one pool of random bytes, so the model stores only their position and length.
 
-/// Different values of one length.
+/// Number of distinct start positions in the pool.
 const POSITIONS: usize = 1 << 20;
-/// The longest value.
+/// Maximum value length.
 const LONGEST: usize = 32 << 10;
 
-/// The mean length of the values that are drawn, about.
+/// Approximate mean length of the generated values.
 pub(super) const MEAN_BYTES: u64 = 1376;
 
-/// Which piece of the pool a value is.
+/// A value, identified by its position in the pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Value {
     start: u32,
@@ -16,7 +16,7 @@ pub(super) struct Value {
 }
 
 impl Value {
-    /// Mostly short ones, as people store; a few are longer than a page.
+    /// Generates a random value. Most are short, as in typical stores, and a few are longer than a page.
     pub(super) fn draw(random: &mut fastrand::Rng) -> Self {
         let length = match random.u32(0..100) {
             0..70 => random.u32(64..512),
@@ -30,11 +30,11 @@ impl Value {
     }
 }
 
-/// The bytes.
+/// The pool of random bytes.
 pub(super) struct Pool(Vec<u8>);
 
 impl Pool {
-    /// The same for the same seed.
+    /// Creates a pool. Equal seeds produce equal pools.
     pub(super) fn new(seed: u64) -> Self {
         let mut bytes = vec![0; POSITIONS + LONGEST];
         fastrand::Rng::with_seed(seed).fill(&mut bytes);

@@ -1,29 +1,29 @@
-//! A worker: one connection, and keys that it alone writes. So it knows what each answer about them has to be.
+//! A worker has one connection and is the only writer of its keys, so it can predict every response about them.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::contested::{Contender, last_range};
-use super::course::{Caller, Course, PATIENCE};
+use super::context::{Caller, REQUEST_TIMEOUT, RunContext};
 use super::keyspace::{Keyspace, Read, describe};
 use super::values::Value;
-use super::{Checked, wrong};
+use super::{Checked, violation};
 use reeve_bench::client::Client;
 use reeve_bench::clock::{nanos, now};
 use reeve_bench::error::BenchError;
-use reeve_bench::messages::answers;
 use reeve_bench::messages::requests::{self, Txn};
+use reeve_bench::messages::responses;
 use reeve_bench::method::Method;
 use reeve_bench::target::Target;
 
-/// Puts in a transaction while the store is filled.
+/// Number of puts per transaction while loading the store.
 const FILL_PUTS: usize = 24;
-/// Keys in a page when everything is read.
+/// Page size for reading all keys.
 const PAGE: usize = 500;
 
-/// How long a watch waits before it looks whether to go on.
-const GLANCE: Duration = Duration::from_millis(500);
+/// Interval at which an idle watch checks whether to continue.
+const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A worker with its keys.
 pub(super) struct Worker<'a> {
@@ -36,14 +36,14 @@ pub(super) struct Worker<'a> {
 
 impl<'a> Worker<'a> {
     pub(super) fn new(
-        course: &'a Course,
+        context: &'a RunContext,
         target: &Target,
         number: usize,
         keys: usize,
     ) -> Checked<Self> {
-        let seed = course.seed.wrapping_mul(1_000_003) + number as u64;
+        let seed = context.seed.wrapping_mul(1_000_003) + number as u64;
         Ok(Self {
-            caller: Caller::connect(course, target)?,
+            caller: Caller::connect(context, target)?,
             target: target.clone(),
             number,
             random: fastrand::Rng::with_seed(seed),
@@ -51,9 +51,9 @@ impl<'a> Worker<'a> {
         })
     }
 
-    /// Goes on with another server of the same data.
+    /// Connects to the restarted server.
     pub(super) fn reconnect(&mut self, target: &Target) -> Checked {
-        self.caller = Caller::connect(self.caller.course, target)?;
+        self.caller = Caller::connect(self.caller.context, target)?;
         self.target = target.clone();
         Ok(())
     }
@@ -61,7 +61,7 @@ impl<'a> Worker<'a> {
     /// Puts all keys.
     pub(super) fn fill(&mut self) -> Checked {
         let mut key = 0;
-        while key < self.keys.len() && !self.caller.course.has_stopped() {
+        while key < self.keys.len() && !self.caller.context.has_stopped() {
             let end = (key + FILL_PUTS).min(self.keys.len());
             let puts: Vec<_> = (key..end)
                 .map(|key| (key, Value::draw(&mut self.random)))
@@ -73,29 +73,29 @@ impl<'a> Worker<'a> {
     }
 
     fn put_together(&mut self, puts: &[(usize, Value)]) -> Checked {
-        let (keys, pool) = (&self.keys, &self.caller.course.pool);
-        let answer = self.caller.call(Method::Txn, |out| {
+        let (keys, pool) = (&self.keys, &self.caller.context.pool);
+        let response = self.caller.call(Method::Txn, |out| {
             let mut txn = Txn(out);
             for &(key, value) in puts {
                 txn.then_put(&keys.name(key), pool.bytes(value), 0);
             }
         })?;
-        let revision = self.caller.wrote(&answer)?;
-        self.note_puts(revision, puts);
+        let revision = self.caller.wrote(&response)?;
+        self.record_puts(revision, puts);
         Ok(())
     }
 
-    fn note_puts(&mut self, revision: i64, puts: &[(usize, Value)]) {
+    fn record_puts(&mut self, revision: i64, puts: &[(usize, Value)]) {
         for (sub, &(key, value)) in (0..).zip(puts) {
-            self.keys.note(key, (revision, sub), Some(value));
+            self.keys.record(key, (revision, sub), Some(value));
         }
     }
 
-    /// Works until the time is over.
+    /// Sends random requests until the run ends.
     pub(super) fn run(&mut self) -> Checked {
-        while !self.caller.course.is_over() {
+        while !self.caller.context.is_over() {
             self.step()?;
-            let compacted = self.caller.course.compaction_done.load(SeqCst);
+            let compacted = self.caller.context.compaction_done.load(SeqCst);
             self.keys.forget_before(compacted);
         }
         Ok(())
@@ -133,25 +133,25 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// A revision that is not compacted, yet.
+    /// A random revision that has not been compacted yet.
     fn past(&mut self) -> i64 {
-        let course = self.caller.course;
-        let first = course.compaction_begun.load(SeqCst).max(1);
-        self.random.i64(first..=course.newest())
+        let context = self.caller.context;
+        let first = context.compaction_begun.load(SeqCst).max(1);
+        self.random.i64(first..=context.newest())
     }
 
     fn put(&mut self, key: usize) -> Checked {
         let value = Value::draw(&mut self.random);
         let name = self.keys.name(key);
-        let pool = &self.caller.course.pool;
+        let pool = &self.caller.context.pool;
         let put = |out: &mut Vec<u8>| requests::put(out, &name, pool.bytes(value), 0);
-        let answer = self.caller.call(Method::Put, put)?;
-        let revision = self.caller.wrote(&answer)?;
-        self.keys.note(key, (revision, 0), Some(value));
+        let response = self.caller.call(Method::Put, put)?;
+        let revision = self.caller.wrote(&response)?;
+        self.keys.record(key, (revision, 0), Some(value));
         Ok(())
     }
 
-    /// Deletes a key, or now and then some in a row.
+    /// Deletes a key, or occasionally a short range.
     fn delete(&mut self, key: usize) -> Checked {
         let end = match self.random.u32(0..10) {
             0 => (key + self.random.usize(1..20)).min(self.keys.len()),
@@ -159,29 +159,29 @@ impl<'a> Worker<'a> {
         };
         let (name, end_name) = (self.keys.name(key), self.keys.name(end));
         let delete = |out: &mut Vec<u8>| requests::delete(out, &name, &end_name);
-        let answer = self.caller.call(Method::DeleteRange, delete)?;
+        let response = self.caller.call(Method::DeleteRange, delete)?;
         let live: Vec<usize> = (key..end)
             .filter(|&key| self.keys.newest(key).is_some())
             .collect();
-        let deleted = answers::number_of(&answer.message, 2);
+        let deleted = responses::number_of(&response.message, 2);
         if deleted != live.len() as i64 {
             let keys = String::from_utf8_lossy(&name).into_owned();
-            return Err(wrong!(
+            return Err(violation!(
                 "a delete of {} keys from {keys} found {deleted}, expected {}",
                 end - key,
                 live.len()
             ));
         }
         if !live.is_empty() {
-            let revision = self.caller.wrote(&answer)?;
+            let revision = self.caller.wrote(&response)?;
             for (sub, key) in (0..).zip(live) {
-                self.keys.note(key, (revision, sub), None);
+                self.keys.record(key, (revision, sub), None);
             }
         }
         Ok(())
     }
 
-    /// A condition that holds or does not, some puts, a delete, and a range that has to show them.
+    /// Runs a transaction with a comparison that may fail, several puts, a delete, and a range that must reflect them.
     fn transact(&mut self, key: usize) -> Checked {
         let modified = self.keys.newest(key).map_or(0, |live| live.modified);
         let holds = self.random.u32(0..4) != 0;
@@ -194,8 +194,8 @@ impl<'a> Worker<'a> {
             keys: key..(last + 5).min(self.keys.len()),
             ..Read::default()
         };
-        let (keys, pool) = (&self.keys, &self.caller.course.pool);
-        let answer = self.caller.call(Method::Txn, |out| {
+        let (keys, pool) = (&self.keys, &self.caller.context.pool);
+        let response = self.caller.call(Method::Txn, |out| {
             let mut txn = Txn(out);
             txn.if_revision(&keys.name(key), compared);
             for &(key, value) in &puts {
@@ -208,38 +208,40 @@ impl<'a> Worker<'a> {
                 txn.then_range(range).else_range(range);
             });
         })?;
-        if answers::txn_succeeded(&answer.message) != holds {
+        if responses::txn_succeeded(&response.message) != holds {
             let name = self.keys.name(key);
             let name = String::from_utf8_lossy(&name);
-            return Err(wrong!(
+            return Err(violation!(
                 "a comparison of {name} with revision {compared} gave {}, expected {holds}: it was modified at {modified}",
                 !holds
             ));
         }
         if holds {
-            let revision = self.caller.wrote(&answer)?;
-            self.note_puts(revision, &puts);
+            let revision = self.caller.wrote(&response)?;
+            self.record_puts(revision, &puts);
             if last > key && self.keys.newest(last).is_some() {
                 let sub = puts.len() as i64;
-                self.keys.note(last, (revision, sub), None);
+                self.keys.record(last, (revision, sub), None);
             }
         }
-        let range = last_range(&answer);
+        let range = last_range(&response);
         self.keys
-            .check(&read, answer.revision, range, &self.caller.course.pool)
+            .check(&read, response.revision, range, &self.caller.context.pool)
     }
 
-    /// Reads some keys from `key` on, or counts them; now and then all of them.
+    /// Reads or counts a range that starts at `key`. Occasionally the range extends to the last key.
     fn read_interval(&mut self, key: usize, revision: i64) -> Checked {
         let is_long = self.random.u32(0..50) == 0;
-        let length = match is_long {
-            true => self.keys.len(),
-            false => self.random.usize(1..80),
+        let length = if is_long {
+            self.keys.len()
+        } else {
+            self.random.usize(1..80)
         };
         let count_only = self.random.u32(0..5) == 0;
-        let limit = match self.random.bool() || is_long {
-            true => self.random.usize(1..60),
-            false => 0,
+        let limit = if self.random.bool() || is_long {
+            self.random.usize(1..60)
+        } else {
+            0
         };
         let read = Read {
             keys: key..(key + length).min(self.keys.len()),
@@ -249,12 +251,12 @@ impl<'a> Worker<'a> {
             count_only,
             serializable: self.random.bool(),
         };
-        self.ask(&read)
+        self.check_read(&read)
     }
 
     fn read(&mut self, keys: Range<usize>, revision: i64) -> Checked {
         let serializable = self.random.bool();
-        self.ask(&Read {
+        self.check_read(&Read {
             keys,
             revision,
             serializable,
@@ -262,31 +264,32 @@ impl<'a> Worker<'a> {
         })
     }
 
-    fn ask(&mut self, read: &Read) -> Checked {
+    fn check_read(&mut self, read: &Read) -> Checked {
         let keys = &self.keys;
         let write = |out: &mut Vec<u8>| keys.request(read, |range| range.write(out));
-        let answer = match self.caller.call(Method::Range, write) {
+        let response = match self.caller.call(Method::Range, write) {
             Err(error) if read.revision != 0 => {
-                return self.caller.excuse(read.revision, error);
+                return self.caller.expect_compacted(read.revision, error);
             }
             outcome => outcome?,
         };
-        // Nobody else writes these keys: now is as good as the answer's revision.
+        // No other worker writes these keys, so the latest state equals the state at the response's revision.
         let as_of = if read.revision == 0 {
             i64::MAX
         } else {
             read.revision
         };
-        let pool = &self.caller.course.pool;
-        self.keys.check(read, as_of, &answer.message, pool)
+        let pool = &self.caller.context.pool;
+        self.keys.check(read, as_of, &response.message, pool)
     }
 
-    /// Reads at a revision that is compacted, or not there yet: both have to be refused.
+    /// Reads at a compacted or a future revision, and checks that the server rejects the request.
     fn read_beyond(&mut self, key: usize) -> Checked {
-        let compacted = self.caller.course.compaction_done.load(SeqCst);
-        let (revision, refusal) = match self.random.bool() && compacted > 1 {
-            true => (self.random.i64(1..compacted), "has been compacted"),
-            false => (i64::MAX / 2, "is a future revision"),
+        let compacted = self.caller.context.compaction_done.load(SeqCst);
+        let (revision, refusal) = if self.random.bool() && compacted > 1 {
+            (self.random.i64(1..compacted), "has been compacted")
+        } else {
+            (i64::MAX / 2, "is a future revision")
         };
         let read = Read {
             keys: key..key + 1,
@@ -298,30 +301,31 @@ impl<'a> Worker<'a> {
         match self.caller.call(Method::Range, write) {
             Err(BenchError::Refused { status, .. }) if status.message.contains(refusal) => Ok(()),
             Err(error) => Err(error),
-            Ok(_) => Err(wrong!(
-                "a read at revision {revision} was answered, expected a refusal: the revision {refusal}"
+            Ok(_) => Err(violation!(
+                "a read at revision {revision} succeeded, expected an error: the revision {refusal}"
             )),
         }
     }
 
-    /// Watches some keys from a revision in the past, as a client that was away for a while: it has to be told each change, once
-    /// and in order, and then a put that is made meanwhile.
+    /// Watches a range from a past revision, like a reconnecting client. The watch must deliver each past change exactly once and
+    /// in order, followed by a put made while it is open.
     fn watch(&mut self, key: usize) -> Checked {
-        let course = self.caller.course;
+        let context = self.caller.context;
         let start = self.past() + 1;
         let keys = key..key + self.random.usize(1..=self.keys.len() - key);
         let (name, end) = (self.keys.name(keys.start), self.keys.name(keys.end));
         let change = self.keys.watched(keys.clone(), start).pop();
         let mut due = change.map_or(0, |last| last.revision.0);
-        let (mut put, mut newest, mut told) = (None, 0, Vec::new());
-        let deadline = now() + nanos(PATIENCE);
-        let mut client = Client::connect(&self.target, &self.target.endpoints[0], GLANCE)?;
+        let (mut put, mut newest, mut received) = (None, 0, Vec::new());
+        let deadline = now() + nanos(REQUEST_TIMEOUT);
+        let mut client =
+            Client::connect(&self.target, &self.target.endpoints[0], WATCH_POLL_INTERVAL)?;
         let watched = client.watch(
             |out| requests::watch_create(out, &name, &end, start, false),
-            |answer| {
-                let last = answers::watch_events(answer).last();
+            |response| {
+                let last = responses::watch_events(response).last();
                 newest = last.map_or(newest, |(_, found)| found.mod_revision);
-                told.push(answer.to_vec());
+                received.push(response.to_vec());
                 newest
             },
             |newest| {
@@ -334,19 +338,21 @@ impl<'a> Worker<'a> {
         );
         put.unwrap_or(Ok(()))?;
         match watched {
-            Ok(()) => self.check_events(keys, start, &told),
-            Err(_) if start < course.compaction_begun.load(SeqCst) => Ok(()),
+            Ok(()) => self.check_events(keys, start, &received),
+            Err(_) if start < context.compaction_begun.load(SeqCst) => Ok(()),
             Err(error) => Err(error),
         }
     }
 
-    /// Compares what a watch from `start` on has told with what has happened.
-    fn check_events(&self, keys: Range<usize>, start: i64, told: &[Vec<u8>]) -> Checked {
-        let pool = &self.caller.course.pool;
+    /// Compares the events received by a watch from `start` with the model.
+    fn check_events(&self, keys: Range<usize>, start: i64, received: &[Vec<u8>]) -> Checked {
+        let pool = &self.caller.context.pool;
         let what = || format!("a watch of {}{keys:?} from {start} on", self.keys.prefix);
         let changes = self.keys.watched(keys.clone(), start);
-        let mut expected = changes.iter().map(|change| change.shown(pool));
-        let mut found = told.iter().flat_map(|answer| answers::watch_events(answer));
+        let mut expected = changes.iter().map(|change| change.expected(pool));
+        let mut found = received
+            .iter()
+            .flat_map(|response| responses::watch_events(response));
         loop {
             match (found.next(), expected.next()) {
                 (None, None) => return Ok(()),
@@ -358,7 +364,7 @@ impl<'a> Worker<'a> {
                         }
                         None => "nothing more".into(),
                     });
-                    return Err(wrong!("{}: found {found}, expected {expected}", what()));
+                    return Err(violation!("{}: found {found}, expected {expected}", what()));
                 }
             }
         }
@@ -370,16 +376,16 @@ impl<'a> Worker<'a> {
             self.read(key..(key + PAGE).min(self.keys.len()), 0)?;
         }
         let keys = 0..self.keys.len();
-        self.ask(&Read {
+        self.check_read(&Read {
             keys,
             count_only: true,
             ..Read::default()
         })
     }
 
-    /// Its keys, while it does nothing, with all that a compaction has left of their history.
+    /// The model of this worker's keys, trimmed to the last compaction.
     pub(super) fn keys(&mut self) -> &Keyspace {
-        let compacted = self.caller.course.compaction_done.load(SeqCst);
+        let compacted = self.caller.context.compaction_done.load(SeqCst);
         self.keys.forget_before(compacted);
         &self.keys
     }

@@ -1,4 +1,4 @@
-//! `reeve-soak` with a server that is right, and with answers that are wrong: these it must find.
+//! Checks that `reeve-soak` passes against a correct server and detects wrong responses.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
@@ -12,8 +12,8 @@ use reeve_bench::messages::requests;
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 
-/// The server: `REEVE_BIN`, or the `reeve` that was built with these tests. Where only this package was built there may be none:
-/// then the test is skipped, which is printed, or fails if nothing may be skipped.
+/// The server binary: `REEVE_BIN`, or the `reeve` built with these tests. It may be missing if only this package was built. The
+/// test is then skipped with a message, or fails if skipping is disallowed.
 fn server(test: &str) -> Option<PathBuf> {
     let beside = Path::new(env!("CARGO_BIN_EXE_reeve-soak")).with_file_name("reeve");
     let server = std::env::var_os("REEVE_BIN").map_or(beside, PathBuf::from);
@@ -21,7 +21,7 @@ fn server(test: &str) -> Option<PathBuf> {
         return Some(server);
     }
     let text = format!(
-        "skipped {test}: there is no {}; cargo build --bin reeve makes it",
+        "skipped {test}: there is no {}; build it with cargo build --bin reeve",
         server.display()
     );
     assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
@@ -29,7 +29,7 @@ fn server(test: &str) -> Option<PathBuf> {
     None
 }
 
-/// A run whose store is four times the least cache that a server has.
+/// A soak command whose store is four times the server's minimum cache size.
 fn soak(server: &Path, folder: &Path, seconds: &str, seed: Option<&str>) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reeve-soak"));
     command.arg("--server").arg(server);
@@ -45,8 +45,8 @@ fn text(output: &Output) -> String {
 }
 
 #[test]
-fn every_answer_is_right_on_a_store_four_times_the_cache() {
-    let Some(server) = server("every_answer_is_right_on_a_store_four_times_the_cache") else {
+fn every_response_is_correct_on_a_store_four_times_the_cache() {
+    let Some(server) = server("every_response_is_correct_on_a_store_four_times_the_cache") else {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
@@ -63,8 +63,8 @@ fn every_answer_is_right_on_a_store_four_times_the_cache() {
 }
 
 #[test]
-fn a_wrong_answer_ends_the_run() {
-    let Some(server) = server("a_wrong_answer_ends_the_run") else {
+fn a_wrong_response_ends_the_run() {
+    let Some(server) = server("a_wrong_response_ends_the_run") else {
         return;
     };
     let folder = tempfile::tempdir().unwrap();
@@ -76,7 +76,7 @@ fn a_wrong_answer_ends_the_run() {
     let endpoint = first.split_ascii_whitespace().nth(3).unwrap().to_owned();
     assert!(lines.next().unwrap().unwrap().starts_with("filled"));
 
-    // Behind its back a worker loses all keys: what it reads from now on is not what it has written.
+    // Delete one worker's keys from another client, so that its reads no longer match its model.
     let target = Target::new(&[endpoint], &TlsFiles::default(), Duration::from_secs(5)).unwrap();
     let mut client = Client::connect(&target, &target.endpoints[0], Duration::from_secs(60));
     let delete = |out: &mut Vec<u8>| requests::delete(out, b"own/03/", b"own/030");

@@ -1,4 +1,4 @@
-//! From header blocks to fields.
+//! The server's HPACK decoder: turns a header block into a list of shared fields, within the header limits.
 
 use super::{
     HpackError, huffman, integer,
@@ -11,18 +11,18 @@ use crate::{
 };
 use std::rc::Rc;
 
-/// The fields of one block, within the limits.
+/// The decoded fields of one block, up to the header limits.
 #[derive(Debug, Default)]
 pub(crate) struct FieldList {
-    /// All but `grpc-timeout`, in order.
+    /// All fields except `grpc-timeout`, in order.
     pub(crate) fields: Vec<Rc<Field>>,
-    /// The `grpc-timeout`, kept apart because it alone differs between otherwise equal requests.
+    /// Stored separately because it is the only field that differs between otherwise equal requests.
     pub(crate) timeout: Option<Rc<Field>>,
-    /// Size as RFC 7541 counts it.
+    /// Total size as defined in RFC 7541, section 4.1.
     pub(crate) bytes: usize,
-    /// Memory that belongs to this list alone, about.
+    /// Approximate memory used by fields that are not shared with the table.
     pub(crate) own_bytes: usize,
-    /// Something was left out because a limit was reached.
+    /// Fields were dropped because a limit was reached.
     pub(crate) too_large: bool,
 }
 
@@ -35,7 +35,7 @@ impl FieldList {
         self.too_large = false;
     }
 
-    /// Whether a field of this size still fits; counts it.
+    /// Counts a field of this size and returns whether the list is still within its limits.
     #[inline]
     fn admit(&mut self, size: usize) -> bool {
         self.bytes += size;
@@ -55,11 +55,11 @@ impl FieldList {
     }
 }
 
-/// Where the name of a literal comes from.
+/// The source of a literal field's name.
 enum Name<'a> {
     Indexed(Rc<Field>),
     Plain(&'a [u8]),
-    /// The first bytes of the scratch buffer, this many.
+    /// This many bytes at the start of the scratch buffer.
     Scratch(usize),
 }
 
@@ -79,7 +79,7 @@ impl Decoder {
         }
     }
 
-    /// Changes with every change of the table: equal blocks under one generation mean equal fields.
+    /// Incremented whenever the table changes. Equal blocks decoded in the same generation have equal fields.
     pub(crate) fn generation(&self) -> u64 {
         self.table.generation()
     }
@@ -113,7 +113,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// A literal field; with a prefix of 6 bits it is to be remembered.
+    /// Decodes a literal field. A 6-bit prefix means that the field is added to the dynamic table.
     fn literal(
         &mut self,
         first: u8,
@@ -123,7 +123,7 @@ impl Decoder {
     ) -> Result<(), HpackError> {
         self.scratch.clear();
         let name = match integer::decode(first, prefix_bits, rest)? {
-            0 => match string(rest)? {
+            0 => match read_string(rest)? {
                 (text, false) => Name::Plain(text),
                 (text, true) => {
                     huffman::decode(text, &mut self.scratch)?;
@@ -133,7 +133,7 @@ impl Decoder {
             index => Name::Indexed(Rc::clone(lookup(&self.statics, &self.table, index)?)),
         };
         let from = self.scratch.len();
-        let value = match string(rest)? {
+        let value = match read_string(rest)? {
             (text, false) => text,
             (text, true) => {
                 huffman::decode(text, &mut self.scratch)?;
@@ -146,8 +146,8 @@ impl Decoder {
             Name::Scratch(length) => *length,
         };
         let admitted = list.admit(table_bytes(name_bytes, value.len()));
-        let remembered = prefix_bits == 6;
-        if !admitted && !remembered {
+        let is_indexed = prefix_bits == 6;
+        if !admitted && !is_indexed {
             return Ok(());
         }
         let name = match name {
@@ -159,7 +159,7 @@ impl Decoder {
         if admitted {
             list.push(Rc::clone(&field));
         }
-        if remembered {
+        if is_indexed {
             self.table.insert(field);
         } else {
             list.own_bytes += name_bytes + value.len() + size_of::<Field>() + 32;
@@ -168,7 +168,7 @@ impl Decoder {
     }
 }
 
-/// Index 0 is unused, 1 to 61 are static, what follows is dynamic.
+/// Index 0 is invalid, 1 to 61 refer to the static table, and higher indexes to the dynamic table.
 #[inline]
 fn lookup<'a>(
     statics: &'a StaticFields,
@@ -183,9 +183,9 @@ fn lookup<'a>(
     field.ok_or(HpackError::BadIndex)
 }
 
-/// A string literal (section 5.2) and whether it is Huffman code.
+/// Reads a string literal (section 5.2). Returns its raw bytes and whether they are Huffman-coded.
 #[inline]
-fn string<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], bool), HpackError> {
+pub(super) fn read_string<'a>(rest: &mut &'a [u8]) -> Result<(&'a [u8], bool), HpackError> {
     let (&first, after) = rest.split_first().ok_or(HpackError::Truncated)?;
     let mut after = after;
     let length = integer::decode(first, 7, &mut after)?;

@@ -1,32 +1,36 @@
-//! Header compression (RFC 7541): a decoder that shares what it decodes, and an encoder for the few headers of a server.
+//! HPACK header compression (RFC 7541).
+//!
+//! The server's decoder and response encoder are private. The public items serve clients such as the load generator.
 
 mod decoder;
 mod encoder;
 mod huffman;
 mod integer;
+mod shared;
 mod static_table;
 mod table;
 
 pub(crate) use decoder::{Decoder, FieldList};
 pub(crate) use encoder::ResponseEncoder;
+pub use shared::{DecodeError, STATIC_TABLE, StreamingDecoder, write_integer, write_string};
 
-/// Why a header block cannot be decoded. The compression state is lost with it, so the connection ends.
+/// Why a header block cannot be decoded. The compression state is lost, so the connection must be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HpackError {
     /// The block ends inside a field.
     Truncated,
-    /// A number is longer than any sensible one.
+    /// An integer exceeds the supported range.
     IntegerTooLarge,
-    /// An index beyond both tables, or zero.
+    /// An index is zero or beyond both tables.
     BadIndex,
-    /// Bits that are no Huffman code, a code for end-of-string, or wrong padding.
+    /// An invalid Huffman code, an end-of-string symbol or invalid padding.
     BadHuffman,
-    /// A table size over the announced one, or not at the beginning of a block.
+    /// A table size update exceeds the advertised size or is not at the start of a block.
     BadTableSize,
 }
 
 impl HpackError {
-    /// The text for the peer.
+    /// A description for the GOAWAY frame or for an error message.
     pub(crate) fn reason(self) -> &'static str {
         match self {
             HpackError::Truncated => "a header block ends inside a field",
@@ -40,3 +44,5 @@ impl HpackError {
 
 #[cfg(test)]
 mod hpack_test;
+#[cfg(test)]
+mod shared_test;

@@ -1,4 +1,4 @@
-//! Rows 5, 7, 9 and 10: what large stores cost.
+//! Rows 5, 7, 9 and 10: range reads, memory usage and write amplification of large stores.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::cgroup::Cgroup;
 use crate::device;
 use crate::error::LabResult;
 use crate::generator::{operation, server_cpu};
-use crate::maintenance::{beside, compact};
+use crate::maintenance::{compact, repeat_during};
 use crate::measure::{Figure, Lab, figure};
 use crate::server::{Kind, Server, Setup};
 
@@ -62,7 +62,7 @@ pub(super) fn ranges(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     Ok(())
 }
 
-/// Resident memory, and the part of it that no file backs: the rest is the kernel's page cache, as far as it is mapped.
+/// RSS and its anonymous part. The remainder is mapped page cache.
 fn resident(server: &Server, when: &str) -> [Figure; 2] {
     let samples = server.pids().into_iter().filter_map(ProcessSample::read);
     let (all, anonymous) = samples.fold((0, 0), |(all, anonymous), sample| {
@@ -76,7 +76,7 @@ fn resident(server: &Server, when: &str) -> [Figure; 2] {
 
 /// Row 7.
 pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
-    // Without a cgroup the row goes on, and lacks the two figures that need one.
+    // If no cgroup is available, the row omits the two figures that need one.
     let cgroup = Cgroup::new(kind.name(), None).ok();
     let mut server = lab.server_with(kind, Setup::default(), cgroup.as_ref())?;
     load_keys(lab, &server)?;
@@ -103,10 +103,10 @@ pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     Ok(())
 }
 
-/// Time between two compactions of row 9. Without any, the history of ten minutes would outgrow every quota.
-const COMPACTION_PAUSE: Duration = Duration::from_secs(10);
+/// Interval between compactions in row 9. Without them, ten minutes of history would exceed any quota.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Row 9. Both servers compact their history at intervals, and what that writes counts.
+/// Row 9. Both servers compact periodically, and the bytes that compaction writes are included.
 pub(super) fn written(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let seconds = lab.scale.write_seconds;
     for (name, shape) in [
@@ -117,10 +117,10 @@ pub(super) fn written(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRe
         let before = device::written(&server)?;
         let workload = format!("put {shape} --warm-up 0s --duration {seconds}s --key-size 64");
         let compaction = || {
-            std::thread::sleep(COMPACTION_PAUSE.min(Duration::from_secs(seconds)));
+            std::thread::sleep(COMPACTION_INTERVAL.min(Duration::from_secs(seconds)));
             compact(&server)
         };
-        let (result, _) = beside(compaction, || lab.generator.run(&server, &workload))?;
+        let (result, _) = repeat_during(compaction, || lab.generator.run(&server, &workload))?;
         let user = operation(&result, "put")?.count as f64 * (64.0 + 256.0);
         let process: u64 = result
             .servers

@@ -7,8 +7,8 @@ use crate::generator::{operation, server_cpu};
 use crate::measure::{Figure, Lab, figure};
 use crate::server::{Kind, Server, Setup};
 
-/// The shape of etcd's official test.
-const MANY: &str = "--conns 100 --clients 1000";
+/// The client configuration of etcd's official benchmark.
+const MANY_CLIENTS: &str = "--conns 100 --clients 1000";
 
 /// Row 1.
 pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
@@ -16,7 +16,7 @@ pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResul
     first_minute(lab, kind, figures)
 }
 
-/// One client from the start of a server on, which prepares its files meanwhile.
+/// Measures one client immediately after startup, while the server is still preallocating its files.
 fn first_minute(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     let seconds = lab.scale.stall_seconds;
@@ -33,9 +33,10 @@ fn first_minute(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<(
 fn many_then_one(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     let seconds = lab.scale.seconds;
-    let many = lab
-        .generator
-        .run(&server, &format!("put {MANY} --duration {seconds}s"))?;
+    let many = lab.generator.run(
+        &server,
+        &format!("put {MANY_CLIENTS} --duration {seconds}s"),
+    )?;
     let one = lab
         .generator
         .run(&server, &format!("put --duration {seconds}s"))?;
@@ -76,7 +77,7 @@ fn get_figures(result: &RunResult, name: &str) -> LabResult<[Figure; 4]> {
 pub(super) fn gets(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let seconds = lab.scale.seconds;
     let keys = lab.scale.keys.min(100_000);
-    let common = format!("{MANY} --duration {seconds}s --key-space-size {keys}");
+    let common = format!("{MANY_CLIENTS} --duration {seconds}s --key-space-size {keys}");
     {
         let server = lab.server(kind)?;
         for (name, consistency) in [("linearizable", "l"), ("serializable", "s")] {
@@ -113,7 +114,7 @@ pub(super) fn at_seventy_percent(
     let rate = lab.etcd_maximum()? * 0.7;
     let server = lab.server(kind)?;
     let seconds = lab.scale.seconds.max(2);
-    let workload = format!("put {MANY} --rate {rate:.0} --duration {seconds}s");
+    let workload = format!("put {MANY_CLIENTS} --rate {rate:.0} --duration {seconds}s");
     let result = lab.generator.run(&server, &workload)?;
     let puts = operation(&result, "put")?;
     figures.extend([
@@ -144,7 +145,7 @@ pub(super) fn three_members(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) ->
         figure("p50 ms, 1,020 clients", puts.latency_us.p50 / 1e3),
         figure("p99 ms, 1,020 clients", puts.latency_us.p99 / 1e3),
     ]);
-    // A follower passes a put on to the leader, so one client's latency depends on where it is.
+    // A follower forwards puts to the leader, so latency depends on which member the client uses.
     let (leader, follower) = server.leader_and_follower()?;
     for (name, endpoint) in [("at the leader", leader), ("at a follower", follower)] {
         let workload = format!("put --duration {seconds}s");

@@ -1,4 +1,4 @@
-//! Rows 8 and 15: rare delays at a moderate rate, idle and beside maintenance.
+//! Rows 8 and 15: tail latency at a moderate put rate, with and without concurrent maintenance.
 
 use std::time::{Duration, Instant};
 
@@ -6,15 +6,15 @@ use reeve_bench::result::RunResult;
 
 use crate::error::{LabError, LabResult};
 use crate::generator::operation;
-use crate::maintenance::{beside, compact, defragment, snapshot};
+use crate::maintenance::{compact, defragment, repeat_during, snapshot};
 use crate::measure::{Figure, Lab, figure};
 use crate::server::{Kind, Server, Setup};
 
 /// Puts per second.
 const RATE: u64 = 2_000;
-/// Size of the values that make the garbage of row 8.
+/// Value size for the history that row 8 compacts.
 const GARBAGE_VALUE: u64 = 16 << 10;
-/// Size of those of row 15: there the changes are many, as in a store of ordinary use.
+/// Value size for row 15. Small values produce many revisions, as in a typical store.
 pub(super) const SMALL_VALUE: u64 = 1 << 10;
 
 fn load(lab: &Lab, server: &Server) -> LabResult<RunResult> {
@@ -33,7 +33,7 @@ fn figures_of(name: &str, result: &RunResult) -> LabResult<Vec<Figure>> {
             puts.latency_us.max / 1e3,
         ),
         figure(
-            &format!("{name}: longest time without an answer ms"),
+            &format!("{name}: longest time without a response ms"),
             result.longest_stall_ms,
         ),
     ])
@@ -42,9 +42,8 @@ fn figures_of(name: &str, result: &RunResult) -> LabResult<Vec<Figure>> {
 /// More entries than any run writes.
 const NEVER: &str = "1000000000";
 
-/// Row 8. Both servers make a checkpoint (etcd: a Raft snapshot) after `--snapshot-count` entries,
-/// 10,000 by default, which is every 5 seconds at this rate; "idle" is without any. What a server
-/// lacks is told after the rest has been measured.
+/// Row 8. By default both servers take a checkpoint (in etcd, a Raft snapshot) every 10,000 entries (`--snapshot-count`), which is
+/// every 5 s at this rate. The "idle" phase disables them. Unsupported operations are reported after the rest has been measured.
 pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let without_checkpoints = Setup {
         flags: vec!["--snapshot-count".into(), NEVER.into()],
@@ -53,38 +52,44 @@ pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     let (snapshots, defragmentation) = {
         let server = lab.server_with(kind, without_checkpoints, None)?;
         figures.extend(figures_of("idle", &load(lab, &server)?)?);
-        // Asked here, where it costs nothing, so that no minute is spent beside a call that is refused.
+        // Probe for support while the store is small, to avoid a one-minute run for a request that fails.
         (snapshot(&server), defragment(&server))
     };
     let server = lab.server(kind)?;
     figures.extend(figures_of("with checkpoints", &load(lab, &server)?)?);
     make_garbage(lab, &server, GARBAGE_VALUE, 1_000)?;
-    let mut lacking = Vec::new();
-    let mut note = |outcome: LabResult<()>| lacking.extend(outcome.err().map(|e| e.to_string()));
-    note(snapshots.and_then(|_| beside_snapshots(lab, &server, figures)));
-    note(beside_once(lab, &server, "compaction", figures, || {
-        compact(&server)
-    }));
-    note(defragmentation.and_then(|()| {
-        beside_once(lab, &server, "defragmentation", figures, || {
+    let mut unsupported = Vec::new();
+    let mut record =
+        |outcome: LabResult<()>| unsupported.extend(outcome.err().map(|e| e.to_string()));
+    record(snapshots.and_then(|_| during_snapshots(lab, &server, figures)));
+    record(once_during_load(
+        lab,
+        &server,
+        "compaction",
+        figures,
+        || compact(&server),
+    ));
+    record(defragmentation.and_then(|()| {
+        once_during_load(lab, &server, "defragmentation", figures, || {
             defragment(&server)
         })
     }));
-    match lacking.is_empty() {
-        true => Ok(()),
-        false => Err(LabError::Impossible(lacking.join("; "))),
+    if unsupported.is_empty() {
+        Ok(())
+    } else {
+        Err(LabError::Unsupported(unsupported.join("; ")))
     }
 }
 
-fn beside_snapshots(lab: &Lab, server: &Server, figures: &mut Vec<Figure>) -> LabResult<()> {
-    let (result, times) = beside(|| snapshot(server).map(drop), || load(lab, server))?;
+fn during_snapshots(lab: &Lab, server: &Server, figures: &mut Vec<Figure>) -> LabResult<()> {
+    let (result, times) = repeat_during(|| snapshot(server).map(drop), || load(lab, server))?;
     figures.extend(figures_of("during snapshots", &result)?);
     figures.push(figure("snapshots taken meanwhile", times as f64));
     Ok(())
 }
 
-/// Measures the load beside work that is done once.
-fn beside_once(
+/// Measures the workload while `work` runs once.
+fn once_during_load(
     lab: &Lab,
     server: &Server,
     name: &str,
@@ -97,14 +102,14 @@ fn beside_once(
             std::thread::sleep(Duration::from_millis(20));
             return Ok(());
         }
-        // The load is to be steady before the work begins.
+        // Let the load become steady first.
         std::thread::sleep(Duration::from_secs(1));
         let began = Instant::now();
         work()?;
         took = Some(began.elapsed().as_secs_f64());
         Ok(())
     };
-    let (result, _) = beside(once, || load(lab, server))?;
+    let (result, _) = repeat_during(once, || load(lab, server))?;
     figures.extend(figures_of(&format!("during {name}"), &result)?);
     figures.extend(took.map(|took| figure(&format!("{name} took s"), took)));
     Ok(())
@@ -116,10 +121,10 @@ pub(super) fn while_compacted(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) 
     make_garbage(lab, &server, SMALL_VALUE, 100_000)?;
     let idle = load(lab, &server)?;
     figures.extend(figures_of("idle", &idle)?);
-    beside_once(lab, &server, "compaction", figures, || compact(&server))
+    once_during_load(lab, &server, "compaction", figures, || compact(&server))
 }
 
-/// Overwrites `keys` keys with values of `value` bytes until they have left enough behind.
+/// Overwrites `keys` keys with `value`-byte values until the history reaches the configured size.
 fn make_garbage(lab: &Lab, server: &Server, value: u64, keys: u64) -> LabResult<()> {
     let total = (lab.scale.garbage_bytes / value).max(100);
     let workload = format!(

@@ -1,4 +1,4 @@
-//! Rows 11 to 14: one store of a given number of keys, loaded once and measured all through.
+//! Rows 11 to 14: loads a store with a given number of keys once, then runs a series of workloads on it.
 
 use reeve_bench::process::ProcessSample;
 use reeve_bench::result::RunResult;
@@ -9,42 +9,42 @@ use crate::generator::{operation, server_cpu};
 use crate::measure::{Figure, Lab, Scale, figure};
 use crate::server::{Kind, Server, Setup};
 
-/// Bytes of a value.
+/// Value size in bytes.
 const VALUE: f64 = 256.0;
 /// Sizes of keys and values.
 const SIZES: &str = "--key-size 64 --val-size 256";
-/// The clients of all runs but the loading.
+/// Client options for every workload except the initial load.
 const CLIENTS: &str = "--conns 20 --clients 200 --no-load";
-/// Puts and gets, one as often as the other.
+/// An equal mix of puts and gets.
 const MIX: &str = "perf/lab/puts-and-gets.toml";
-/// Room for ten million keys and the history of a long run.
+/// Large enough for 10 million keys and the history of a long run.
 const QUOTA: u64 = 32 << 30;
-/// Keys from which on compactions come half as often, because the slower ones take that long.
+/// From this many keys, the compaction interval doubles, because the slower server needs that long per compaction.
 const MANY_KEYS: u64 = 3_000_000;
 
 /// Seconds between two compactions.
-fn compaction_pause(scale: &Scale, keys: u64) -> u64 {
-    scale.compaction_pause * if keys >= MANY_KEYS { 2 } else { 1 }
+fn compaction_interval(scale: &Scale, keys: u64) -> u64 {
+    scale.compaction_interval * if keys >= MANY_KEYS { 2 } else { 1 }
 }
 
-/// Seconds that a store of `keys` takes, when `fill` of them are loaded a second.
+/// Estimated duration for a store of `keys` keys, loaded at `fill` keys per second.
 pub(super) fn seconds(scale: &Scale, keys: u64, fill: u64) -> u64 {
-    let mixed = scale.compactions * compaction_pause(scale, keys);
-    keys / scale.store_part / fill + 4 * scale.seconds + mixed + keys / 300_000 + 10
+    let mixed = scale.compactions * compaction_interval(scale, keys);
+    keys / scale.store_divisor / fill + 4 * scale.seconds + mixed + keys / 300_000 + 10
 }
 
-/// The runs on one store.
+/// A loaded server and the workloads that run on it.
 struct Store<'a> {
     lab: &'a Lab,
     server: Server,
-    /// The options that tell its keys and values.
+    /// The `reeve-bench` options that describe the keys and values.
     data: String,
     keys: u64,
 }
 
 /// Measures a store of `keys` keys.
 pub(super) fn store(lab: &Lab, kind: Kind, keys: u64, figures: &mut Vec<Figure>) -> LabResult<()> {
-    let keys = keys / lab.scale.store_part;
+    let keys = keys / lab.scale.store_divisor;
     let setup = Setup {
         quota: Some(QUOTA),
         ..Setup::default()
@@ -73,7 +73,7 @@ impl Store<'_> {
         self.lab.generator.run(&self.server, workload)
     }
 
-    /// Fills the store in the order of keys, with many clients: what comes after is what counts.
+    /// Loads the keys in order from many clients. This is only the setup for the later workloads.
     fn load(&self, figures: &mut Vec<Figure>) -> LabResult<()> {
         let (keys, data) = (self.keys, &self.data);
         let load = self.run(&format!(
@@ -82,7 +82,7 @@ impl Store<'_> {
         let puts = operation(&load, "put")?;
         if puts.failures > 0 {
             let text = format!("{} puts failed while loading", puts.failures);
-            return Err(LabError::Impossible(text));
+            return Err(LabError::Unsupported(text));
         }
         let pids = self.server.pids().into_iter();
         let samples = pids.filter_map(ProcessSample::read);
@@ -138,10 +138,10 @@ impl Store<'_> {
         Ok(())
     }
 
-    /// Comes after [`Store::puts`]: what a server keeps back in memory before it writes is then about
-    /// as much at the beginning as at the end, and so does not count.
+    /// Must run after [`Store::puts`], so that the server holds about as much unwritten data at the start as at the end, and it
+    /// cancels out of the byte count.
     fn with_compactions(&self, figures: &mut Vec<Figure>) -> LabResult<()> {
-        let pause = compaction_pause(&self.lab.scale, self.keys * self.lab.scale.store_part);
+        let pause = compaction_interval(&self.lab.scale, self.keys * self.lab.scale.store_divisor);
         let (seconds, data) = (self.lab.scale.compactions * pause, &self.data);
         let before = device::written(&self.server)?;
         let result = self.run(&format!(
@@ -160,7 +160,7 @@ impl Store<'_> {
             figure(&name("put p99 ms"), puts.latency_us.p99 / 1e3),
             figure(&name("put p99.9 ms"), puts.latency_us.p999 / 1e3),
             figure(&name("get p99 ms"), gets.latency_us.p99 / 1e3),
-            figure(&name("longest time without a put's answer ms"), longest),
+            figure(&name("longest time without a put response ms"), longest),
             figure(&name("failed requests"), failed as f64),
             figure(&name("compactions"), counted("compactions") as f64),
             figure(
@@ -168,7 +168,7 @@ impl Store<'_> {
                 written as f64 / values,
             ),
             figure(
-                &name("the same by the server's own count"),
+                &name("bytes written by the server per byte of value"),
                 own as f64 / values,
             ),
         ]);

@@ -1,66 +1,67 @@
-//! One client connection as a state machine: calls in, bytes out; bytes in, events out.
+//! An HTTP/2 client connection without I/O: it turns calls into output bytes, and input bytes into events.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+use reeve_http2::hpack::{DecodeError, StreamingDecoder};
+
 use super::flow::SendFlow;
 use super::frame::{self, FrameHeader};
-use super::hpack::{self, HpackError};
 use super::request_headers::RequestHeaders;
 use super::response::{Call, Calls, PREFIX};
 use super::status::Status;
 use crate::method::Method;
 
-/// Receive window that every stream starts with, and that the connection is raised to, in bytes.
-/// The generator reads as fast as it can, so windows only need to be large.
+/// Receive window of each stream and of the connection, in bytes. The load generator reads as fast as it can, so it needs no
+/// back-pressure.
 pub(super) const RECEIVE_WINDOW: u32 = 1 << 30;
 /// Stream identifiers have 31 bits; the connection drains before they run out.
 const LAST_STREAM: u32 = 0x7fff_fff0;
 
-/// The peer broke the protocol; the connection is to be closed.
+/// A protocol violation by the peer. The connection must be closed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// A header block could not be decoded.
     #[error(transparent)]
-    Headers(#[from] HpackError),
-    /// A frame is malformed or not allowed where it came.
+    Headers(#[from] DecodeError),
+    /// A frame is malformed or unexpected.
     #[error("unexpected frame: {0}")]
     Frame(&'static str),
-    /// What answers does not speak HTTP/2.
-    #[error("the peer does not speak HTTP/2 (it answered {0:?})")]
+    /// The peer does not speak HTTP/2.
+    #[error("the peer does not speak HTTP/2 (it sent {0:?})")]
     NotHttp2(String),
-    /// A message is compressed or absurdly long.
+    /// A gRPC message is compressed or too long.
     #[error("bad gRPC message: {0}")]
     Message(&'static str),
 }
 
-/// A message: a slice of the input, or owned where it arrived in pieces.
+/// A gRPC message: borrowed from the input, or owned if it spanned several frames.
 pub type Payload<'a> = Cow<'a, [u8]>;
 
-/// What a piece of input meant.
+/// An event decoded from the input.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Event<'a> {
     /// The peer's SETTINGS arrived: the connection is up.
     Ready,
-    /// A message of the call with this tag.
+    /// A response message arrived.
     Message {
-        /// The call.
+        /// The tag of the call.
         tag: u32,
         /// The protobuf bytes.
         payload: Payload<'a>,
     },
-    /// The call with this tag is over.
+    /// A call has ended.
     Ended {
-        /// The call.
+        /// The tag of the call.
         tag: u32,
-        /// How it ended.
+        /// The call's gRPC status.
         status: Status,
     },
-    /// The peer takes no new calls on this connection.
+    /// The peer sent GOAWAY and accepts no new calls on this connection.
     GoingAway {
         /// HTTP/2 error code, 0 for a clean shutdown.
         code: u32,
-        /// The peer's words.
+        /// The debug data of the GOAWAY frame.
         reason: String,
     },
 }
@@ -73,7 +74,7 @@ pub(super) struct Waiting {
     pub(super) message: Vec<u8>,
 }
 
-/// A DATA frame whose messages are being handed out.
+/// A DATA frame whose messages have not all been returned yet.
 #[derive(Clone, Copy)]
 pub(super) struct Data {
     pub(super) stream: u32,
@@ -82,18 +83,19 @@ pub(super) struct Data {
     pub(super) end_stream: bool,
 }
 
-/// A header block that CONTINUATION frames go on with.
+/// An incomplete header block that awaits CONTINUATION frames.
 pub(super) struct Headers {
     pub(super) stream: u32,
     pub(super) end_stream: bool,
     pub(super) block: Vec<u8>,
 }
 
-/// A client connection. See the module's head for the contract.
+/// A client connection. The caller writes [`Connection::output`] to the socket and passes received bytes to
+/// [`Connection::next_event`].
 pub struct Connection {
     pub(super) out: Vec<u8>,
     pub(super) headers: RequestHeaders,
-    pub(super) decoder: hpack::Decoder,
+    pub(super) decoder: StreamingDecoder,
     pub(super) calls: Calls,
     pub(super) next_stream: u32,
     pub(super) flow: SendFlow,
@@ -108,8 +110,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A connection to `authority` (host:port); `secure` when under TLS; `token` is sent as etcd's
-    /// authentication token. The preface and our SETTINGS are the first output.
+    /// Creates a connection to `authority` (`host:port`). `secure` selects the `https` scheme, and `token` is etcd's auth token.
+    /// The output starts with the preface and our SETTINGS.
     #[must_use]
     pub fn new(secure: bool, authority: String, token: Option<String>) -> Self {
         let mut out = Vec::with_capacity(16 << 10);
@@ -135,7 +137,7 @@ impl Connection {
         Self {
             out,
             headers: RequestHeaders::new(secure, authority, token),
-            decoder: hpack::Decoder::default(),
+            decoder: StreamingDecoder::default(),
             calls: Calls::default(),
             next_stream: 1,
             flow: SendFlow::default(),
@@ -150,7 +152,7 @@ impl Connection {
         }
     }
 
-    /// Calls that are made from now on carry `token`.
+    /// Sets the auth token for subsequent calls.
     pub fn set_token(&mut self, token: Option<String>) {
         self.headers.set_token(token);
     }
@@ -160,22 +162,21 @@ impl Connection {
         &mut self.out
     }
 
-    /// Whether the peer has announced that it takes no new calls.
+    /// Whether the connection accepts no new calls, after a GOAWAY or because its stream IDs are exhausted.
     #[must_use]
     pub fn is_going_away(&self) -> bool {
         self.going_away
     }
 
-    /// Calls that have not ended, those that wait for a free stream included.
+    /// The number of unfinished calls, including those that wait for a free stream.
     #[must_use]
     pub fn calls(&self) -> usize {
         self.calls.len() + self.waiting.len()
     }
 
-    /// Starts a call whose first (for a unary call: only) message `encode` appends. `end` closes
-    /// our side. Events of the call carry `tag`.
+    /// Starts a call. `encode` appends its first message, and `end` half-closes the stream. The call's events carry `tag`.
     ///
-    /// Must not be called once the peer is going away.
+    /// Must not be called once the connection is going away.
     pub fn call(&mut self, method: Method, tag: u32, end: bool, encode: impl FnOnce(&mut Vec<u8>)) {
         if self.calls.len() >= self.max_streams {
             let mut message = Vec::new();
@@ -200,7 +201,7 @@ impl Connection {
         self.write_message(stream, end, encode);
     }
 
-    /// Sends a further message of the streaming call with `tag`; false when there is none.
+    /// Sends another message on the streaming call with `tag`. Returns false if no such call is open.
     pub fn send(&mut self, tag: u32, end: bool, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         let open = self
             .calls
@@ -214,7 +215,7 @@ impl Connection {
         true
     }
 
-    /// Gives up the call with `tag`: it yields no further event.
+    /// Cancels the call with `tag`. It produces no further events.
     pub fn cancel(&mut self, tag: u32) {
         self.waiting.retain(|waiting| waiting.tag != tag);
         let found = self
@@ -227,7 +228,7 @@ impl Connection {
         }
     }
 
-    /// Ends every call with `status`, for a connection that is lost; gives their tags.
+    /// Drops all calls of a lost connection and returns their tags.
     pub fn abandon(&mut self) -> Vec<u32> {
         let mut tags: Vec<u32> = self.calls.drain().map(|(_, call)| call.tag).collect();
         tags.extend(self.waiting.drain(..).map(|waiting| waiting.tag));
@@ -236,7 +237,7 @@ impl Connection {
         tags
     }
 
-    /// Appends one DATA frame with the message, or queues what the windows do not allow.
+    /// Appends the message as one DATA frame, or queues it if it exceeds the flow-control windows or the frame size.
     fn write_message(&mut self, stream: u32, end: bool, encode: impl FnOnce(&mut Vec<u8>)) {
         let head = self.out.len();
         self.out
@@ -282,12 +283,12 @@ impl Connection {
         self.out[head..head + frame::HEADER_LENGTH].copy_from_slice(&bytes);
     }
 
-    /// Sends what the windows allow of what waits.
+    /// Sends as much queued data as the flow-control windows allow.
     pub(super) fn pump(&mut self) {
         self.flow.pump(&mut self.out, &mut self.calls);
     }
 
-    /// Forgets a stream and tells the peer.
+    /// Drops a stream and sends RST_STREAM.
     pub(super) fn reset(&mut self, stream: u32) {
         self.calls.remove(&stream);
         self.flow.forget(stream);

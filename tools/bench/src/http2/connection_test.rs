@@ -1,12 +1,13 @@
-//! The client connection against a scripted peer: frames in any cut, flow control, ends of calls.
+//! Tests the client connection against a scripted peer: fragmented input, flow control and call termination.
+
+use reeve_http2::hpack;
 
 use super::connection::{Connection, Event, ProtocolError};
 use super::frame::{self, FrameHeader, HEADER_LENGTH};
-use super::hpack;
 use super::status::{Code, Status};
 use crate::method::Method;
 
-/// Splits the client's output into frames, the preface removed.
+/// Splits the client's output into frames, skipping the preface.
 fn frames(bytes: &[u8]) -> Vec<(FrameHeader, Vec<u8>)> {
     let mut rest = bytes.strip_prefix(frame::PREFACE).unwrap_or(bytes);
     let mut out = Vec::new();
@@ -56,7 +57,7 @@ fn connected() -> Connection {
     connection
 }
 
-/// Feeds `bytes` in pieces of `step` and gathers what comes out, messages as text.
+/// Feeds `bytes` in chunks of `step` bytes and returns the resulting events as text.
 fn drive(connection: &mut Connection, bytes: &[u8], step: usize) -> Vec<String> {
     let mut buffer = Vec::new();
     let mut seen = Vec::new();
@@ -77,17 +78,17 @@ fn drive(connection: &mut Connection, bytes: &[u8], step: usize) -> Vec<String> 
 }
 
 #[test]
-fn calls_are_answered_however_the_bytes_are_cut() {
+fn responses_are_parsed_at_any_chunk_size() {
     let two = [message(b"one"), message(b"two")].concat();
     let (cut, rest) = two.split_at(7);
     let ok = trailers("0", "");
     let refused = trailers("5", "etcdserver: 100%25 gone");
     let padded = [&[3u8][..], &message(b"padded"), &[0, 0, 0]].concat();
-    let answer = peer(&[
+    let response = peer(&[
         (frame::HEADERS, frame::END_HEADERS, 1, &[0x88]),
         (frame::PING, 0, 0, b"12345678"),
         (frame::DATA, 0, 1, cut),
-        (0xbe, 0, 0, b"a frame type nobody knows"),
+        (0xbe, 0, 0, b"an unknown frame type"),
         (frame::DATA, frame::PADDED, 3, &padded),
         (frame::DATA, 0, 1, rest),
         (frame::HEADERS, frame::END_STREAM, 1, &ok[..5]),
@@ -106,7 +107,7 @@ fn calls_are_answered_however_the_bytes_are_cut() {
         });
         connection.call(Method::Put, 11, true, |_| {});
         connection.output().clear();
-        let seen = drive(&mut connection, &answer, step);
+        let seen = drive(&mut connection, &response, step);
         let want = [
             "10:one",
             "11:padded",
@@ -114,7 +115,7 @@ fn calls_are_answered_however_the_bytes_are_cut() {
             "10 OK: ",
             "11 NotFound: etcdserver: 100% gone",
         ];
-        // Messages are handed out as soon as they are complete, so the cut changes the order.
+        // A message is returned as soon as it is complete, so the chunk size affects the order.
         let mut sorted = (seen.clone(), want.map(String::from).to_vec());
         sorted.0.sort();
         sorted.1.sort();
@@ -145,7 +146,7 @@ fn request_headers_shrink_to_indexes_and_decode() {
     for (tag, method) in order.into_iter().enumerate() {
         connection.call(method, tag as u32, true, |_| {});
     }
-    let mut decoder = hpack::Decoder::default();
+    let mut decoder = hpack::StreamingDecoder::default();
     let mut lengths = Vec::new();
     let mut blocks = frames(connection.output());
     blocks.retain(|(head, _)| head.kind == frame::HEADERS);
@@ -174,7 +175,7 @@ fn request_headers_shrink_to_indexes_and_decode() {
 #[test]
 fn a_new_token_replaces_the_old_one_within_the_table() {
     let mut connection = Connection::new(false, "h:1".into(), Some("first".into()));
-    let mut decoder = hpack::Decoder::default();
+    let mut decoder = hpack::StreamingDecoder::default();
     let mut tag = 0;
     for token in ["first", "second", "third"] {
         connection.set_token(Some(token.into()));
@@ -203,7 +204,7 @@ fn a_new_token_replaces_the_old_one_within_the_table() {
 }
 
 #[test]
-fn a_small_peer_table_disables_ours() {
+fn a_small_peer_table_disables_indexing() {
     let mut connection = connected();
     connection.call(Method::Put, 0, true, |_| {});
     let settings = peer(&[(frame::SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 100])]);
@@ -212,7 +213,7 @@ fn a_small_peer_table_disables_ours() {
     connection.call(Method::Put, 1, true, |_| {});
     connection.call(Method::Put, 2, true, |_| {});
     let blocks = frames(connection.output());
-    let mut decoder = hpack::Decoder::default();
+    let mut decoder = hpack::StreamingDecoder::default();
     for (_, block) in blocks
         .iter()
         .filter(|(head, _)| head.kind == frame::HEADERS)
@@ -310,7 +311,7 @@ fn goaway_and_reset_end_calls() {
 }
 
 #[test]
-fn nonsense_is_refused_without_panic() {
+fn malformed_frames_are_rejected_without_panic() {
     let mut connection = Connection::new(false, "h:1".into(), None);
     let error = connection
         .next_event(b"HTTP/1.1 400 Bad Request\r\n", &mut 0)
@@ -357,7 +358,7 @@ fn random_bytes_never_panic() {
 }
 
 #[test]
-fn an_answer_without_grpc_status_is_an_error() {
+fn a_response_without_grpc_status_is_an_error() {
     let mut connection = connected();
     connection.call(Method::Put, 0, true, |_| {});
     // :status 404 is entry 13 of the static table.

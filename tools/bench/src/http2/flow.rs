@@ -13,13 +13,13 @@ struct Blocked {
     end: bool,
 }
 
-/// The connection's send window, the limits the peer set, and what waits for them.
+/// The connection's send window, the peer's limits, and the data that they block.
 pub(super) struct SendFlow {
     /// Bytes that may be sent on the connection.
     pub(super) window: i64,
-    /// Window a stream starts with.
+    /// Initial send window of a stream.
     pub(super) initial: i64,
-    /// Largest frame the peer takes.
+    /// Maximum frame size that the peer accepts.
     pub(super) frame_size: usize,
     blocked: VecDeque<Blocked>,
 }
@@ -46,20 +46,19 @@ impl SendFlow {
         });
     }
 
-    /// Whether bytes of `stream` wait already, so that later ones must queue behind them.
+    /// Whether `stream` has queued data, in which case later data must queue behind it.
     pub(super) fn is_blocked(&self, stream: u32) -> bool {
         self.blocked.iter().any(|blocked| blocked.stream == stream)
     }
 
-    /// Drops what waits for `stream`.
+    /// Drops the queued data of `stream`.
     pub(super) fn forget(&mut self, stream: u32) {
         if !self.blocked.is_empty() {
             self.blocked.retain(|blocked| blocked.stream != stream);
         }
     }
 
-    /// Writes as much as the windows allow, oldest first; a stream whose own window is used up
-    /// does not hold up the others.
+    /// Writes as much as the windows allow, oldest first. A stream whose own window is exhausted does not block the others.
     pub(super) fn pump(&mut self, out: &mut Vec<u8>, calls: &mut Calls) {
         let mut held: Vec<u32> = Vec::new();
         let mut index = 0;

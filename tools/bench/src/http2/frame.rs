@@ -36,7 +36,7 @@ pub const PADDED: u8 = 0x8;
 /// Flag of HEADERS: the payload starts with five bytes of priority.
 pub const PRIORITY: u8 = 0x20;
 
-/// Setting: size of the HPACK table of whoever sends the setting, in bytes.
+/// Setting: size of the sender's HPACK decoding table, in bytes.
 pub const SETTINGS_HEADER_TABLE_SIZE: u16 = 0x1;
 /// Setting: whether push is permitted.
 pub const SETTINGS_ENABLE_PUSH: u16 = 0x2;
@@ -50,12 +50,12 @@ pub const SETTINGS_MAX_FRAME_SIZE: u16 = 0x5;
 /// Error code: the stream is no longer wanted.
 pub const ERROR_CANCEL: u32 = 0x8;
 
-/// The head of a frame.
+/// A frame header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHeader {
     /// Length of the payload in bytes.
     pub length: usize,
-    /// One of the frame types above; unknown ones are to be ignored.
+    /// One of the frame types above. Unknown types must be ignored.
     pub kind: u8,
     /// Flags, meaning depends on the type.
     pub flags: u8,
@@ -64,7 +64,7 @@ pub struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Reads the head at the start of `bytes`; `None` while fewer than nine bytes are there.
+    /// Parses the header at the start of `bytes`. Returns `None` if fewer than nine bytes are available.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let head: &[u8; HEADER_LENGTH] = bytes.first_chunk()?;
@@ -77,7 +77,7 @@ impl FrameHeader {
         })
     }
 
-    /// The nine bytes of this head.
+    /// The encoded header.
     #[must_use]
     pub fn bytes(self) -> [u8; HEADER_LENGTH] {
         debug_assert!(self.length < 1 << 24, "a frame length has 24 bits");

@@ -1,16 +1,13 @@
-//! A lean HTTP/2 and gRPC client that performs no input or output of its own.
+//! A minimal HTTP/2 and gRPC client without I/O.
 //!
-//! The generator must cost far less than the server it measures, so this client writes requests
-//! straight into one output buffer per connection (one `write` per connection and turn), refers to
-//! its request headers by one-byte indexes of the peer's HPACK table, and hands out messages as
-//! slices of the read buffer. RFC 9113 (HTTP/2), RFC 7541 (HPACK) and the gRPC HTTP/2 mapping are
-//! the specification.
+//! The load generator must use far less CPU than the server it measures. This client therefore encodes requests directly into one
+//! output buffer per connection (one `write` per connection and turn), sends request headers as one-byte HPACK indexes, and returns
+//! messages as slices of the read buffer. It follows RFC 9113 and gRPC's HTTP/2 mapping, and uses [`reeve_http2::hpack`] for header
+//! compression.
 
 pub mod connection;
 mod flow;
 pub mod frame;
-pub mod hpack;
-mod huffman;
 mod receive;
 mod request_headers;
 mod response;
@@ -18,8 +15,9 @@ pub mod status;
 
 #[cfg(test)]
 mod connection_test;
-#[cfg(test)]
-mod hpack_test;
 
 pub use connection::{Connection, Event, Payload, ProtocolError};
 pub use status::{Code, Status};
+
+#[allow(deprecated)]
+pub use crate::deprecated::hpack;

@@ -7,21 +7,21 @@ use super::frame::{self, FrameHeader, HEADER_LENGTH};
 use super::response::PREFIX;
 use super::status::{Code, Status};
 
-/// A window is replenished when this much of it was used.
+/// A receive window is replenished after this many bytes.
 const REPLENISH: u32 = RECEIVE_WINDOW / 4;
-/// Largest frame payload we accept: the least a peer may be told.
+/// Maximum frame payload that we accept: the protocol's default and minimum.
 const MAX_FRAME: usize = 16_384;
-/// Largest message accepted: etcd's clients take any; this guards against nonsense lengths.
+/// Maximum message size. etcd's clients accept any size; this limit only guards against corrupt lengths.
 const MAX_MESSAGE: usize = 1 << 30;
 /// Largest header block accepted, in bytes.
 const MAX_HEADER_BLOCK: usize = 64 << 10;
 
 impl Connection {
-    /// The next event in `input`, from `offset` on; `None` when the rest is an incomplete frame,
-    /// which the caller keeps (from `offset`) and presents again with more bytes behind it.
+    /// Returns the next event in `input`, starting at `offset`, or `None` if only an incomplete frame remains. The caller must keep
+    /// the bytes from `offset` on and pass them again once more have arrived.
     ///
     /// # Errors
-    /// [`ProtocolError`] when the peer breaks the protocol; the connection is then to be closed.
+    /// [`ProtocolError`] if the peer violates the protocol. The connection must then be closed.
     pub fn next_event<'a>(
         &mut self,
         input: &'a [u8],
@@ -61,7 +61,7 @@ impl Connection {
             return Err(ProtocolError::NotHttp2(text));
         }
         if head.length > MAX_FRAME {
-            return Err(ProtocolError::Frame("longer than we allow"));
+            return Err(ProtocolError::Frame("larger than the maximum frame size"));
         }
         match (&self.block, head.kind) {
             (None, frame::CONTINUATION) => {
@@ -74,7 +74,7 @@ impl Connection {
         }
     }
 
-    /// Handles one complete frame. For DATA, `offset` goes back to the frame's first byte.
+    /// Handles one complete frame. For DATA, `offset` is moved back to the start of the payload.
     fn frame(
         &mut self,
         head: FrameHeader,
@@ -223,7 +223,7 @@ impl Connection {
         Ok(())
     }
 
-    /// A complete block. It is decoded even for a stream we gave up, to keep the table in step.
+    /// Decodes a complete header block. This is required even for a cancelled stream, to keep the HPACK table synchronized.
     fn header_block(
         &mut self,
         stream: u32,

@@ -4,7 +4,8 @@
 //! it; afterwards a whole block is eight or nine one-byte indexes. Indexes shift by one with each
 //! insertion, so a cached block is valid only for the insertion count it was made for.
 
-use super::hpack::{write_integer, write_string};
+use reeve_http2::hpack::{STATIC_TABLE, write_integer, write_string};
+
 use crate::method::Method;
 
 /// Indexed fields `:method: POST`, `:scheme: http` and `:scheme: https` of the static table.
@@ -12,19 +13,19 @@ const METHOD_POST: u8 = 0x83;
 const SCHEME_HTTP: u8 = 0x86;
 const SCHEME_HTTPS: u8 = 0x87;
 
-const STATIC_ENTRIES: usize = 61;
+const STATIC_ENTRIES: usize = STATIC_TABLE.len();
 const STATIC_AUTHORITY: usize = 1;
 const STATIC_PATH: usize = 4;
 const STATIC_CONTENT_TYPE: usize = 31;
 const STATIC_USER_AGENT: usize = 58;
 
-/// The dynamic table we count on, in bytes: the size every peer starts with.
+/// The dynamic table size that this encoder needs, in bytes: HTTP/2's initial value.
 const TABLE_NEEDED: u32 = 4096;
 
-/// Bytes that an entry counts besides its name and value (RFC 7541, section 4.1).
+/// Size of an entry in addition to its name and value (RFC 7541, section 4.1).
 const ENTRY_OVERHEAD: usize = 32;
 
-/// Bytes that the common fields may take at most; the rest of the table is for paths.
+/// Table space reserved for the fields common to all requests. The rest is for paths.
 const COMMON_LIMIT: usize = 1024;
 
 struct Block {
@@ -37,18 +38,18 @@ pub(super) struct RequestHeaders {
     secure: bool,
     authority: String,
     token: Option<String>,
-    /// Position, counted in insertions, of the four common fields; `None` before the first request.
+    /// Insertion number of the first common field; `None` before the first request.
     common: Option<usize>,
     paths: [Option<usize>; Method::COUNT],
     blocks: [Option<Block>; Method::COUNT],
     insertions: usize,
-    /// Bytes of the peer's table that the paths take; nothing is ever evicted.
+    /// Table space used by paths. Entries are never evicted.
     path_bytes: usize,
     /// The peer's table is smaller than we need: announce zero and send literals.
     without_table: bool,
     announce_zero: bool,
-    /// The peer's table is to be emptied: what is in it carries an old token.
-    start_anew: bool,
+    /// The peer's table contains an old token and must be cleared.
+    must_clear_table: bool,
 }
 
 impl RequestHeaders {
@@ -64,7 +65,7 @@ impl RequestHeaders {
             insertions: 0,
             without_table: false,
             announce_zero: false,
-            start_anew: false,
+            must_clear_table: false,
         };
         headers.without_table = headers.is_oversize();
         headers
@@ -74,8 +75,8 @@ impl RequestHeaders {
         self.authority.len() + self.token.as_ref().map_or(0, String::len) > COMMON_LIMIT / 2
     }
 
-    /// Sends `token` from now on. The peer's table is emptied with the next block and filled anew,
-    /// so that all that is sent stays within the size every peer starts with.
+    /// Sets the token for subsequent requests. The next block clears the peer's table and refills it, so that the entries never
+    /// exceed the initial table size.
     pub(super) fn set_token(&mut self, token: Option<String>) {
         self.token = token;
         self.common = None;
@@ -86,11 +87,11 @@ impl RequestHeaders {
         if !self.without_table {
             self.without_table = self.is_oversize();
             self.announce_zero = self.without_table;
-            self.start_anew = !self.without_table;
+            self.must_clear_table = !self.without_table;
         }
     }
 
-    /// Takes note of the peer's table size. A smaller one than the default disables our use of it.
+    /// Records the peer's table size. A size below the default disables indexing.
     pub(super) fn peer_table_size(&mut self, size: u32) {
         if size < TABLE_NEEDED && !self.without_table {
             self.without_table = true;
@@ -107,8 +108,8 @@ impl RequestHeaders {
             self.write_fields(method, out, 0x00, 4);
             return;
         }
-        if std::mem::take(&mut self.start_anew) {
-            // Both sizes are told, the smallest of them first (RFC 7541, section 4.2).
+        if std::mem::take(&mut self.must_clear_table) {
+            // Send both size updates, the smaller one first (RFC 7541, section 4.2).
             write_integer(out, 0x20, 5, 0);
             write_integer(out, 0x20, 5, TABLE_NEEDED as usize);
         }
@@ -134,7 +135,7 @@ impl RequestHeaders {
         }
     }
 
-    /// A block that inserts what the table lacks.
+    /// Writes a block that adds the missing fields to the table.
     fn write_first(&mut self, method: Method, out: &mut Vec<u8>) {
         if let Some(common) = self.common {
             let position = self.insertions;
@@ -152,7 +153,7 @@ impl RequestHeaders {
         self.insertions = 1 + self.common_count();
     }
 
-    /// Every field as a literal; `flags` and `prefix` choose with or without indexing.
+    /// Writes every field as a literal. `flags` and `prefix` select whether the fields are indexed.
     fn write_fields(&self, method: Method, out: &mut Vec<u8>, flags: u8, prefix: u8) {
         out.extend_from_slice(&[METHOD_POST, self.scheme()]);
         let mut literal = |name_index: usize, name: &[u8], value: &[u8]| {

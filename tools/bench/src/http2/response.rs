@@ -8,7 +8,7 @@ use super::status::{Code, Status, percent_decode};
 /// Length of the prefix of a gRPC message: a compression flag and a 32-bit length.
 pub(super) const PREFIX: usize = 5;
 
-/// Stream identifiers are small odd integers: one multiplication spreads them well enough.
+/// Stream IDs are small odd integers, so one multiplication is a sufficient hash.
 #[derive(Default)]
 pub(super) struct StreamHasher(u64);
 
@@ -29,9 +29,9 @@ impl Hasher for StreamHasher {
 /// The calls of a connection by stream identifier.
 pub(super) type Calls = HashMap<u32, Call, BuildHasherDefault<StreamHasher>>;
 
-/// A call that is under way.
+/// A call in flight.
 pub(super) struct Call {
-    /// What the caller chose to recognise the call by.
+    /// The caller's identifier for this call.
     pub(super) tag: u32,
     /// Bytes that may be sent on this stream.
     pub(super) send_window: i64,
@@ -39,7 +39,7 @@ pub(super) struct Call {
     pub(super) received: u32,
     /// Whether we have sent END_STREAM.
     pub(super) closed_by_us: bool,
-    /// A message that arrived in part: prefix and payload so far.
+    /// A partially received message, including its prefix.
     pub(super) partial: Vec<u8>,
     http_status: Option<u32>,
     grpc_status: Option<u32>,
@@ -60,7 +60,7 @@ impl Call {
         }
     }
 
-    /// Takes note of one response header or trailer.
+    /// Records one response header or trailer.
     pub(super) fn header(&mut self, name: &[u8], value: &[u8]) {
         match name {
             b":status" => self.http_status = Some(number(value)),
@@ -70,7 +70,7 @@ impl Call {
         }
     }
 
-    /// How the call ended, once its stream has.
+    /// The call's final status. Call this after its stream has ended.
     pub(super) fn status(&mut self) -> Status {
         let message = std::mem::take(&mut self.grpc_message);
         match (self.grpc_status, self.http_status) {

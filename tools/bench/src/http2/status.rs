@@ -1,4 +1,4 @@
-//! How a call ended: the status codes of gRPC and the local reasons that map to them.
+//! gRPC status codes and the status of a finished call.
 
 /// A gRPC status code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -9,26 +9,26 @@ impl Code {
     pub const OK: Self = Self(0);
     /// The call was cancelled.
     pub const CANCELLED: Self = Self(1);
-    /// An error without a better code.
+    /// An error with no more specific code.
     pub const UNKNOWN: Self = Self(2);
-    /// The request is no valid one.
+    /// The request is invalid.
     pub const INVALID_ARGUMENT: Self = Self(3);
     /// A deadline passed.
     pub const DEADLINE_EXCEEDED: Self = Self(4);
-    /// The caller may not do this.
+    /// The caller lacks permission.
     pub const PERMISSION_DENIED: Self = Self(7);
-    /// The peer is out of something.
+    /// A quota or other resource is exhausted.
     pub const RESOURCE_EXHAUSTED: Self = Self(8);
     /// The method does not exist.
     pub const UNIMPLEMENTED: Self = Self(12);
     /// The peer broke the protocol.
     pub const INTERNAL: Self = Self(13);
-    /// The service cannot be reached at present.
+    /// The service is temporarily unavailable.
     pub const UNAVAILABLE: Self = Self(14);
     /// The caller is not authenticated.
     pub const UNAUTHENTICATED: Self = Self(16);
 
-    /// The name as gRPC writes it.
+    /// The code's name as grpc-go prints it.
     #[must_use]
     pub fn name(self) -> &'static str {
         const NAMES: [&str; 17] = [
@@ -57,12 +57,12 @@ impl Code {
     }
 }
 
-/// The end of a call.
+/// The status of a finished call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// The code.
+    /// The status code.
     pub code: Code,
-    /// The text that came with it; empty on success.
+    /// The error message; empty on success.
     pub message: String,
 }
 
@@ -88,7 +88,7 @@ impl Status {
         self.code == Code::OK
     }
 
-    /// Whether the server refuses the token that came with the call, so that a new login may help.
+    /// Whether the server rejected the auth token, so that authenticating again may help.
     #[must_use]
     pub fn refuses_token(&self) -> bool {
         !self.is_ok() && refuses_token(&self.message)
@@ -101,8 +101,7 @@ impl std::fmt::Display for Status {
     }
 }
 
-/// Whether `reason` says that a token is void: it has expired, or users have changed since. The words
-/// are etcd's.
+/// Whether `reason` is one of etcd's errors for a token that has expired or predates a change to users or roles.
 #[must_use]
 pub fn refuses_token(reason: &str) -> bool {
     reason.contains("invalid auth token") || reason.contains("revision of auth store is old")

@@ -1,11 +1,11 @@
-//! The hand-written messages against bytes worked out by hand from the field numbers.
+//! Compares the hand-written protobuf code with byte strings derived from the field numbers.
 
-use super::answers::{self, KeyValue};
 use super::requests::{self, Range, Txn};
+use super::responses::{self, KeyValue};
 use super::{Fields, Value, nested, varint};
 
 #[test]
-fn put_and_range_lie_as_the_protocol_says() {
+fn put_and_range_match_the_wire_format() {
     let mut out = Vec::new();
     requests::put(&mut out, b"k", b"vv", 300);
     assert_eq!(out, [0x0a, 1, b'k', 0x12, 2, b'v', b'v', 0x18, 0xac, 2]);
@@ -46,16 +46,16 @@ fn long_nested_messages_get_long_lengths() {
 }
 
 #[test]
-fn answers_are_read() {
+fn responses_are_parsed() {
     let key_value = [
         0x0a, 1, b'k', 0x10, 4, 0x18, 6, 0x20, 2, 0x2a, 1, b'v', 0x30, 9,
     ];
-    let mut answer = vec![0x0a, 2, 0x18, 8];
-    nested(&mut answer, 2, |out| out.extend_from_slice(&key_value));
-    answer.extend_from_slice(&[0x18, 1, 0x20, 70]);
-    assert_eq!(answers::revision(&answer), 8);
-    assert!(answers::range_more(&answer));
-    assert_eq!(answers::range_count(&answer), 70);
+    let mut response = vec![0x0a, 2, 0x18, 8];
+    nested(&mut response, 2, |out| out.extend_from_slice(&key_value));
+    response.extend_from_slice(&[0x18, 1, 0x20, 70]);
+    assert_eq!(responses::revision(&response), 8);
+    assert!(responses::range_more(&response));
+    assert_eq!(responses::range_count(&response), 70);
     let want = KeyValue {
         key: b"k",
         create_revision: 4,
@@ -64,17 +64,17 @@ fn answers_are_read() {
         value: b"v",
         lease: 9,
     };
-    assert_eq!(answers::range_keys(&answer).collect::<Vec<_>>(), [want]);
+    assert_eq!(responses::range_keys(&response).collect::<Vec<_>>(), [want]);
     let mut txn = vec![0x10, 1];
     nested(&mut txn, 3, |out| {
-        nested(out, 1, |out| out.extend_from_slice(&answer))
+        nested(out, 1, |out| out.extend_from_slice(&response))
     });
-    assert!(answers::txn_succeeded(&txn));
-    assert_eq!(answers::txn_keys(&txn).next(), Some(want));
+    assert!(responses::txn_succeeded(&txn));
+    assert_eq!(responses::txn_keys(&txn).next(), Some(want));
 }
 
 #[test]
-fn numbers_round_trip_and_nonsense_ends_quietly() {
+fn varints_round_trip_and_random_input_does_not_panic() {
     for value in [
         0,
         1,
@@ -93,6 +93,6 @@ fn numbers_round_trip_and_nonsense_ends_quietly() {
     for _ in 0..10_000 {
         let bytes: Vec<u8> = (0..random.usize(0..30)).map(|_| random.u8(..)).collect();
         let _ = Fields(&bytes).count();
-        let _ = answers::watch_events(&bytes).count();
+        let _ = responses::watch_events(&bytes).count();
     }
 }

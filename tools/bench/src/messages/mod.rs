@@ -1,8 +1,11 @@
-//! Protobuf by hand: the generator writes its requests straight into the output buffer and reads
-//! from answers only the fields it needs, so no message is ever built as a structure.
+//! Hand-written protobuf coding. Requests are encoded directly into the output buffer and only the required fields of responses are
+//! read, so no message struct is ever built.
 
-pub mod answers;
 pub mod requests;
+pub mod responses;
+
+#[allow(deprecated)]
+pub use crate::deprecated::answers;
 
 #[cfg(test)]
 mod messages_test;
@@ -67,7 +70,7 @@ pub fn nested(out: &mut Vec<u8>, number: u32, write: impl FnOnce(&mut Vec<u8>)) 
     out.splice(length_at..=length_at, prefix);
 }
 
-/// The value of a field as it lies on the wire.
+/// A field's value in wire format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Value<'a> {
     /// A varint, or a fixed 32- or 64-bit number.
@@ -77,7 +80,7 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// As a signed number; bytes read as 0.
+    /// The value as a signed integer, or 0 for a bytes field.
     #[must_use]
     pub fn number(self) -> i64 {
         match self {
@@ -86,7 +89,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// As bytes; a number reads as none.
+    /// The value as bytes, or an empty slice for a numeric field.
     #[must_use]
     pub fn bytes(self) -> &'a [u8] {
         match self {

@@ -8,15 +8,15 @@ use super::{boolean, bytes, integer, nested};
 pub struct Range<'a> {
     /// First key.
     pub key: &'a [u8],
-    /// End of the interval, exclusive; empty for one key, a zero byte for "all from `key` on".
+    /// Exclusive range end. Empty means a single key, and `\0` means all keys from `key` on.
     pub end: &'a [u8],
-    /// Keys to return at most, 0 for all.
+    /// Maximum number of keys to return; 0 means no limit.
     pub limit: i64,
     /// Revision to read at, 0 for the current one.
     pub revision: i64,
-    /// Answer from the member's own state, without a quorum.
+    /// Read from the member's local state, without a quorum.
     pub serializable: bool,
-    /// Leave the values out.
+    /// Omit the values.
     pub keys_only: bool,
     /// Return only the number of keys.
     pub count_only: bool,
@@ -35,31 +35,31 @@ impl Range<'_> {
     }
 }
 
-/// A put with an optional lease (0 for none).
+/// Appends a put request. A `lease` of 0 means none.
 pub fn put(out: &mut Vec<u8>, key: &[u8], value: &[u8], lease: i64) {
     bytes(out, 1, key);
     bytes(out, 2, value);
     integer(out, 3, lease);
 }
 
-/// Deletion of one key, or of [key, end).
+/// Appends a request to delete one key or the range `[key, end)`.
 pub fn delete(out: &mut Vec<u8>, key: &[u8], end: &[u8]) {
     bytes(out, 1, key);
     bytes(out, 2, end);
 }
 
-/// Compaction at `revision`; `physical` waits until the space is free.
+/// Appends a request to compact at `revision`. With `physical`, the response waits until the old revisions are removed.
 pub fn compact(out: &mut Vec<u8>, revision: i64, physical: bool) {
     integer(out, 1, revision);
     boolean(out, 2, physical);
 }
 
-/// A hash over the history up to `revision`, 0 for the current one.
+/// Appends a HashKV request for `revision`; 0 means the current revision.
 pub fn hash_kv(out: &mut Vec<u8>, revision: i64) {
     integer(out, 1, revision);
 }
 
-/// A transaction, written part by part.
+/// A builder that appends the parts of a transaction request.
 pub struct Txn<'a>(pub &'a mut Vec<u8>);
 
 impl Txn<'_> {
@@ -69,14 +69,14 @@ impl Txn<'_> {
         nested(self.0, 1, |out| {
             integer(out, 2, TARGET_MOD);
             bytes(out, 3, key);
-            // The member of a oneof is written even when it is zero.
+            // A oneof field must be written even if it is zero.
             super::varint(out, 6 << 3);
             super::varint(out, revision as u64);
         });
         self
     }
 
-    /// Puts when the comparisons hold.
+    /// Adds a put to the success branch.
     pub fn then_put(&mut self, key: &[u8], value: &[u8], lease: i64) -> &mut Self {
         nested(self.0, 2, |out| {
             nested(out, 2, |out| put(out, key, value, lease))
@@ -84,19 +84,19 @@ impl Txn<'_> {
         self
     }
 
-    /// Deletes when the comparisons hold.
+    /// Adds a delete to the success branch.
     pub fn then_delete(&mut self, key: &[u8]) -> &mut Self {
         nested(self.0, 2, |out| nested(out, 3, |out| delete(out, key, &[])));
         self
     }
 
-    /// Reads when the comparisons hold.
+    /// Adds a range to the success branch.
     pub fn then_range(&mut self, range: &Range<'_>) -> &mut Self {
         nested(self.0, 2, |out| nested(out, 1, |out| range.write(out)));
         self
     }
 
-    /// Reads when a comparison fails.
+    /// Adds a range to the failure branch.
     pub fn else_range(&mut self, range: &Range<'_>) -> &mut Self {
         nested(self.0, 3, |out| nested(out, 1, |out| range.write(out)));
         self
@@ -113,12 +113,12 @@ pub fn watch_create(out: &mut Vec<u8>, key: &[u8], end: &[u8], start: i64, previ
     });
 }
 
-/// Grants a lease of `ttl` seconds under a number the server chooses.
+/// Grants a lease of `ttl` seconds with a server-assigned ID.
 pub fn lease_grant(out: &mut Vec<u8>, ttl: i64) {
     integer(out, 1, ttl);
 }
 
-/// Names a lease: the request of LeaseRevoke and of LeaseKeepAlive.
+/// Appends a LeaseRevoke or LeaseKeepAlive request, which have the same encoding.
 pub fn lease(out: &mut Vec<u8>, id: i64) {
     integer(out, 1, id);
 }
@@ -147,7 +147,7 @@ pub fn campaign(out: &mut Vec<u8>, name: &[u8], lease: i64, value: &[u8]) {
     bytes(out, 3, value);
 }
 
-/// Gives up the leadership described by the `LeaderKey` message that a campaign answered.
+/// Resigns the leadership identified by the `LeaderKey` from a campaign response.
 pub fn resign(out: &mut Vec<u8>, leader: &[u8]) {
     bytes(out, 1, leader);
 }

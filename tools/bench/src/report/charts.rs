@@ -25,24 +25,24 @@ const COLOURS: [RGBColor; 9] = [
 pub struct Line {
     /// Name in the legend.
     pub name: String,
-    /// Points, by rising x. On a logarithmic axis the line is broken where y is 0: there is nothing.
+    /// Points in ascending x order. On a logarithmic axis, points with y = 0 leave a gap in the line.
     pub points: Vec<(f64, f64)>,
 }
 
 /// How the axes are drawn.
 #[derive(Debug, Clone, Copy)]
 pub struct Axes<'a> {
-    /// Text below.
+    /// Label of the x axis.
     pub x: &'a str,
-    /// Text to the left.
+    /// Label of the y axis.
     pub y: &'a str,
-    /// Logarithmic y.
+    /// Whether the y axis is logarithmic.
     pub log_y: bool,
-    /// Where the vertical lines stand; chosen by the range if empty.
+    /// Positions of the vertical grid lines; chosen automatically if empty.
     pub x_marks: &'a [f64],
-    /// How x values are written.
+    /// Formats x values.
     pub x_text: fn(&f64) -> String,
-    /// How y values are written.
+    /// Formats y values.
     pub y_text: fn(&f64) -> String,
 }
 
@@ -69,7 +69,7 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
         range: x_range.into(),
         marks,
     };
-    // Room above for the legend.
+    // Leave space at the top for the legend.
     let headroom = 0.1 + 0.09 * lines.len() as f64;
     let mut svg = String::new();
     let drawn = {
@@ -96,7 +96,7 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
     }
 }
 
-/// A range whose vertical lines are given.
+/// An axis range with explicit grid line positions.
 struct Marked {
     range: RangedCoordf64,
     marks: Vec<f64>,
@@ -157,7 +157,7 @@ where
         let drawable = |(_, y): &(f64, f64)| !axes.log_y || *y > 0.0;
         let pieces = line.points.split(|point| !drawable(point));
         for (number, piece) in pieces.filter(|piece| !piece.is_empty()).enumerate() {
-            // A point alone is a line too short to be seen.
+            // Draw a single point as a dot, because a line would be invisible.
             let size = if piece.len() == 1 { 2 } else { 0 };
             let series =
                 LineSeries::new(piece.iter().copied(), colour.stroke_width(2)).point_size(size);

@@ -13,7 +13,7 @@ const RATE_BY_ROUND: Axes<'_> = Axes {
     log_y: false,
     x_marks: &[],
     x_text: |round| {
-        // Marks may stand between two rounds.
+        // A tick may fall between two rounds.
         if round.fract() == 0.0 {
             format!("{round:.0}")
         } else {
@@ -41,7 +41,7 @@ pub fn comparison(comparison: &Comparison) -> String {
     body += &figures_table(comparison);
     body += &charts(comparison, a, b);
     let title = format!(
-        "{}: {} rounds in turn",
+        "{}: {} interleaved rounds",
         comparison.workload,
         comparison.rounds.len()
     );

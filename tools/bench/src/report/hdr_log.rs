@@ -13,10 +13,10 @@ use crate::result::RunResult;
 /// Latencies are in nanoseconds; the maximum of each line is written in milliseconds.
 const NANOS_PER_MILLI: f64 = 1e6;
 
-/// The log of a run.
+/// Formats a run's histogram log.
 ///
 /// # Errors
-/// When a histogram cannot be written, which does not happen in memory.
+/// If a histogram cannot be serialized, which is not expected when writing to memory.
 pub fn text(result: &RunResult, collector: &Collector) -> io::Result<String> {
     let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();

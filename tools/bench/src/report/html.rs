@@ -1,4 +1,4 @@
-//! The report as one HTML file that refers to nothing outside itself.
+//! The report as one self-contained HTML file.
 
 use std::fmt::Write;
 
@@ -43,8 +43,8 @@ pub fn campaign(campaign: &Campaign) -> String {
     if let Some(why) = &campaign.ended_early {
         let _ = write!(body, "<p class=bad>Ended early: {}</p>", escape(why));
     }
-    body += "<table><tr><th>wanted/s<th>done/s<th>p50<th>p99<th>p99.9<th>max<th>failed\
-             <th>server CPU a request</tr>";
+    body += "<table><tr><th>target/s<th>achieved/s<th>p50<th>p99<th>p99.9<th>max<th>failed\
+             <th>server CPU per request</tr>";
     let mut runs: Vec<&(f64, RunResult)> = campaign.runs.iter().collect();
     runs.sort_by(|a, b| a.0.total_cmp(&b.0));
     for (rate, result) in &runs {
@@ -80,7 +80,7 @@ pub fn campaign(campaign: &Campaign) -> String {
 }
 
 const LATENCY_OVER_RATE: Axes<'_> = Axes {
-    x: "requests wanted per second",
+    x: "target requests per second",
     y: "latency",
     log_y: true,
     x_marks: &[],
@@ -123,7 +123,7 @@ fn head(result: &RunResult) -> String {
     text
 }
 
-/// The arguments without schemes: a report holds no address a browser would follow.
+/// The arguments with URL schemes removed, so that the report contains no external addresses.
 fn shown_arguments(arguments: &[String]) -> String {
     arguments
         .join(" ")
@@ -211,12 +211,12 @@ fn run_charts(result: &RunResult) -> String {
     text + &lines("Latency by percentile", &PERCENTILES, &curves)
 }
 
-/// Percentiles by their number of nines.
+/// Axes for a percentile chart. The x value is the number of nines.
 pub(super) const PERCENTILES: Axes<'_> = Axes {
     x: "percentile",
     y: "latency",
     log_y: true,
-    // The logarithm of 2 is the median.
+    // The median is at log10(2).
     x_marks: &[std::f64::consts::LOG10_2, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0],
     x_text: |nines| percentile_text(*nines),
     y_text: |us| latency(*us),
@@ -241,7 +241,7 @@ fn percentile_text(nines: f64) -> String {
 }
 
 fn costs(result: &RunResult) -> String {
-    let mut text = "<h2>Cost</h2><table><tr><th>process<th>CPU a request<th>cores<th>RSS\
+    let mut text = "<h2>Cost</h2><table><tr><th>process<th>CPU per request<th>cores<th>RSS\
                     <th>peak RSS<th>written<th>read</tr>"
         .to_owned();
     for server in &result.servers {
@@ -271,13 +271,13 @@ fn costs(result: &RunResult) -> String {
 
 fn remarks(result: &RunResult) -> String {
     let mut text = format!(
-        "<h2>Remarks</h2><ul><li>Longest time without an answer: {}",
+        "<h2>Remarks</h2><ul><li>Longest time without a response: {}",
         escape(&result.longest_silences())
     );
     if let Some((p50, p99)) = result.lateness_us {
         let _ = write!(
             text,
-            "<li>Requests left late by: p50 {}, p99 {}",
+            "<li>Send delay: p50 {}, p99 {}",
             latency(p50),
             latency(p99)
         );
@@ -298,7 +298,7 @@ fn remarks(result: &RunResult) -> String {
     if let Some(flush) = &machine.flush {
         let _ = write!(
             text,
-            "; 4 KiB write and flush: p50 {} growing, {} overwriting",
+            "; 4 KiB write and fsync: p50 {} growing, {} overwriting",
             latency(flush.growing_p50_us),
             latency(flush.overwrite_p50_us)
         );

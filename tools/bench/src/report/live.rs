@@ -1,9 +1,9 @@
-//! The line that shows how a run is going. Where standard error is no terminal, nothing is shown.
+//! The progress line. It is hidden if stderr is not a terminal.
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::clock::{Nanos, SECOND};
-use crate::collector::Glimpse;
+use crate::collector::LiveStats;
 use crate::report::table::latency;
 
 /// The line at the bottom of the terminal.
@@ -13,7 +13,7 @@ pub struct LiveLine {
 }
 
 impl LiveLine {
-    /// A line for `workload`; none when `quiet`.
+    /// Creates a progress line for `workload`, hidden if `quiet` is set.
     #[must_use]
     pub fn new(workload: &str, quiet: bool) -> Self {
         let target = if quiet {
@@ -31,8 +31,8 @@ impl LiveLine {
         }
     }
 
-    /// Shows the last second.
-    pub fn show(&mut self, seen: &Glimpse, since: Nanos) {
+    /// Displays the statistics of the last second.
+    pub fn show(&mut self, seen: &LiveStats, since: Nanos) {
         let failed = match seen.failed {
             0 => String::new(),
             failed => format!("   {failed} failed"),

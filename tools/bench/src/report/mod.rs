@@ -1,4 +1,4 @@
-//! What the user sees: the live line, the table, and the files.
+//! Output: the progress line, text tables and report files.
 
 pub mod charts;
 pub mod compare_html;

@@ -1,7 +1,6 @@
-//! Figures and ratios as text: as many digits as they are worth, thousands apart.
+//! Formats numbers with a few significant digits and thousands separators.
 
-/// A figure or a ratio with two or three digits, or as many as it has before the point: 0.00011, 0.034, 0.12, 7.69,
-/// 64.5, 27,421.
+/// Formats a value with two or three significant digits, or its whole integer part: 0.00011, 0.034, 0.12, 7.69, 64.5, 27,421.
 #[must_use]
 pub fn number(value: f64) -> String {
     match value.abs() {
@@ -16,13 +15,13 @@ pub fn number(value: f64) -> String {
     }
 }
 
-/// The least and the greatest of some figures.
+/// Formats a minimum and maximum as a range.
 #[must_use]
 pub fn spread(least: f64, greatest: f64) -> String {
     format!("{} to {}", number(least), number(greatest))
 }
 
-/// Without decimals, a comma before each three digits.
+/// Formats a value as an integer with thousands separators.
 fn grouped(value: f64) -> String {
     let digits = format!("{:.0}", value.abs());
     let mut text = String::from(if value < 0.0 { "-" } else { "" });
@@ -40,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_have_the_digits_they_are_worth() {
+    fn numbers_are_rounded_to_significant_digits() {
         let cases = [
             (0.0, "0.00"),
             (0.000_112_4, "0.00011"),

@@ -3,7 +3,11 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
-/// Writes a line to standard output. A closed pipe ends no run: the files are still written.
+#[allow(deprecated)]
+pub use crate::deprecated::complain;
+
+/// Writes a line to standard output. Errors are ignored, so that a closed pipe does not prevent the result files from being
+/// written.
 pub fn line(text: impl Display) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{text}");
@@ -11,6 +15,6 @@ pub fn line(text: impl Display) {
 }
 
 /// Writes a line to standard error.
-pub fn complain(text: impl Display) {
+pub fn error_line(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{text}");
 }

@@ -1,4 +1,4 @@
-//! Results as tables of text.
+//! Formats results as text tables.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use comfy_table::{CellAlignment, Table};
 
 use crate::result::{Campaign, RunResult};
 
-/// A latency of `micros` microseconds in a unit that reads well.
+/// Formats a latency given in microseconds, in a suitable unit.
 #[must_use]
 pub fn latency(micros: f64) -> String {
     match micros {
@@ -19,7 +19,7 @@ pub fn latency(micros: f64) -> String {
     }
 }
 
-/// CPU per request; a dash where it is not known.
+/// Formats CPU time per request, or a dash if it is unknown.
 #[must_use]
 pub fn cost(micros: f64) -> String {
     if micros > 0.0 {
@@ -29,7 +29,7 @@ pub fn cost(micros: f64) -> String {
     }
 }
 
-/// Processors kept busy, on average; a dash where nothing was measured.
+/// Formats the average number of busy cores, or a dash if nothing was measured.
 #[must_use]
 pub fn cores(cpu_seconds: f64, seconds: f64) -> String {
     if seconds > 0.0 {
@@ -39,7 +39,7 @@ pub fn cores(cpu_seconds: f64, seconds: f64) -> String {
     }
 }
 
-/// `bytes` in a unit that reads well.
+/// Formats a byte count in a suitable unit.
 #[must_use]
 pub fn size(bytes: u64) -> String {
     let bytes = bytes as f64;
@@ -51,7 +51,7 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
-/// A table whose first column is text and whose others are figures.
+/// A table with one text column followed by right-aligned numeric columns.
 #[must_use]
 pub fn figures(header: &[&str]) -> Table {
     let mut table = Table::new();
@@ -114,12 +114,12 @@ pub fn run(result: &RunResult) -> String {
     push(table.to_string());
     costs(result, &mut push);
     push(format!(
-        "longest time without an answer: {}",
+        "longest time without a response: {}",
         result.longest_silences()
     ));
     if let Some((p50, p99)) = result.lateness_us {
         push(format!(
-            "requests left late by: p50 {}, p99 {}",
+            "send delay: p50 {}, p99 {}",
             latency(p50),
             latency(p99)
         ));
@@ -141,7 +141,7 @@ pub fn run(result: &RunResult) -> String {
 fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
     for server in &result.servers {
         push(format!(
-            "server {} ({}{}): {} CPU a request, {} cores, RSS {} (peak {}), wrote {}",
+            "server {} ({}{}): {} CPU per request, {} cores, RSS {} (peak {}), wrote {}",
             server.command,
             server.pid,
             if server.ended { ", ended" } else { "" },
@@ -154,7 +154,7 @@ fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
     }
     let generator = &result.generator;
     push(format!(
-        "generator: {} CPU a request, {} cores; busiest thread {:.0} % on a CPU, {:.0} % \
+        "generator: {} CPU per request, {} cores; busiest thread {:.0} % on a CPU, {:.0} % \
          waiting for one",
         cost(generator.cpu_us_per_request),
         cores(generator.cpu_seconds, result.seconds),
@@ -166,10 +166,13 @@ fn costs(result: &RunResult, push: &mut impl FnMut(String)) {
     }
 }
 
-/// A line for one step of several.
+/// A summary line for one step of a stepped rate or search.
 #[must_use]
 pub fn step(rate: f64, result: &RunResult) -> String {
-    let mut line = format!("{rate:>9.0}/s wanted, {:>9.0}/s done", result.total_rate());
+    let mut line = format!(
+        "{rate:>9.0}/s target, {:>9.0}/s achieved",
+        result.total_rate()
+    );
     for operation in result
         .operations
         .iter()
@@ -186,17 +189,17 @@ pub fn step(rate: f64, result: &RunResult) -> String {
         );
     }
     if let Some(cpu) = result.server_cpu_us() {
-        let _ = write!(line, "; server {cpu:.1} us CPU a request");
+        let _ = write!(line, "; server {cpu:.1} us CPU per request");
     }
     line
 }
 
-/// What several runs show together.
+/// The summary table of a stepped rate or search.
 #[must_use]
 pub fn campaign(campaign: &Campaign) -> String {
     let mut table = figures(&[
-        "wanted/s",
-        "done/s",
+        "target/s",
+        "achieved/s",
         "p50",
         "p99",
         "p99.9",

@@ -1,7 +1,7 @@
 //! Lock and election contention: clients that compete for a few names.
 
 use crate::http2::Status;
-use crate::messages::{answers, requests};
+use crate::messages::{requests, responses};
 use crate::method::Method;
 use crate::session::{Caller, Next, Session};
 
@@ -19,9 +19,9 @@ enum Stage {
     /// No lease yet.
     #[default]
     Granting,
-    /// The acquisition is under way.
+    /// A lock or campaign request is in flight.
     Acquiring,
-    /// The release is under way.
+    /// An unlock or resign request is in flight.
     Releasing,
 }
 
@@ -33,30 +33,30 @@ struct Client {
     owned: Vec<u8>,
 }
 
-/// The competing clients of one worker. Each acquisition (to the answer) and each release is an
-/// operation; the lease is granted once per client, as an operation of its own.
+/// The competing clients of one worker. Each acquisition and each release is measured as an operation, as is the one lease grant
+/// per client.
 pub struct ContentionSession {
     contest: Contest,
     names: Vec<Vec<u8>>,
     ttl: i64,
     clients: Vec<Client>,
-    /// All leases ever granted: what a client held when its call failed may still stand in the way.
+    /// Every lease granted so far. A client whose request failed may still hold a lock under its old lease.
     granted: Vec<i64>,
 }
 
 impl ContentionSession {
-    /// Operations of this session in the run's results, in order.
+    /// Operation index of the lease grant.
     pub const GRANT: usize = 0;
-    /// Acquisition.
+    /// Operation index of the acquisition.
     pub const ACQUIRE: usize = 1;
-    /// Release.
+    /// Operation index of the release.
     pub const RELEASE: usize = 2;
 
     /// `clients` clients that compete for `names` (client `c` for name `c % names`), with leases of
     /// `ttl` seconds.
     #[must_use]
     pub fn new(contest: Contest, names: Vec<Vec<u8>>, ttl: i64, clients: usize) -> Self {
-        assert!(!names.is_empty(), "there is something to compete for");
+        assert!(!names.is_empty(), "at least one name is required");
         Self {
             contest,
             names,
@@ -103,11 +103,11 @@ impl Session for ContentionSession {
         let state = &mut self.clients[client as usize];
         match state.stage {
             Stage::Granting => {
-                state.lease = answers::lease(payload).0;
+                state.lease = responses::lease(payload).0;
                 self.granted.push(state.lease);
             }
             // Field 2 is the lock's key, or the election's LeaderKey message.
-            Stage::Acquiring => state.owned = answers::bytes_of(payload, 2).to_vec(),
+            Stage::Acquiring => state.owned = responses::bytes_of(payload, 2).to_vec(),
             Stage::Releasing => state.owned.clear(),
         }
     }
@@ -131,7 +131,7 @@ impl Session for ContentionSession {
     }
 
     fn reset(&mut self, client: u32) {
-        // The lease may be gone with what failed; it is granted anew.
+        // The lease may have been lost in the failure, so the client requests a new one.
         self.clients[client as usize] = Client::default();
     }
 }

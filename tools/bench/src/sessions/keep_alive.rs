@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use crate::http2::Status;
 use crate::links::LinkId;
-use crate::messages::{answers, requests};
+use crate::messages::{requests, responses};
 use crate::method::Method;
 use crate::session::{Caller, Next, Session};
 
@@ -18,9 +18,9 @@ pub struct KeepAliveSession {
 }
 
 impl KeepAliveSession {
-    /// The grant, made once per client.
+    /// Operation index of the lease grant, made once per client.
     pub const GRANT: usize = 0;
-    /// The renewal.
+    /// Operation index of the renewal.
     pub const KEEP_ALIVE: usize = 1;
 
     /// `clients` clients on `links` connections, with leases of `ttl` seconds.
@@ -53,7 +53,7 @@ impl Session for KeepAliveSession {
     }
 
     fn message(&mut self, client: u32, payload: &[u8]) {
-        let lease = answers::lease(payload).0;
+        let lease = responses::lease(payload).0;
         self.leases[client as usize] = lease;
         self.clients_of.insert(lease, client);
     }
@@ -67,7 +67,7 @@ impl Session for KeepAliveSession {
     }
 
     fn streamed(&mut self, _link: LinkId, payload: &[u8]) -> Option<u32> {
-        let (lease, ttl) = answers::lease(payload);
+        let (lease, ttl) = responses::lease(payload);
         let client = *self.clients_of.get(&lease)?;
         if ttl <= 0 {
             self.expired += 1;

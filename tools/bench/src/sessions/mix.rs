@@ -8,7 +8,7 @@ use crate::clock;
 use crate::http2::Status;
 use crate::keys::{KeySpace, Order};
 use crate::messages::requests::{self, Range, Txn};
-use crate::messages::{self, answers};
+use crate::messages::{self, responses};
 use crate::method::Method;
 use crate::session::{Caller, Next, Session};
 use crate::sizes::Values;
@@ -22,14 +22,14 @@ pub enum Action {
     Insert,
     /// Reads a chosen key.
     Get,
-    /// Reads a fixed interval.
+    /// Reads a fixed range.
     Range {
         /// First key.
         key: Vec<u8>,
-        /// End, as in a range request.
+        /// Range end.
         end: Vec<u8>,
     },
-    /// Reads keys from a chosen one on.
+    /// Reads a range that starts at a chosen key.
     Scan,
     /// Reads the whole key space page by page, each page one operation.
     Pages {
@@ -49,25 +49,25 @@ pub enum Action {
     CompareAndSwap,
     /// Reads a key, then puts it.
     ReadModifyWrite,
-    /// Grants a lease; with `attach`, then puts a key under it, stamped with the time of expiry.
+    /// Grants a lease. With `attach`, it then puts a key with that lease, whose value starts with the expiry time.
     LeaseGrant {
-        /// Seconds.
+        /// TTL in seconds.
         ttl: i64,
         /// Put a key under the lease.
         attach: bool,
     },
 }
 
-/// How an operation reads.
+/// Options for an operation's reads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReadOptions {
-    /// Answer without a quorum.
+    /// Read without a quorum.
     pub serializable: bool,
-    /// Keys at most, 0 for all.
+    /// Maximum number of keys; 0 means no limit.
     pub limit: i64,
-    /// Leave values out.
+    /// Omit the values.
     pub keys_only: bool,
-    /// Count only.
+    /// Return only the count.
     pub count_only: bool,
     /// Read at this revision, 0 for the current one.
     pub revision: i64,
@@ -76,37 +76,37 @@ pub struct ReadOptions {
 /// One operation of a mix.
 #[derive(Debug, Clone)]
 pub struct Entry {
-    /// Number of the operation in the run's results.
+    /// Index of the operation in the run's results.
     pub operation: usize,
-    /// How often, relative to the others.
+    /// Relative frequency.
     pub weight: f64,
-    /// What it does.
+    /// The kind of request.
     pub action: Action,
-    /// How it reads.
+    /// Options for reads.
     pub read: ReadOptions,
-    /// The keys.
+    /// The key space.
     pub keys: Arc<KeySpace>,
     /// How a key is chosen.
     pub order: Order,
     /// The values it writes.
     pub values: Arc<Values>,
-    /// Begin each value with the time of sending, for watchers to measure from.
+    /// Start each value with the send time, from which watchers measure latency.
     pub stamped: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Client {
     entry: usize,
-    /// Calls of the operation that have been answered.
+    /// Number of the operation's calls that have completed.
     step: u8,
     /// The chosen key.
     index: u64,
     /// Modification revision read, or the revision pages are pinned to.
     revision: i64,
     lease: i64,
-    /// Time to live that the server granted, which may be more than was asked for.
+    /// The granted TTL, which may exceed the requested one.
     ttl: i64,
-    /// Where the next page starts; empty at the beginning of a round.
+    /// First key of the next page; empty at the start of a pass.
     cursor: Vec<u8>,
     found: bool,
     succeeded: bool,
@@ -343,32 +343,32 @@ impl Session for MixSession {
         let state = &mut self.clients[client as usize];
         match self.entries[state.entry].action {
             Action::Get | Action::ReadModifyWrite | Action::CompareAndSwap if state.step == 0 => {
-                let found = answers::range_keys(payload).next();
+                let found = responses::range_keys(payload).next();
                 state.found = found.is_some();
                 state.revision = found.map_or(0, |found| found.mod_revision);
             }
-            Action::Delete => state.found = answers::number_of(payload, 2) > 0,
-            Action::CompareAndSwap => state.succeeded = answers::txn_succeeded(payload),
+            Action::Delete => state.found = responses::number_of(payload, 2) > 0,
+            Action::CompareAndSwap => state.succeeded = responses::txn_succeeded(payload),
             Action::Range { .. } | Action::Scan => {
-                self.keys_read += answers::range_keys(payload).count() as u64;
+                self.keys_read += responses::range_keys(payload).count() as u64;
             }
             Action::Pages { .. } => {
                 let mut last: &[u8] = &[];
-                for found in answers::range_keys(payload) {
+                for found in responses::range_keys(payload) {
                     self.keys_read += 1;
                     last = found.key;
                 }
                 if state.cursor.is_empty() {
-                    state.revision = answers::revision(payload);
+                    state.revision = responses::revision(payload);
                 }
                 state.cursor.clear();
-                if answers::range_more(payload) && !last.is_empty() {
+                if responses::range_more(payload) && !last.is_empty() {
                     state.cursor.extend_from_slice(last);
                     state.cursor.push(0);
                 }
             }
             Action::LeaseGrant { .. } if state.step == 0 => {
-                (state.lease, state.ttl) = answers::lease(payload);
+                (state.lease, state.ttl) = responses::lease(payload);
             }
             _ => {}
         }

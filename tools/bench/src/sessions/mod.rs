@@ -1,4 +1,4 @@
-//! What the logical clients of each workload do.
+//! The client behaviour of each workload.
 
 pub mod contention;
 pub mod keep_alive;

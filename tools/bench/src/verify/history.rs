@@ -1,4 +1,4 @@
-//! The recorded history.
+//! The history of operations and watch events that `verify` records and checks.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::clock::Nanos;
 
-/// What a client asked for.
+/// A client's request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum Call {
     /// Put `value`, which no other operation of the history writes.
@@ -16,7 +16,7 @@ pub enum Call {
     },
     /// Read the key.
     Get {
-        /// Without a quorum.
+        /// Whether the read is serializable instead of linearizable.
         serializable: bool,
     },
     /// Delete the key.
@@ -33,20 +33,20 @@ pub enum Call {
     },
 }
 
-/// A key as a read found it.
+/// A key-value returned by a read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Found {
-    /// Value.
+    /// The value.
     pub value: String,
     /// Revision of the last put.
     pub mod_revision: i64,
     /// Revision of the first put since the last deletion.
     pub create_revision: i64,
-    /// Puts since the last deletion.
+    /// Number of puts since the last deletion.
     pub version: i64,
 }
 
-/// What the server answered.
+/// The server's response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Answer {
     /// `header.revision`.
@@ -60,26 +60,26 @@ pub struct Answer {
 /// One operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Operation {
-    /// Number in the history.
+    /// Index in the history.
     pub id: usize,
-    /// Who.
+    /// Index of the client that sent it.
     pub client: usize,
-    /// Through which endpoint.
+    /// The endpoint that it was sent to.
     pub endpoint: String,
-    /// On which key.
+    /// The key that it accesses.
     pub key: String,
-    /// What.
+    /// The request.
     pub call: Call,
     /// When it was sent.
     pub invoked: Nanos,
-    /// When it was answered; `None` when it never was.
+    /// When the response arrived; `None` if it never did.
     pub returned: Option<Nanos>,
-    /// The answer; `None` when the outcome is unknown.
+    /// The response; `None` if the outcome is unknown.
     pub answer: Option<Answer>,
 }
 
 impl Operation {
-    /// Whether the operation is a write, or a conditional one.
+    /// Whether the operation is a write or a conditional write.
     #[must_use]
     pub fn may_write(&self) -> bool {
         !matches!(self.call, Call::Get { .. })
@@ -168,24 +168,24 @@ pub struct Change {
     pub value: Option<String>,
 }
 
-/// Everything recorded.
+/// All recorded operations and events.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct History {
-    /// The operations, by number.
+    /// The operations, by index.
     pub operations: Vec<Operation>,
-    /// What the watcher saw, in the order it came.
+    /// The watch events, in order of arrival.
     pub changes: Vec<Change>,
-    /// Whether the watcher saw all there was up to the last revision.
+    /// Whether the watcher caught up with the last acknowledged write.
     pub watch_complete: bool,
 }
 
-/// Something a correct server could not have done.
+/// A behaviour that a correct server cannot exhibit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// The rule that is broken.
+    /// The rule that was violated.
     pub rule: &'static str,
-    /// The operation that shows it.
+    /// Index of the violating operation.
     pub operation: Option<usize>,
-    /// What happened, with the operations named.
+    /// A description that lists the operations involved.
     pub text: String,
 }

@@ -1,20 +1,19 @@
-//! Checks linearizability of each key's history without believing any revision.
+//! Checks the linearizability of each key's history without relying on revisions.
 //!
-//! The method is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) with the
-//! memory of visited states of Lowe ("Testing for linearizability", 2017): try every operation that
-//! may come next, that is, whose call precedes every pending return, and never try the same set of
-//! operations with the same resulting value twice. Operations whose outcome is unknown may take
-//! effect at any time after their call, or never.
+//! The algorithm is that of Wing and Gong ("Testing and verifying concurrent objects", 1993) with Lowe's memoization of visited
+//! states ("Testing for linearizability", 2017). It tries every operation whose invocation precedes all pending returns, and never
+//! revisits the same set of operations with the same resulting value. An operation with an unknown outcome may take effect at any
+//! time after its invocation, or never.
 
 use std::collections::{BTreeMap, HashSet};
 
 use super::history::{Call, History, Operation, Violation};
 use crate::clock::Nanos;
 
-/// States visited per key at most; beyond it the key is reported as undecided.
-const STATES: usize = 20_000_000;
+/// Maximum number of states visited per key. Beyond it, the key is reported as undecided.
+const MAX_STATES: usize = 20_000_000;
 
-/// Checks every key of `history`. The second part names keys that could not be decided.
+/// Checks every key of `history`. Returns the violations and the undecided keys.
 #[must_use]
 pub fn check(history: &History) -> (Vec<Violation>, Vec<String>) {
     let mut keys: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
@@ -23,7 +22,7 @@ pub fn check(history: &History) -> (Vec<Violation>, Vec<String>) {
         .iter()
         .filter(|operation| operation.is_linearizable())
     {
-        // A read without an answer says nothing.
+        // A read without a response constrains nothing.
         if operation.answer.is_some() || operation.may_write() {
             keys.entry(&operation.key).or_default().push(operation);
         }
@@ -51,19 +50,18 @@ pub fn check(history: &History) -> (Vec<Violation>, Vec<String>) {
 enum Verdict<'a> {
     Linearizable,
     Undecided,
-    /// The first operation that could not be placed where the search got furthest, and the value
-    /// the key had there.
+    /// The first operation that could not be linearized at the deepest point of the search, and the key's value at that point.
     Stuck {
         operation: &'a Operation,
         value: Option<&'a str>,
     },
 }
 
-/// A step of the search: the operation placed, and what to restore when it is taken back.
+/// One step of the search: the linearized operation, and the state to restore when backtracking.
 struct Placed<'a> {
     operation: usize,
     value_before: Option<&'a str>,
-    /// Where to go on among the candidates of the position before.
+    /// The candidate to try next after backtracking.
     next_candidate: usize,
 }
 
@@ -72,7 +70,7 @@ struct Search<'a> {
     /// Operations of unknown outcome.
     unknown: Vec<usize>,
     placed: Vec<bool>,
-    /// Every answered operation below this one is placed.
+    /// Every completed operation below this index has been linearized.
     low: usize,
     unplaced_answered: usize,
     value: Option<&'a str>,
@@ -110,11 +108,11 @@ impl<'a> Search<'a> {
             if let Some((number, operation, value)) = self.next_step(candidate) {
                 let value_before = self.value;
                 self.place(operation, value);
-                if self.visited.len() > STATES {
+                if self.visited.len() > MAX_STATES {
                     return Verdict::Undecided;
                 }
                 if self.visited.insert(self.state()) {
-                    self.note_progress(path.len() + 1);
+                    self.record_progress(path.len() + 1);
                     path.push(Placed {
                         operation,
                         value_before,
@@ -122,25 +120,25 @@ impl<'a> Search<'a> {
                     });
                     candidate = 0;
                 } else {
-                    self.take_back(operation, value_before);
+                    self.backtrack(operation, value_before);
                     candidate = number + 1;
                 }
                 continue;
             }
             if path.is_empty() {
-                self.note_progress(0);
+                self.record_progress(0);
             }
             let Some(last) = path.pop() else {
                 return self.stuck();
             };
-            self.take_back(last.operation, last.value_before);
+            self.backtrack(last.operation, last.value_before);
             candidate = last.next_candidate;
         }
     }
 
-    /// The next candidate, from number `from` on, that may come now and is answered rightly: its
-    /// number, the operation, and the value it leaves. Answered operations are numbered first, then
-    /// those of unknown outcome, which are best left to the end.
+    /// Finds the next candidate, starting at number `from`, that may be linearized now and is consistent with its response. Returns
+    /// the candidate's number, the operation and the resulting value. Completed operations are numbered before those with an
+    /// unknown outcome, which are best tried last.
     fn next_step(&self, from: usize) -> Option<(usize, usize, Option<&'a str>)> {
         let horizon = self.horizon();
         let count = self.operations.len();
@@ -174,7 +172,7 @@ impl<'a> Search<'a> {
         None
     }
 
-    /// The earliest return among unplaced operations: nothing called later may come before it.
+    /// The earliest return time among the remaining operations. No operation invoked after it can be linearized next.
     fn horizon(&self) -> Nanos {
         let first = self.first_unplaced();
         first
@@ -182,8 +180,8 @@ impl<'a> Search<'a> {
             .unwrap_or(Nanos::MAX)
     }
 
-    /// Among the unplaced answered operations, the one that returned first. It is not looked for
-    /// beyond the operations that were called before that: a history may be long.
+    /// The remaining completed operation that returned first. The scan stops at operations invoked after that return, because a
+    /// history can be long.
     fn first_unplaced(&self) -> Option<usize> {
         let mut first: Option<(usize, Nanos)> = None;
         for (index, operation) in self.operations.iter().enumerate().skip(self.low) {
@@ -208,7 +206,7 @@ impl<'a> Search<'a> {
         self.advance_low();
     }
 
-    fn take_back(&mut self, operation: usize, value: Option<&'a str>) {
+    fn backtrack(&mut self, operation: usize, value: Option<&'a str>) {
         self.placed[operation] = false;
         self.unplaced_answered += usize::from(self.operations[operation].answer.is_some());
         self.value = value;
@@ -223,7 +221,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The set of placed operations in a short form, and the value.
+    /// A compact form of the set of linearized operations, plus the current value.
     fn state(&self) -> (usize, Vec<u32>, Option<&'a str>) {
         let mut apart: Vec<u32> = Vec::new();
         apart.extend(
@@ -244,7 +242,7 @@ impl<'a> Search<'a> {
         (self.low, apart, self.value)
     }
 
-    /// No operation called after this can have been placed.
+    /// No operation invoked after this time can have been linearized yet.
     fn horizon_hint(&self) -> Nanos {
         let first = self.operations.get(self.low);
         first
@@ -252,7 +250,7 @@ impl<'a> Search<'a> {
             .unwrap_or(Nanos::MAX)
     }
 
-    fn note_progress(&mut self, depth: usize) {
+    fn record_progress(&mut self, depth: usize) {
         if depth >= self.furthest.0 {
             let first_unplaced = self.first_unplaced();
             self.furthest = (depth, first_unplaced.map(|index| (index, self.value)));
@@ -270,8 +268,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The value after `operation` on a key with `value`, or `None` if it could not be answered so.
-/// For an unknown outcome, the effect it would have had.
+/// The key's value after applying `operation` to `value`, or `None` if that contradicts the response. An operation with an unknown
+/// outcome is assumed to take effect.
 #[allow(clippy::option_option)]
 fn outcome<'a>(operation: &'a Operation, value: Option<&'a str>) -> Option<Option<&'a str>> {
     let found = |answer: &'a super::history::Answer| {

@@ -1,4 +1,4 @@
-//! The search for an order, on histories small enough to judge by eye, and against brute force.
+//! Tests the linearizability checker on small hand-written histories and against a brute-force search.
 
 use super::history::{Answer, Call, Found, History, Operation};
 use super::linear::check;
@@ -109,7 +109,7 @@ fn overlapping_operations_may_come_in_any_order() {
 }
 
 #[test]
-fn a_read_does_not_go_back() {
+fn a_stale_read_is_a_violation() {
     let history = vec![
         put(0, "a", 0, Some(10)),
         put(1, "b", 20, Some(30)),
@@ -145,7 +145,10 @@ fn unknown_outcomes_may_happen_late_or_never() {
         get(2, Some("b"), 30, 40),
         get(3, None, 50, 60),
     ];
-    assert!(culprit(history).is_some(), "what was seen cannot vanish");
+    assert!(
+        culprit(history).is_some(),
+        "an observed write cannot disappear"
+    );
 }
 
 #[test]
@@ -159,7 +162,7 @@ fn two_swaps_of_one_value_cannot_both_succeed() {
     };
     assert!(culprit(history(true)).is_some());
     let mut right = history(false);
-    // The one that failed read what the other wrote.
+    // The failed swap read the value that the other one wrote.
     if let Some(answer) = &mut right[2].answer {
         answer.found = Some(Found {
             value: "b".into(),
@@ -171,7 +174,7 @@ fn two_swaps_of_one_value_cannot_both_succeed() {
     assert_eq!(culprit(right), None);
 }
 
-/// Whether some order of the operations explains the history, by trying them all.
+/// Whether any order of the operations explains the history, determined by trying all of them.
 fn brute_force(operations: &[Operation], placed: &mut Vec<usize>, value: Option<&str>) -> bool {
     let left: Vec<usize> = (0..operations.len())
         .filter(|index| !placed.contains(index))
@@ -245,7 +248,7 @@ fn the_search_agrees_with_brute_force() {
     );
 }
 
-/// The search must look at what is near, not at the rest of the history, or this takes hours.
+/// Each search step must examine only nearby operations. Otherwise this test takes hours.
 #[test]
 fn a_long_history_is_decided() {
     let operations = (0..400_000usize).map(|id| {

@@ -1,10 +1,9 @@
-//! `verify`: concurrent clients write and read a few keys, their history is recorded, and two
-//! checkers look for an operation that a correct server could not have answered so.
+//! The `verify` command: concurrent clients read and write a few keys, and two checkers search the recorded history for a response
+//! that a correct server could not have returned.
 //!
-//! [`revisions`] takes the server's revisions at their word: they must order all writes as real time
-//! does, every read must show exactly the state of the revision it was answered at, and a watcher
-//! must have seen every write. [`linear`] believes no revision: it searches, key by key, for an
-//! order of the operations that explains every value read.
+//! [`revisions`] trusts the server's revisions. They must order all writes consistently with real time, every read must return
+//! exactly the state at its revision, and a watcher must see every write. [`linear`] ignores revisions and searches, per key, for
+//! an order of the operations that explains every value read.
 
 pub mod history;
 pub mod linear;

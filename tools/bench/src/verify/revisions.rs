@@ -1,13 +1,13 @@
-//! Checks a history against the revisions the server gave.
+//! Checks a history against the revisions in the server's responses.
 
 use std::collections::{BTreeMap, HashMap};
 
 use super::history::{Call, History, Operation, Violation};
 
-/// Violations reported at most: one cause makes many.
-const REPORTED: usize = 20;
+/// Maximum number of violations reported, because one bug usually causes many.
+const MAX_REPORTED: usize = 20;
 
-/// A write to a key: its revision, value (`None`: deletion), and the operation if it is known.
+/// A write to a key: its value (`None` for a deletion) and, if known, the operation that made it.
 #[derive(Debug, Clone)]
 struct Write<'a> {
     value: Option<String>,
@@ -17,7 +17,7 @@ struct Write<'a> {
 /// Per key, its writes by revision.
 type Writes<'a> = BTreeMap<&'a str, BTreeMap<i64, Write<'a>>>;
 
-/// Checks `history`; an empty answer means it is correct as far as revisions tell.
+/// Checks `history`. An empty result means that it is consistent with its revisions.
 #[must_use]
 pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
@@ -29,11 +29,11 @@ pub fn check(history: &History) -> Vec<Violation> {
     for operation in &history.operations {
         reads_its_revision(operation, &writes, history.watch_complete, &mut violations);
     }
-    violations.truncate(REPORTED);
+    violations.truncate(MAX_REPORTED);
     violations
 }
 
-/// Acknowledged operations, with their answers' revisions.
+/// Acknowledged operations, with the revisions of their responses.
 fn answered(history: &History) -> impl Iterator<Item = (&Operation, i64)> {
     history.operations.iter().filter_map(|operation| {
         operation
@@ -56,15 +56,13 @@ fn one_revision_per_write(history: &History, violations: &mut Vec<Violation>) {
             violations.push(Violation {
                 rule: "each write has its own revision",
                 operation: Some(operation.id),
-                text: format!(
-                    "two writes were answered with revision {revision}:\n  {other}\n  {operation}"
-                ),
+                text: format!("two writes returned revision {revision}:\n  {other}\n  {operation}"),
             });
         }
     }
 }
 
-/// What was answered before an operation was sent must not be ordered after it.
+/// An operation that completed before another was sent must not be ordered after it.
 fn real_time(history: &History, violations: &mut Vec<Violation>) {
     let mut by_return: Vec<(&Operation, i64)> = answered(history).collect();
     by_return.sort_by_key(|(operation, _)| operation.returned);
@@ -88,15 +86,15 @@ fn real_time(history: &History, violations: &mut Vec<Violation>) {
         let wrote = operation.answer.as_ref().is_some_and(|answer| answer.wrote);
         if revision < seen || (wrote && revision == seen) {
             let rule = if wrote {
-                "a write is ordered after what was answered before it was sent"
+                "a write is ordered after every operation that completed before it was sent"
             } else {
-                "a linearizable read is not older than what was answered before it was sent"
+                "a linearizable read is not older than any operation that completed before it"
             };
             violations.push(Violation {
                 rule,
                 operation: Some(operation.id),
                 text: format!(
-                    "revision {revision} was answered although revision {seen} had been seen:\n  \
+                    "revision {revision} was returned although revision {seen} had been seen:\n  \
                      earlier: {earlier}\n  later:   {operation}"
                 ),
             });
@@ -104,7 +102,7 @@ fn real_time(history: &History, violations: &mut Vec<Violation>) {
     }
 }
 
-/// A client that stays with one endpoint never goes back in time, even with serializable reads.
+/// The revisions that a client sees on one endpoint never decrease, even with serializable reads.
 fn per_client(history: &History, violations: &mut Vec<Violation>) {
     let mut newest: HashMap<(usize, &str), (&Operation, i64)> = HashMap::new();
     for (operation, revision) in answered(history) {
@@ -113,7 +111,7 @@ fn per_client(history: &History, violations: &mut Vec<Violation>) {
             .or_insert((operation, revision));
         if revision < slot.1 {
             violations.push(Violation {
-                rule: "a client does not go back in time on one endpoint",
+                rule: "a client's revisions never decrease on one endpoint",
                 operation: Some(operation.id),
                 text: format!("  earlier: {}\n  later:   {operation}", slot.0),
             });
@@ -123,7 +121,7 @@ fn per_client(history: &History, violations: &mut Vec<Violation>) {
     }
 }
 
-/// The watcher saw every acknowledged write, as it was written, and nothing else, in order.
+/// Watch events arrive in revision order and include every acknowledged write, unchanged.
 fn watched(history: &History, violations: &mut Vec<Violation>) {
     let mut last = 0;
     for change in &history.changes {
@@ -170,7 +168,7 @@ fn watched(history: &History, violations: &mut Vec<Violation>) {
     }
 }
 
-/// All writes that are known, from answers and from the watcher.
+/// All known writes, from responses and from watch events.
 fn writes(history: &History) -> Writes<'_> {
     let mut writes = Writes::new();
     for change in &history.changes {
@@ -196,7 +194,7 @@ fn writes(history: &History) -> Writes<'_> {
     writes
 }
 
-/// What a read found is exactly the key's state at the revision it was answered at.
+/// A read returns exactly the key's state at the revision of its response.
 fn reads_its_revision(
     operation: &Operation,
     writes: &Writes<'_>,
@@ -214,7 +212,7 @@ fn reads_its_revision(
     let none = BTreeMap::new();
     let of_key = writes.get(operation.key.as_str()).unwrap_or(&none);
     let latest = of_key.range(..=answer.revision).next_back();
-    let mut complain = |rule, text: String| {
+    let mut report = |rule, text: String| {
         let text = format!("{text}\n  read: {operation}");
         violations.push(Violation {
             rule,
@@ -227,14 +225,14 @@ fn reads_its_revision(
         None => String::new(),
     };
     match (&answer.found, latest) {
-        (Some(found), _) if found.mod_revision > answer.revision => complain(
-            "a read does not show what is newer than its revision",
+        (Some(found), _) if found.mod_revision > answer.revision => report(
+            "a read returns nothing newer than its revision",
             format!(
-                "found revision {}, answered at {}",
+                "found revision {} in a response at revision {}",
                 found.mod_revision, answer.revision
             ),
         ),
-        (Some(found), Some((revision, write))) if found.mod_revision < *revision => complain(
+        (Some(found), Some((revision, write))) if found.mod_revision < *revision => report(
             "a read shows every write up to its revision",
             format!(
                 "found revision {}, but revision {revision} is newer and not after {}{}",
@@ -243,7 +241,7 @@ fn reads_its_revision(
                 named(write)
             ),
         ),
-        (None, Some((revision, write))) if write.value.is_some() => complain(
+        (None, Some((revision, write))) if write.value.is_some() => report(
             "a read shows every write up to its revision",
             format!(
                 "found no key, but it was put at revision {revision}, not after {}{}",
@@ -256,8 +254,8 @@ fn reads_its_revision(
             if at.is_some_and(|write| write.value.as_deref() != Some(&found.value))
                 || (at.is_none() && all_known)
             {
-                complain(
-                    "a read shows only what was written",
+                report(
+                    "a read returns only values that were written",
                     format!(
                         "found {} of revision {}, which was not written there{}",
                         found.value,
@@ -266,18 +264,18 @@ fn reads_its_revision(
                     ),
                 );
             } else if all_known {
-                check_lifetime(found, of_key, &mut complain);
+                check_lifetime(found, of_key, &mut report);
             }
         }
         (None, _) => {}
     }
 }
 
-/// Creation revision and version follow from the writes since the last deletion.
+/// The create revision and version must match the writes since the last deletion.
 fn check_lifetime(
     found: &super::history::Found,
     writes: &BTreeMap<i64, Write<'_>>,
-    complain: &mut impl FnMut(&'static str, String),
+    report: &mut impl FnMut(&'static str, String),
 ) {
     let mut version = 0;
     let mut created = found.mod_revision;
@@ -289,7 +287,7 @@ fn check_lifetime(
         created = revision;
     }
     if (found.version, found.create_revision) != (version, created) {
-        complain(
+        report(
             "version and creation revision count the puts since the last deletion",
             format!(
                 "found version {} created at {}, expected version {version} created at {created}",

@@ -1,4 +1,4 @@
-//! Records a history: clients on threads of their own, and a watcher.
+//! Records a history, using one thread per client and one for the watcher.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,18 +12,18 @@ use crate::clock::{Nanos, nanos, now};
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, write};
 use crate::keys::prefix_end;
-use crate::messages::answers::{self, KeyValue};
 use crate::messages::requests::{self, Range, Txn};
+use crate::messages::responses::{self, KeyValue};
 use crate::method::Method;
 use crate::options::VerifyOptions;
 use crate::report::printer;
 use crate::servers::Servers;
 use crate::target::{Endpoint, Target};
 
-/// Pause before a client connects again.
-const RECONNECT: Duration = Duration::from_millis(50);
+/// Delay before a client reconnects.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 /// How long the watcher may take to catch up at the end.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs `verify` and prints its verdict.
 ///
@@ -59,12 +59,14 @@ pub fn verify(options: &VerifyOptions, stop: &Arc<AtomicBool>) -> BenchResult<()
         if history.watch_complete {
             ""
         } else {
-            " and did not catch up: losses may go unseen"
+            " and did not catch up: lost writes may go undetected"
         },
     ));
     let answered = history.operations.len() - unknown;
     if answered == 0 {
-        return Err(BenchError::Partial("no operation was answered".into()));
+        return Err(BenchError::Partial(
+            "no operation received a response".into(),
+        ));
     }
     let mut violations = revisions::check(&history);
     let (linear, undecided) = linear::check(&history);
@@ -76,8 +78,7 @@ pub fn verify(options: &VerifyOptions, stop: &Arc<AtomicBool>) -> BenchResult<()
     }
     conclude(&violations)?;
     if !history.watch_complete {
-        let text =
-            "the watcher did not catch up: an acknowledged write that was lost may go unseen";
+        let text = "the watcher did not catch up: lost writes may go undetected";
         return Err(BenchError::Partial(text.into()));
     }
     Ok(())
@@ -110,7 +111,7 @@ fn write_history(path: &std::path::Path, history: &History) -> BenchResult<()> {
     write(path, &text)
 }
 
-/// What all the recording threads share.
+/// State shared by the recording threads.
 struct Shared<'a> {
     options: &'a VerifyOptions,
     target: &'a Target,
@@ -143,10 +144,10 @@ impl Shared<'_> {
     }
 }
 
-/// Writes and reads for the wanted time, then reads every key once more.
+/// Reads and writes for the configured duration, then reads every key once more.
 ///
 /// # Errors
-/// [`BenchError`] when the keys cannot be cleared at the start.
+/// [`BenchError`] if the keys cannot be deleted at the start.
 pub(super) fn record(
     options: &VerifyOptions,
     servers: &Servers,
@@ -157,7 +158,7 @@ pub(super) fn record(
     let cleared = servers.client()?.call(Method::DeleteRange, |out| {
         requests::delete(out, prefix, &end)
     })?;
-    let start = answers::revision(&cleared) + 1;
+    let start = responses::revision(&cleared) + 1;
     let shared = Shared {
         options,
         target: &servers.target,
@@ -197,7 +198,7 @@ pub(super) fn record(
     })
 }
 
-/// A client with what it last saw of each key, for its conditional writes.
+/// A client, and the last state it saw of each key, which its conditional writes compare against.
 struct Recorder<'a> {
     shared: &'a Shared<'a>,
     client: usize,
@@ -251,7 +252,7 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    /// Makes and records one call; false when no connection could be had.
+    /// Sends and records one request. Returns false if the client could not connect.
     fn perform(&mut self, key: &str, call: Call) -> bool {
         let endpoint = self.shared.endpoint(self.client);
         if self.connection.is_none() {
@@ -303,17 +304,17 @@ fn run_client(shared: &Shared<'_>, client: usize) {
         let key = recorder.key(index);
         let call = recorder.draw_call(&key);
         if !recorder.perform(&key, call) {
-            std::thread::sleep(RECONNECT);
+            std::thread::sleep(RECONNECT_DELAY);
         }
     }
 }
 
-/// Reads every key at the end, so that a write lost last is seen too.
+/// Reads every key at the end, so that the loss of a final write is also detected.
 fn final_reads(shared: &Shared<'_>) {
     let mut recorder = Recorder::new(shared, shared.options.clients);
     for index in 0..shared.options.keys {
         let key = recorder.key(index);
-        let deadline = now() + nanos(CATCH_UP);
+        let deadline = now() + nanos(CATCH_UP_TIMEOUT);
         while !recorder.perform(
             &key,
             Call::Get {
@@ -321,7 +322,7 @@ fn final_reads(shared: &Shared<'_>) {
             },
         ) && now() < deadline
         {
-            std::thread::sleep(RECONNECT);
+            std::thread::sleep(RECONNECT_DELAY);
         }
     }
 }
@@ -345,13 +346,15 @@ fn send(connection: &mut Client, key: &str, call: &Call) -> BenchResult<Answer> 
                 ..range
             };
             let message = connection.call(Method::Range, |out| range.write(out))?;
-            let found = answers::range_keys(&message).next().map(|key| found(&key));
+            let found = responses::range_keys(&message)
+                .next()
+                .map(|key| found(&key));
             (message, false, found)
         }
         Call::Delete => {
             let message =
                 connection.call(Method::DeleteRange, |out| requests::delete(out, bytes, &[]))?;
-            let deleted = answers::number_of(&message, 2) > 0;
+            let deleted = responses::number_of(&message, 2) > 0;
             (message, deleted, None)
         }
         Call::Swap {
@@ -363,13 +366,13 @@ fn send(connection: &mut Client, key: &str, call: &Call) -> BenchResult<Answer> 
                     .then_put(bytes, value.as_bytes(), 0)
                     .else_range(&range);
             })?;
-            let wrote = answers::txn_succeeded(&message);
-            let found = answers::txn_keys(&message).next().map(|key| found(&key));
+            let wrote = responses::txn_succeeded(&message);
+            let found = responses::txn_keys(&message).next().map(|key| found(&key));
             (message, wrote, found.filter(|_| !wrote))
         }
     };
     Ok(Answer {
-        revision: answers::revision(&message),
+        revision: responses::revision(&message),
         wrote,
         found,
     })
@@ -388,13 +391,13 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Watches all keys from revision `start` on until the clients are done and the newest revision
-/// they saw has come; gives the changes, and whether it came.
+/// Watches all keys from revision `start` until the clients have finished and their newest write has arrived. Returns the events
+/// and whether the watcher caught up.
 fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
     let prefix = shared.options.key_prefix.as_bytes();
     let mut changes: Vec<Change> = Vec::new();
     let mut done_at: Option<Nanos> = None;
-    // Progress beyond the last event: another writer's keys may have raised the revision.
+    // Compare with the last acknowledged write, not the store's revision, which writes to other keys may have raised.
     let mut caught_up = false;
     while !caught_up {
         let from = changes.last().map_or(start, |change| change.revision + 1);
@@ -404,7 +407,7 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
             if shared.clients_done.load(Ordering::Relaxed) && gave_up(&mut done_at) {
                 break;
             }
-            std::thread::sleep(RECONNECT);
+            std::thread::sleep(RECONNECT_DELAY);
             continue;
         };
         let ended = client.watch(
@@ -426,7 +429,7 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
 }
 
 fn take_events(message: &[u8], changes: &mut Vec<Change>) -> i64 {
-    for (deletion, key) in answers::watch_events(message) {
+    for (deletion, key) in responses::watch_events(message) {
         changes.push(Change {
             key: text(key.key),
             revision: key.mod_revision,
@@ -436,7 +439,7 @@ fn take_events(message: &[u8], changes: &mut Vec<Change>) -> i64 {
     changes.last().map_or(0, |change| change.revision)
 }
 
-/// Whether the newest acknowledged write is among what the watcher has seen.
+/// Whether the watcher has received the newest acknowledged write.
 fn expected_writes_seen(shared: &Shared<'_>, newest_event: i64) -> bool {
     let operations = shared
         .operations
@@ -453,9 +456,9 @@ fn expected_writes_seen(shared: &Shared<'_>, newest_event: i64) -> bool {
 
 fn gave_up(done_at: &mut Option<Nanos>) -> bool {
     let since = *done_at.get_or_insert_with(now);
-    now() - since > nanos(CATCH_UP)
+    now() - since > nanos(CATCH_UP_TIMEOUT)
 }
 
 fn gave_up_already(done_at: Option<Nanos>) -> bool {
-    done_at.is_some_and(|since| now() - since > nanos(CATCH_UP))
+    done_at.is_some_and(|since| now() - since > nanos(CATCH_UP_TIMEOUT))
 }

@@ -2,7 +2,7 @@
 
 use crate::etcd::Etcd;
 use reeve_bench::client::Client;
-use reeve_bench::messages::{answers, requests};
+use reeve_bench::messages::{requests, responses};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 use std::process::{Command, Output};
@@ -49,7 +49,7 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
         ..requests::Range::default()
     };
     let response = client.call(Method::Range, |out| first.write(out)).unwrap();
-    let pod = answers::range_keys(&response).next().unwrap();
+    let pod = responses::range_keys(&response).next().unwrap();
     let same_value = |out: &mut Vec<u8>| requests::put(out, pod.key, pod.value, 0);
     client.call(Method::Put, same_value).unwrap();
     let stale = bench(&etcd, "--no-load");

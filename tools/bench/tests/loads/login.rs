@@ -1,4 +1,4 @@
-//! Users whose token expires in the midst of a run: the generator logs in again, and the run goes on.
+//! Checks that the load generator logs in again and continues when its auth token expires during a run.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -37,8 +37,8 @@ fn run_against(server: &Fake, workload: &[&str]) -> (Output, Option<RunResult>) 
 }
 
 #[test]
-fn a_void_token_is_renewed_in_the_midst_of_a_run() {
-    let server = Fake::start_with(Fault::ForgetsTokens, Some(("root", "secret")), None);
+fn an_expired_token_is_renewed_during_a_run() {
+    let server = Fake::start_with(Fault::ExpiresTokens, Some(("root", "secret")), None);
     let shape = ["--conns", "4", "--clients", "20", "--threads", "2"];
     let (output, result) =
         run_against(&server, &[&["put", "--total", "2000"], &shape[..]].concat());
@@ -47,7 +47,7 @@ fn a_void_token_is_renewed_in_the_midst_of_a_run() {
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (2000, 0), "{:?}", result.errors);
     let again = result.counters[AGAIN];
-    // Some seven times all that was under way; on a busy machine several log in at once, and void each other's tokens.
+    // About seven times the requests in flight. On a busy machine, concurrent logins can invalidate each other's tokens.
     assert!((1..2000).contains(&again), "{again}");
     let open = [
         "put",
@@ -87,7 +87,7 @@ fn a_login_that_is_refused_later_ends_the_run() {
     );
 }
 
-/// Files of a certificate authority, and of what it signs.
+/// The files of a CA and of a certificate that it signed.
 struct Files {
     authority: PathBuf,
     certificate: PathBuf,
@@ -95,7 +95,7 @@ struct Files {
 }
 
 impl Files {
-    /// One certificate serves both sides.
+    /// The server and the client use the same certificate.
     fn write(folder: &Path) -> Self {
         let mut root = CertificateParams::new(vec![]).unwrap();
         root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -119,9 +119,9 @@ impl Files {
     }
 }
 
-/// etcd with TLS, client certificates and users, whose tokens are good for two seconds.
+/// Runs against etcd with TLS, client certificates and authentication, with a token TTL of 2 s.
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
+#[allow(clippy::too_many_lines, reason = "a single scenario")]
 fn etcd_with_tls_certificates_and_short_tokens_is_served() {
     let folder = tempfile::tempdir().unwrap();
     let files = Files::write(folder.path());

@@ -1,11 +1,11 @@
-//! `reeve-bench` as a user meets it, with servers of our own that are right, slow, wrong, or die, and with etcd.
+//! End-to-end tests of the `reeve-bench` binary, against etcd and against fake servers that are correct, slow, faulty or crash.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
+mod accuracy;
 mod control_plane;
 mod etcd;
 mod fake;
-mod honesty;
 mod login;
 mod report;
 mod run;

@@ -1,5 +1,5 @@
-//! The HTML report must stand alone: no external address in it, and a browser without a network
-//! shows it whole. The browser part needs Chromium and is skipped, with a line, where there is none.
+//! Checks that the HTML report is self-contained: it has no external addresses and renders in a browser without network access. The
+//! browser test is skipped, with a message, if Chromium is not installed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

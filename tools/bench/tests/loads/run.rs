@@ -1,11 +1,11 @@
-//! The program as a user meets it: results, files, bad input, servers that fail.
+//! Tests of ordinary runs: results, output files, invalid input and failing servers.
 
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::fake::{Fake, Fault, PUT_TAKES};
+use crate::fake::{Fake, Fault, PUT_DURATION};
 use reeve_bench::result::RunResult;
 
 fn bench(arguments: &[&str]) -> Output {
@@ -56,13 +56,13 @@ fn a_put_run_reports_what_it_did() {
     let seen = put.latency_us;
     assert!(0.0 < seen.min && seen.min <= seen.p50 && seen.p50 <= seen.p99);
     assert!(seen.p99 <= seen.p999 && seen.p999 <= seen.max);
-    // The fake server is this test's process, which listens on the endpoint.
+    // The fake server runs in this test's process, so that process listens on the endpoint.
     assert_eq!(result.servers[0].pid, std::process::id());
     assert!(result.generator.cpu_us_per_request > 0.0);
     assert_log_counts(&log, 3001);
 }
 
-/// The log must hold every value, readable by the format's own reader.
+/// Checks that the HdrHistogram library can read the log and finds `count` values in it.
 fn assert_log_counts(path: &Path, count: u64) {
     use hdrhistogram::serialization::Deserializer;
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
@@ -149,7 +149,7 @@ fn an_open_loop_counts_from_the_due_time() {
         "400",
         "--clients",
         "1",
-        // A run of fixed duration drops what a busy machine has not answered two seconds after its end.
+        // A run with a fixed duration would drop the requests that a busy machine has not completed 2 s after the end.
         "--total",
         "400",
         "--warm-up",
@@ -161,15 +161,15 @@ fn an_open_loop_counts_from_the_due_time() {
     let result = read_result(&json);
     let put = &result.operations[0];
     assert_eq!(put.count, 400);
-    // The one in the middle is due after half a second, and not answered before all earlier ones.
-    let waits = 200 * PUT_TAKES - Duration::from_millis(510);
+    // The median request is due after 500 ms and completes only after all earlier ones.
+    let waits = 200 * PUT_DURATION - Duration::from_millis(510);
     let median = put.latency_us.p50;
     assert!(median >= waits.as_secs_f64() * 1e6, "{median} us");
     assert!(result.lateness_us.is_some());
 }
 
 #[test]
-fn history_is_compacted_beside_a_load() {
+fn history_is_compacted_during_a_run() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("compacted.json");
     let server = Fake::start(Fault::None);
@@ -255,7 +255,7 @@ fn a_server_that_dies_leaves_a_partial_result() {
 }
 
 #[test]
-fn refusals_are_counted_and_end_a_hopeless_run() {
+fn a_run_ends_when_every_request_is_rejected() {
     let server = Fake::start(Fault::Refuses);
     let output = bench(&[
         "put",
@@ -274,11 +274,11 @@ fn refusals_are_counted_and_end_a_hopeless_run() {
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "a row for each mistake")]
-fn bad_input_is_named_with_its_exit_code() {
+#[allow(clippy::too_many_lines, reason = "a row for each error")]
+fn invalid_input_has_a_message_and_exit_code() {
     let server = Fake::start(Fault::None);
     let endpoint = server.endpoint();
-    let (second, ignorant) = (Fake::start(Fault::None), Fake::start(Fault::Ignorant));
+    let (second, ignorant) = (Fake::start(Fault::None), Fake::start(Fault::Unimplemented));
     let other = second.endpoint();
     let cases: &[(&[&str], i32, &str)] = &[
         (
@@ -337,7 +337,7 @@ fn bad_input_is_named_with_its_exit_code() {
         (
             &["put", "--endpoints", &endpoint, "--cert", "x"],
             128,
-            "go together",
+            "must be used together",
         ),
         (
             &[
@@ -353,7 +353,7 @@ fn bad_input_is_named_with_its_exit_code() {
         (
             &["put", "--endpoints", &endpoint, "--target-leader"],
             128,
-            "none of the endpoints is the leader's",
+            "none of the endpoints is the leader",
         ),
         (
             &["put", "--endpoints", &endpoint, "--timeout", "0s"],
@@ -396,7 +396,7 @@ fn bad_input_is_named_with_its_exit_code() {
         (
             &["put", "--endpoints", &ignorant.endpoint()],
             2,
-            "no etcd v3 server",
+            "not an etcd v3 server",
         ),
         (
             &["compare", &endpoint, &endpoint, "put", "--hdr-log", "x"],
@@ -442,7 +442,7 @@ fn bad_input_is_named_with_its_exit_code() {
 }
 
 #[test]
-fn what_speaks_no_http2_is_named() {
+fn a_peer_without_http2_is_reported() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
@@ -463,7 +463,7 @@ fn what_speaks_no_http2_is_named() {
 }
 
 #[test]
-fn tls_and_users_are_served() {
+fn tls_and_authentication_work() {
     let directory = tempfile::tempdir().unwrap();
     let certified = rcgen::generate_simple_self_signed(vec!["localhost".into()]).unwrap();
     let cacert = directory.path().join("ca.pem");

@@ -1,5 +1,5 @@
-//! `verify` against a server that is right and servers that are wrong in known ways: each wrong one
-//! must be found, and the violating operation named.
+//! Runs `verify` against a correct server and against servers with known faults. It must detect each fault and report the violating
+//! operation.
 
 use std::process::{Command, Output};
 
@@ -11,9 +11,9 @@ fn verify(fault: Fault) -> (Output, String) {
     verify_at(&server.endpoint(), fault)
 }
 
-/// A server that is wrong is looked at for longer if nothing was found: on a busy machine hardly anything happens in a second.
+/// Retries a faulty server with a longer run if nothing was found, because a busy machine completes few operations in a second.
 fn verify_at(endpoint: &str, fault: Fault) -> (Output, String) {
-    // At the end each key is asked for in turn, for five seconds if nobody answers.
+    // The final read of each key is retried for 5 s if the server is down.
     let keys = if fault == Fault::Dies { "1" } else { "3" };
     let first = verify_for("1s", keys, endpoint);
     if fault == Fault::None || first.0.status.code() != Some(0) {
@@ -65,7 +65,7 @@ fn assert_found((output, text): &(Output, String), rule: &str, operation: &str) 
 }
 
 #[test]
-fn a_right_server_passes() {
+fn a_correct_server_passes() {
     let (output, text) = verify(Fault::None);
     assert!(text.contains("linearizable, and consistent"), "{text}");
     assert!(text.contains(", 0 of unknown outcome"), "{text}");
@@ -74,7 +74,7 @@ fn a_right_server_passes() {
 
 #[test]
 fn a_stale_read_is_found_by_its_revision() {
-    let rule = "a linearizable read is not older than what was answered before it was sent";
+    let rule = "a linearizable read is not older than any operation that completed before it";
     assert_violation(Fault::StaleRead, rule, "linearizable get");
 }
 
@@ -103,19 +103,18 @@ fn a_dropped_write_is_found() {
 }
 
 #[test]
-fn a_server_that_dies_leaves_the_verdict_open() {
+fn a_server_crash_makes_the_result_inconclusive() {
     let (output, text) = verify(Fault::Dies);
     assert_eq!(output.status.code(), Some(3), "{text}");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.contains("the watcher did not catch up"), "{errors}");
 }
 
-const STALE: &str = "a linearizable read is not older than what was answered before it was sent";
+const STALE: &str = "a linearizable read is not older than any operation that completed before it";
 const SHARED: &str = "each write has its own revision";
 
-/// What `verify` must say of an honest proxy, of one that serves stale reads, and of one that drops
-/// acknowledged writes.
-fn assert_proxies_are_seen_through(endpoint: &str) {
+/// Checks that `verify` accepts a correct proxy, and rejects one that serves stale reads and one that drops acknowledged writes.
+fn assert_faulty_proxies_are_detected(endpoint: &str) {
     let proxied = |fault| {
         let proxy = Fake::in_front_of(endpoint, fault);
         verify_at(&proxy.endpoint(), fault)
@@ -128,9 +127,9 @@ fn assert_proxies_are_seen_through(endpoint: &str) {
         STALE,
         "linearizable get verify/",
     );
-    // The revision that the proxy makes up is another write's, and the value is never found.
+    // The revision that the proxy invents belongs to another write, and the value is never read.
     let mut dropped = proxied(Fault::DroppedWrite);
-    // Without revisions a loss shows only if the key is read before the next write to it: chance decides.
+    // Without revisions, a lost write is detected only if the key happens to be read before its next write.
     for _ in 0..12 {
         if dropped.1.contains("VIOLATION of \"linearizability\"") {
             break;
@@ -142,14 +141,14 @@ fn assert_proxies_are_seen_through(endpoint: &str) {
 }
 
 #[test]
-fn faulty_proxies_are_seen_through() {
+fn faulty_proxies_are_detected() {
     let server = Fake::start(Fault::None);
-    assert_proxies_are_seen_through(&server.endpoint());
+    assert_faulty_proxies_are_detected(&server.endpoint());
 }
 
 #[test]
-fn faulty_proxies_before_etcd_are_seen_through() {
-    if let Some(etcd) = Etcd::start("faulty_proxies_before_etcd_are_seen_through") {
-        assert_proxies_are_seen_through(&etcd.endpoint);
+fn faulty_proxies_in_front_of_etcd_are_detected() {
+    if let Some(etcd) = Etcd::start("faulty_proxies_in_front_of_etcd_are_detected") {
+        assert_faulty_proxies_are_detected(&etcd.endpoint);
     }
 }

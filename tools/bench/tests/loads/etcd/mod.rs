@@ -1,4 +1,4 @@
-//! etcd for tests, as `perf/etcd/build` makes it.
+//! Runs the etcd that `perf/etcd/build` builds, for tests.
 
 #![allow(dead_code, clippy::unwrap_used, clippy::print_stdout)]
 
@@ -10,18 +10,18 @@ use std::time::Duration;
 use reeve_bench::client::Client;
 use reeve_bench::target::{Target, TlsFiles};
 
-/// etcd, started on a folder of its own; ended when dropped.
+/// An etcd process in a temporary directory, killed on drop.
 pub(crate) struct Etcd {
     process: Child,
     programs: PathBuf,
     /// Host and port for clients.
     pub(crate) endpoint: String,
-    /// Where its data is, and room for files.
+    /// Holds the data directory and the test's other files.
     folder: tempfile::TempDir,
 }
 
-/// The folder of etcd's programs; `None`, which is printed, where there is none. With
-/// `REEVE_REQUIRE_ORACLE=1` that is a failure instead.
+/// The directory with etcd's binaries. If they are missing, prints a skip message and returns `None`, or fails if
+/// `REEVE_REQUIRE_ORACLE=1` is set.
 fn programs(test: &str) -> Option<PathBuf> {
     let folder = match std::env::var("REEVE_ORACLE") {
         Ok(path) => PathBuf::from(path),
@@ -30,21 +30,21 @@ fn programs(test: &str) -> Option<PathBuf> {
     if folder.join("etcd").is_file() {
         return Some(folder);
     }
-    let text = format!("skipped {test}: there is no etcd; perf/etcd/build makes it");
+    let text = format!("skipped {test}: there is no etcd; build it with perf/etcd/build");
     assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
     println!("{text}");
     None
 }
 
 impl Etcd {
-    /// Starts etcd and waits until it answers; `None` where there is none.
+    /// Starts etcd and waits until it is ready. Returns `None` if etcd has not been built.
     pub(crate) fn start(test: &str) -> Option<Self> {
         let folder = tempfile::tempdir().unwrap();
         Self::start_with(test, folder, "http", &[], &TlsFiles::default())
     }
 
-    /// The same with data in `folder`, `flags`, and a client listener of `scheme`, which is reached with
-    /// the files of `tls`.
+    /// Like [`Etcd::start`], with data in `folder`, extra `flags`, and a client listener that uses `scheme`. The readiness check
+    /// connects with `tls`.
     pub(crate) fn start_with(
         test: &str,
         folder: tempfile::TempDir,
@@ -53,7 +53,7 @@ impl Etcd {
         tls: &TlsFiles,
     ) -> Option<Self> {
         let programs = programs(test)?;
-        // Both are free at this moment, and held until both are known.
+        // Keep both sockets bound until both ports are known, so that the ports differ.
         let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [client, peer] = sockets.map(|socket| socket.local_addr().unwrap().to_string());
         let (client_url, peer_url) = (format!("{scheme}://{client}"), format!("http://{peer}"));
@@ -79,7 +79,7 @@ impl Etcd {
         Some(etcd)
     }
 
-    /// Waits until it answers.
+    /// Waits until etcd serves requests.
     fn wait(&self, url: &str, tls: &TlsFiles) {
         let timeout = Duration::from_secs(5);
         let target = Target::new(&[url.to_owned()], tls, timeout).unwrap();
@@ -90,7 +90,7 @@ impl Etcd {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("timed out: etcd does not answer");
+        panic!("timed out: etcd did not become ready");
     }
 
     /// Runs etcdctl.
@@ -104,7 +104,7 @@ impl Etcd {
         assert!(output.status.success(), "etcdctl {arguments:?}: {errors}");
     }
 
-    /// Where its files are.
+    /// The temporary directory.
     pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }

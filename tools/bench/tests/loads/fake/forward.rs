@@ -1,4 +1,4 @@
-//! The fake server as a proxy in front of a real one, faithful but for its fault.
+//! Proxy mode of the fake server: forwards requests to a real server unchanged, except for the injected fault.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::Ordering;
@@ -8,21 +8,21 @@ use std::time::Duration;
 use reeve_bench::client::Client;
 use reeve_bench::error::BenchError;
 use reeve_bench::http2::frame;
-use reeve_bench::messages::{self, answers::bytes_of, answers::number_of};
+use reeve_bench::messages::{self, responses::bytes_of, responses::number_of};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 
 use super::{Fault, Out, Request, Shared, reply, write_message};
 
-/// How many reads of the same key a stale answer lies back.
+/// Age of a stale response, in reads of the same key.
 const STALE_BY: usize = 20;
-/// Every how many requests the fault shows.
+/// The fault affects one request in this many.
 const EVERY: u64 = 50;
 
 /// The server behind the proxy.
 pub(crate) struct Upstream {
     target: Target,
-    /// The latest answers to each read, oldest first.
+    /// The latest responses to each read request, oldest first.
     answered: Mutex<HashMap<Vec<u8>, VecDeque<Vec<u8>>>>,
 }
 
@@ -50,7 +50,7 @@ const METHODS: [Method; 6] = [
     Method::Watch,
 ];
 
-/// Answers a request with what the server behind says to it.
+/// Forwards a request to the upstream server and relays the response.
 pub(super) fn forward(
     stream: u32,
     request: &Request,
@@ -74,12 +74,12 @@ pub(super) fn forward(
         reply(out, stream, Ok(acknowledgement(upstream)));
         return;
     }
-    let answer = upstream.call(method, |out| out.extend_from_slice(body));
-    match answer {
-        Ok(answer) if method == Method::Range => {
-            reply(out, stream, Ok(perhaps_stale(body, answer, shared)));
+    let response = upstream.call(method, |out| out.extend_from_slice(body));
+    match response {
+        Ok(response) if method == Method::Range => {
+            reply(out, stream, Ok(perhaps_stale(body, response, shared)));
         }
-        Ok(answer) => reply(out, stream, Ok(answer)),
+        Ok(response) => reply(out, stream, Ok(response)),
         Err(BenchError::Refused { status, .. }) => {
             reply(out, stream, Err((status.code.0, &status.message)));
         }
@@ -87,26 +87,26 @@ pub(super) fn forward(
     }
 }
 
-/// The answer to a put that was not made: the present revision, as a put might answer.
+/// A put response with the current revision, for a put that was dropped.
 fn acknowledgement(upstream: &mut Client) -> Vec<u8> {
     let read = upstream.call(Method::Range, |out| messages::bytes(out, 1, b"nothing"));
-    let mut answer = Vec::new();
-    messages::bytes(&mut answer, 1, bytes_of(&read.unwrap(), 1));
-    answer
+    let mut response = Vec::new();
+    messages::bytes(&mut response, 1, bytes_of(&read.unwrap(), 1));
+    response
 }
 
-fn perhaps_stale(body: &[u8], answer: Vec<u8>, shared: &Shared) -> Vec<u8> {
+fn perhaps_stale(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<u8> {
     let serializable = number_of(body, 7) != 0;
     if shared.fault != Fault::StaleRead || serializable {
-        return answer;
+        return response;
     }
     let upstream = shared.upstream.as_ref().unwrap();
     let mut answered = upstream.answered.lock().unwrap();
     let known = answered.entry(body.to_vec()).or_default();
-    known.push_back(answer.clone());
+    known.push_back(response.clone());
     let old = (known.len() > STALE_BY).then(|| known.pop_front().unwrap());
     let due = shared.reads.fetch_add(1, Ordering::Relaxed) % EVERY == EVERY - 1;
-    old.filter(|_| due).unwrap_or(answer)
+    old.filter(|_| due).unwrap_or(response)
 }
 
 fn watch(stream: u32, create: Vec<u8>, out: Out, shared: Arc<Shared>) {

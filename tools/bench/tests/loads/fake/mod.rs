@@ -1,5 +1,5 @@
-//! A small etcd v3 server for tests, with faults on demand. One thread per connection, everything
-//! in memory, only what the generator's tests call.
+//! A small in-memory etcd v3 server with injectable faults. It uses one thread per connection and implements only the methods that
+//! the load generator's tests need.
 
 #![allow(dead_code, clippy::unwrap_used)]
 
@@ -15,40 +15,40 @@ use std::time::Duration;
 
 use forward::Upstream;
 use reeve_bench::http2::frame::{self, FrameHeader, HEADER_LENGTH};
-use reeve_bench::http2::hpack::{self, Decoder};
-use reeve_bench::messages::{self, answers::bytes_of};
+use reeve_bench::messages::{self, responses::bytes_of};
+use reeve_http2::hpack::{self, StreamingDecoder};
 use store::Store;
 
-/// What the server does wrong.
+/// The fault that the server injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// Every 50th linearizable read is answered from a few revisions ago, header and all.
+    /// Every 50th linearizable read returns an older state, with that state's revision in the header.
     StaleRead,
-    /// The same, but the header pretends to be current.
+    /// Like `StaleRead`, but the header has the current revision.
     StaleReadUnderFreshHeader,
-    /// Every 50th put is acknowledged with a revision of its own, and not applied.
+    /// Every 50th put is acknowledged with a new revision but not applied.
     DroppedWrite,
-    /// After 500 requests the server is gone.
+    /// The server stops after 500 requests.
     Dies,
-    /// Every write is refused.
+    /// Every write is rejected.
     Refuses,
-    /// Every put takes [`PUT_TAKES`], one after the other.
+    /// Puts are serialized and each takes [`PUT_DURATION`].
     Slow,
-    /// It knows no method at all.
-    Ignorant,
-    /// After 300 requests with it a token is void.
-    ForgetsTokens,
-    /// After 300 requests the token is void, and the password is another.
+    /// Every method returns `Unimplemented`.
+    Unimplemented,
+    /// A token expires after 300 requests.
+    ExpiresTokens,
+    /// After 300 requests, the token expires and the password changes.
     ChangesPassword,
 }
 
-/// Requests that a token is good for, where the server forgets tokens.
-const TOKEN_LASTS: u64 = 300;
+/// Number of requests after which a token expires, if the fault expires tokens.
+const REQUESTS_PER_TOKEN: u64 = 300;
 
-/// The time of a put with [`Fault::Slow`].
-pub(crate) const PUT_TAKES: Duration = Duration::from_millis(5);
+/// Duration of a put with [`Fault::Slow`].
+pub(crate) const PUT_DURATION: Duration = Duration::from_millis(5);
 
 type Out = Arc<Mutex<Box<dyn Write + Send>>>;
 
@@ -66,13 +66,13 @@ struct Shared {
     requests: AtomicU64,
     reads: AtomicU64,
     puts: AtomicU64,
-    /// Logins so far, and requests made since the last.
+    /// The number of logins, and of requests since the last login.
     logins: AtomicU64,
     since_login: AtomicU64,
     sockets: Mutex<Vec<TcpStream>>,
     stopped: AtomicBool,
     port: u16,
-    /// The server that requests are passed on to.
+    /// The upstream server in proxy mode.
     upstream: Option<Upstream>,
 }
 
@@ -86,7 +86,7 @@ impl Fake {
         Self::begin(fault, None, None, Some(Upstream::new(endpoint)))
     }
 
-    /// How many leases have been granted, and how many of them are left.
+    /// The number of leases granted, and the number not yet revoked.
     pub(crate) fn leases(&self) -> (i64, usize) {
         let store = self.shared.store.lock().unwrap();
         (store.granted, store.leases.len())
@@ -167,7 +167,7 @@ impl Drop for Fake {
     }
 }
 
-/// Both halves of a TLS session behind one lock: its thread reads, then writes.
+/// A TLS session shared by the reader and writer. One lock suffices, because the same thread reads and then writes.
 #[derive(Clone)]
 struct TlsStream(Arc<Mutex<rustls::StreamOwned<rustls::ServerConnection, TcpStream>>>);
 
@@ -191,17 +191,17 @@ fn serve(socket: TcpStream, tls: Option<Arc<rustls::ServerConfig>>, shared: &Arc
     match tls {
         None => {
             let out: Out = Arc::new(Mutex::new(Box::new(socket.try_clone().unwrap())));
-            converse(socket, &out, shared);
+            serve_frames(socket, &out, shared);
         }
         Some(config) => {
             let session = rustls::ServerConnection::new(config).unwrap();
             let stream = rustls::StreamOwned::new(session, socket);
             let stream = TlsStream(Arc::new(Mutex::new(stream)));
             let out: Out = Arc::new(Mutex::new(Box::new(stream.clone())));
-            converse(stream, &out, shared);
+            serve_frames(stream, &out, shared);
         }
     }
-    // There are other handles of it, so it does not close by itself.
+    // Other handles to the socket exist, so dropping this one would not close it.
     let _ = whole.shutdown(Shutdown::Both);
 }
 
@@ -212,15 +212,15 @@ struct Request {
     body: Vec<u8>,
 }
 
-/// Reads frames until the client goes away.
-fn converse(mut input: impl Read, out: &Out, shared: &Arc<Shared>) {
+/// Handles frames until the client disconnects.
+fn serve_frames(mut input: impl Read, out: &Out, shared: &Arc<Shared>) {
     let mut preface = [0; 24];
     if input.read_exact(&mut preface).is_err() || preface != *frame::PREFACE {
         return;
     }
     let mut hello = Vec::new();
     frame::write(&mut hello, frame::SETTINGS, 0, 0, &[]);
-    // The client's window for what it sends must never run out in a test.
+    // Make the client's send window large enough never to be exhausted in a test.
     frame::write(
         &mut hello,
         frame::WINDOW_UPDATE,
@@ -229,7 +229,7 @@ fn converse(mut input: impl Read, out: &Out, shared: &Arc<Shared>) {
         &(1u32 << 30).to_be_bytes(),
     );
     let _ = out.lock().unwrap().write_all(&hello);
-    let mut decoder = Decoder::default();
+    let mut decoder = StreamingDecoder::default();
     let mut requests: HashMap<u32, Request> = HashMap::new();
     let mut received = 0u32;
     let upstream = shared.upstream.as_ref();
@@ -275,14 +275,14 @@ fn converse(mut input: impl Read, out: &Out, shared: &Arc<Shared>) {
         if complete {
             let request = requests.remove(&head.stream).unwrap();
             match &mut upstream {
-                None => answer(head.stream, &request, out, shared),
+                None => respond(head.stream, &request, out, shared),
                 Some(client) => forward::forward(head.stream, &request, client, out, shared),
             }
         }
     }
 }
 
-fn answer(stream: u32, request: &Request, out: &Out, shared: &Arc<Shared>) {
+fn respond(stream: u32, request: &Request, out: &Out, shared: &Arc<Shared>) {
     if shared.fault == Fault::Dies && shared.requests.fetch_add(1, Ordering::Relaxed) >= 500 {
         shared.stopped.store(true, Ordering::Relaxed);
         for socket in shared.sockets.lock().unwrap().drain(..) {
@@ -300,17 +300,17 @@ fn answer(stream: u32, request: &Request, out: &Out, shared: &Arc<Shared>) {
         return;
     }
     let result = match method {
-        _ if shared.fault == Fault::Ignorant => Err((12, "unknown method")),
+        _ if shared.fault == Fault::Unimplemented => Err((12, "unknown method")),
         "LeaseGrant" | "LeaseRevoke" => Ok(store::lease(method, body, shared)),
         "Authenticate" => authenticate(body, shared),
         "Status" => {
-            // Every server is a cluster of its own.
-            let mut answer = Vec::new();
-            messages::nested(&mut answer, 1, |out| {
+            // Every fake server reports a different cluster ID.
+            let mut response = Vec::new();
+            messages::nested(&mut response, 1, |out| {
                 messages::integer(out, 1, i64::from(shared.port));
             });
-            messages::bytes(&mut answer, 2, b"3.7.0-fake");
-            Ok(answer)
+            messages::bytes(&mut response, 2, b"3.7.0-fake");
+            Ok(response)
         }
         "Range" => Ok(store::range(body, shared)),
         "Put" | "DeleteRange" | "Txn" if shared.fault == Fault::Refuses => {
@@ -370,9 +370,9 @@ fn check_token(token: &str, shared: &Shared) -> Result<(), (u32, &'static str)> 
         return Err((3, "etcdserver: user name is empty"));
     }
     let newest = shared.logins.load(Ordering::Relaxed);
-    let forgets = matches!(shared.fault, Fault::ForgetsTokens | Fault::ChangesPassword);
+    let forgets = matches!(shared.fault, Fault::ExpiresTokens | Fault::ChangesPassword);
     let made = shared.since_login.fetch_add(1, Ordering::Relaxed);
-    if token != format!("let-me-in-{newest}") || (forgets && made >= TOKEN_LASTS) {
+    if token != format!("let-me-in-{newest}") || (forgets && made >= REQUESTS_PER_TOKEN) {
         return Err((16, "etcdserver: invalid auth token"));
     }
     Ok(())
@@ -390,9 +390,9 @@ fn authenticate(body: &[u8], shared: &Shared) -> Result<Vec<u8>, (u32, &'static 
             "etcdserver: authentication failed, invalid user ID or password",
         ));
     }
-    let mut answer = store::header(1);
+    let mut response = store::header(1);
     let number = shared.logins.fetch_add(1, Ordering::Relaxed) + 1;
     shared.since_login.store(0, Ordering::Relaxed);
-    messages::bytes(&mut answer, 2, format!("let-me-in-{number}").as_bytes());
-    Ok(answer)
+    messages::bytes(&mut response, 2, format!("let-me-in-{number}").as_bytes());
+    Ok(response)
 }

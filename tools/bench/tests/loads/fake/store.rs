@@ -1,13 +1,13 @@
-//! What the fake server keeps, and how its calls read and write it.
+//! The fake server's key-value store and its request handlers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use reeve_bench::http2::frame;
-use reeve_bench::messages::{self, Fields, answers::bytes_of, answers::number_of};
+use reeve_bench::messages::{self, Fields, responses::bytes_of, responses::number_of};
 
-use super::{Fault, Out, PUT_TAKES, Shared, write_message};
+use super::{Fault, Out, PUT_DURATION, Shared, write_message};
 
 #[derive(Clone)]
 struct Version {
@@ -26,7 +26,7 @@ struct Watcher {
 
 pub(super) struct Store {
     pub(super) revision: i64,
-    /// The revision of the latest compaction; the history stays.
+    /// The revision of the latest compaction. The history is not actually removed.
     pub(super) compacted: i64,
     keys: BTreeMap<Vec<u8>, Vec<Version>>,
     watchers: Vec<Watcher>,
@@ -55,17 +55,17 @@ pub(super) fn header(revision: i64) -> Vec<u8> {
 
 pub(super) fn lease(method: &str, body: &[u8], shared: &Shared) -> Vec<u8> {
     let mut store = shared.store.lock().unwrap();
-    let mut answer = header(store.revision);
+    let mut response = header(store.revision);
     if method == "LeaseRevoke" {
         store.leases.remove(&number_of(body, 1));
-        return answer;
+        return response;
     }
     store.granted += 1;
     let id = store.granted;
     store.leases.insert(id);
-    messages::integer(&mut answer, 2, id);
-    messages::integer(&mut answer, 3, number_of(body, 1));
-    answer
+    messages::integer(&mut response, 2, id);
+    messages::integer(&mut response, 3, number_of(body, 1));
+    response
 }
 
 pub(super) fn compact(body: &[u8], shared: &Shared) -> Vec<u8> {
@@ -92,12 +92,12 @@ fn write_key_value(out: &mut Vec<u8>, number: u32, key: &[u8], version: &Version
     });
 }
 
-/// A range at `revision`, the header saying `shown`.
+/// A range response with the state at `revision` and the header revision `shown`.
 fn range_at(body: &[u8], store: &Store, revision: i64, shown: i64) -> Vec<u8> {
     let (from, end) = (bytes_of(body, 1), bytes_of(body, 2));
     let limit = number_of(body, 3);
     let count_only = number_of(body, 9) != 0;
-    let mut answer = header(shown);
+    let mut response = header(shown);
     let mut count = 0;
     for (key, versions) in store.keys.iter().filter(|(key, _)| within(key, from, end)) {
         let seen = versions
@@ -109,12 +109,12 @@ fn range_at(body: &[u8], store: &Store, revision: i64, shown: i64) -> Vec<u8> {
         };
         count += 1;
         if !count_only && (limit == 0 || count <= limit) {
-            write_key_value(&mut answer, 2, key, version);
+            write_key_value(&mut response, 2, key, version);
         }
     }
-    messages::boolean(&mut answer, 3, limit > 0 && count > limit && !count_only);
-    messages::integer(&mut answer, 4, count);
-    answer
+    messages::boolean(&mut response, 3, limit > 0 && count > limit && !count_only);
+    messages::integer(&mut response, 4, count);
+    response
 }
 
 pub(super) fn range(body: &[u8], shared: &Shared) -> Vec<u8> {
@@ -142,7 +142,7 @@ pub(super) fn range(body: &[u8], shared: &Shared) -> Vec<u8> {
 pub(super) fn put(body: &[u8], shared: &Shared) -> Vec<u8> {
     let mut store = shared.store.lock().unwrap();
     if shared.fault == Fault::Slow {
-        std::thread::sleep(PUT_TAKES);
+        std::thread::sleep(PUT_DURATION);
     }
     let dropped = shared.fault == Fault::DroppedWrite
         && shared.puts.fetch_add(1, Ordering::Relaxed) % 50 == 49;
@@ -153,7 +153,7 @@ pub(super) fn put(body: &[u8], shared: &Shared) -> Vec<u8> {
     header(store.revision)
 }
 
-/// The message of one change.
+/// The watch response for one change.
 fn event(key: &[u8], version: &Version) -> Vec<u8> {
     let mut message = header(version.revision);
     messages::nested(&mut message, 11, |out| {
@@ -163,7 +163,7 @@ fn event(key: &[u8], version: &Version) -> Vec<u8> {
     message
 }
 
-/// The messages of what a watcher from an earlier revision on has missed.
+/// The watch responses for past events, for a watcher with a start revision.
 fn past_events(store: &Store, create: &[u8]) -> Vec<Vec<u8>> {
     let (from, end, start) = (
         bytes_of(create, 1),
@@ -179,7 +179,7 @@ fn past_events(store: &Store, create: &[u8]) -> Vec<Vec<u8>> {
     missed.into_values().collect()
 }
 
-/// Writes a version at the store's revision and tells the watchers.
+/// Writes a version at the store's revision and notifies the watchers.
 fn apply(store: &mut Store, key: &[u8], value: Option<&[u8]>) {
     let revision = store.revision;
     let versions = store.keys.entry(key.to_vec()).or_default();
@@ -217,12 +217,12 @@ pub(super) fn delete(body: &[u8], store: &mut Store) -> Vec<u8> {
     for key in &alive {
         apply(store, key, None);
     }
-    let mut answer = header(store.revision);
-    messages::integer(&mut answer, 2, alive.len() as i64);
-    answer
+    let mut response = header(store.revision);
+    messages::integer(&mut response, 2, alive.len() as i64);
+    response
 }
 
-/// One comparison of a modification revision, one put, one read otherwise.
+/// Supports only one comparison of a mod revision, with one put on success and one read on failure.
 pub(super) fn txn(body: &[u8], shared: &Shared) -> Vec<u8> {
     let mut store = shared.store.lock().unwrap();
     let compare = bytes_of(body, 1);
@@ -245,16 +245,16 @@ pub(super) fn txn(body: &[u8], shared: &Shared) -> Vec<u8> {
             store.revision += 1;
             apply(&mut store, bytes_of(write, 1), Some(bytes_of(write, 2)));
         } else {
-            let answer = range_at(read, &store, store.revision, store.revision);
+            let response = range_at(read, &store, store.revision, store.revision);
             messages::nested(&mut responses, 3, |out| {
-                messages::nested(out, 1, |out| out.extend_from_slice(&answer));
+                messages::nested(out, 1, |out| out.extend_from_slice(&response));
             });
         }
     }
-    let mut answer = header(store.revision);
-    messages::boolean(&mut answer, 2, holds);
-    answer.extend_from_slice(&responses);
-    answer
+    let mut response = header(store.revision);
+    messages::boolean(&mut response, 2, holds);
+    response.extend_from_slice(&responses);
+    response
 }
 
 pub(super) fn watch(stream: u32, body: &[u8], out: &Out, shared: &Shared) {

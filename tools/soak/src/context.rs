@@ -1,4 +1,4 @@
-//! What all threads of a run share, and how each of them makes its calls.
+//! The state shared by all threads of a run, and the client wrapper that checks the revision of every response.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,40 +6,40 @@ use std::time::Duration;
 
 use super::contested::Contested;
 use super::values::Pool;
-use super::{Checked, wrong};
+use super::{Checked, violation};
 use reeve_bench::client::Client;
 use reeve_bench::clock::{Nanos, now};
 use reeve_bench::error::{BenchError, BenchResult};
-use reeve_bench::messages::answers;
+use reeve_bench::messages::responses;
 use reeve_bench::method::Method;
 use reeve_bench::target::Target;
 
-/// A call that takes longer has failed.
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+/// A request that takes longer than this has failed.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A run.
-pub(super) struct Course {
+/// The shared state of a run.
+pub(super) struct RunContext {
     pub(super) seed: u64,
     pub(super) pool: Pool,
     /// Keys that all workers write.
     pub(super) contested: Mutex<Contested>,
-    /// The newest revision that any answer has told.
+    /// The highest revision in any response so far.
     newest: AtomicI64,
-    /// Revisions that our writes have made.
+    /// Number of revisions that our writes have created.
     writes: AtomicI64,
-    /// A compaction at this revision may have happened, and one has for sure.
+    /// The revisions of the latest compaction that was requested, and of the latest that was acknowledged.
     pub(super) compaction_begun: AtomicI64,
     pub(super) compaction_done: AtomicI64,
-    answers: AtomicU64,
+    responses: AtomicU64,
     longest: AtomicU64,
-    /// The longest time of the whole run, by method.
+    /// The maximum latency of each method over the whole run.
     slowest: [AtomicU64; Method::COUNT],
     ends_at: AtomicU64,
     interrupted: Arc<AtomicBool>,
     failed: AtomicBool,
 }
 
-impl Course {
+impl RunContext {
     pub(super) fn new(seed: u64, workers: usize, interrupted: &Arc<AtomicBool>) -> Self {
         Self {
             seed,
@@ -49,7 +49,7 @@ impl Course {
             writes: AtomicI64::new(0),
             compaction_begun: AtomicI64::new(0),
             compaction_done: AtomicI64::new(0),
-            answers: AtomicU64::new(0),
+            responses: AtomicU64::new(0),
             longest: AtomicU64::new(0),
             slowest: [const { AtomicU64::new(0) }; Method::COUNT],
             ends_at: AtomicU64::new(Nanos::MAX),
@@ -58,14 +58,14 @@ impl Course {
         }
     }
 
-    /// The keys that all write.
+    /// Locks the model of the contested keys.
     pub(super) fn contested(&self) -> MutexGuard<'_, Contested> {
         self.contested
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on it takes so long.
+    /// Schedules the end of the run `nanos` from now.
     pub(super) fn end_in(&self, nanos: Nanos) {
         self.ends_at.store(now().saturating_add(nanos), SeqCst);
     }
@@ -74,12 +74,12 @@ impl Course {
         now() >= self.ends_at.load(SeqCst) || self.has_stopped()
     }
 
-    /// Whether it ends before its time.
+    /// Whether the run has failed or was interrupted.
     pub(super) fn has_stopped(&self) -> bool {
         self.failed.load(SeqCst) || self.interrupted.load(SeqCst)
     }
 
-    /// Sleeps, but not beyond the end.
+    /// Sleeps for `length`, or until the run ends.
     pub(super) fn pause(&self, length: Duration) {
         let until = now() + reeve_bench::clock::nanos(length);
         while now() < until && !self.is_over() {
@@ -87,8 +87,8 @@ impl Course {
         }
     }
 
-    /// An error of one thread ends the others.
-    pub(super) fn heed<T>(&self, outcome: Checked<T>) -> Checked<T> {
+    /// Passes `outcome` through, and stops the other threads if it is an error.
+    pub(super) fn stop_on_error<T>(&self, outcome: Checked<T>) -> Checked<T> {
         if outcome.is_err() {
             self.failed.store(true, SeqCst);
         }
@@ -100,17 +100,17 @@ impl Course {
         self.newest.load(SeqCst)
     }
 
-    /// What the store's revision has to be when nobody writes: it begins at 1.
+    /// The store's expected revision while no write is in flight. An empty store has revision 1.
     pub(super) fn expected_revision(&self) -> i64 {
         1 + self.writes.load(SeqCst)
     }
 
-    /// Answers since the last time, and the longest time that one of them took.
+    /// The number of responses and their maximum latency since the previous call.
     pub(super) fn take_counts(&self) -> (u64, Nanos) {
-        (self.answers.swap(0, SeqCst), self.longest.swap(0, SeqCst))
+        (self.responses.swap(0, SeqCst), self.longest.swap(0, SeqCst))
     }
 
-    /// How long the slowest answer of each method took, the longest first.
+    /// The maximum latency of each method, slowest first.
     pub(super) fn slowest(&self) -> Vec<(Method, Nanos)> {
         let times = Method::ALL.map(|method| (method, self.slowest[method as usize].load(SeqCst)));
         let mut called: Vec<_> = times.into_iter().filter(|&(_, time)| time > 0).collect();
@@ -119,81 +119,81 @@ impl Course {
     }
 }
 
-/// A connection.
+/// One thread's connection to the server.
 pub(super) struct Caller<'a> {
-    pub(super) course: &'a Course,
+    pub(super) context: &'a RunContext,
     client: Client,
 }
 
-/// An answer, and the newest revision that was known before it was asked for.
-pub(super) struct Answer {
+/// A response, and the highest revision known before its request was sent.
+pub(super) struct Response {
     pub(super) message: Vec<u8>,
     pub(super) revision: i64,
     known: i64,
 }
 
 impl<'a> Caller<'a> {
-    pub(super) fn connect(course: &'a Course, target: &Target) -> BenchResult<Self> {
-        Self::connect_with(course, target, PATIENCE)
+    pub(super) fn connect(context: &'a RunContext, target: &Target) -> BenchResult<Self> {
+        Self::connect_with(context, target, REQUEST_TIMEOUT)
     }
 
-    /// With calls that may take so long.
+    /// Connects with a custom request timeout.
     pub(super) fn connect_with(
-        course: &'a Course,
+        context: &'a RunContext,
         target: &Target,
-        patience: Duration,
+        timeout: Duration,
     ) -> BenchResult<Self> {
-        let client = Client::connect(target, &target.endpoints[0], patience)?;
-        Ok(Self { course, client })
+        let client = Client::connect(target, &target.endpoints[0], timeout)?;
+        Ok(Self { context, client })
     }
 
-    /// Makes a call. What it answers is not older than anything that was answered before.
+    /// Sends a request and checks that the response's revision is not lower than that of any earlier response.
     pub(super) fn call(
         &mut self,
         method: Method,
         encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Checked<Answer> {
-        let known = self.course.newest();
+    ) -> Checked<Response> {
+        let known = self.context.newest();
         let begin = now();
         let outcome = self.client.call(method, encode);
         let taken = now() - begin;
-        self.course.longest.fetch_max(taken, SeqCst);
-        self.course.slowest[method as usize].fetch_max(taken, SeqCst);
-        self.course.answers.fetch_add(1, SeqCst);
+        self.context.longest.fetch_max(taken, SeqCst);
+        self.context.slowest[method as usize].fetch_max(taken, SeqCst);
+        self.context.responses.fetch_add(1, SeqCst);
         let message = outcome?;
-        let revision = answers::revision(&message);
+        let revision = responses::revision(&message);
         if revision < known {
             let path = method.path();
-            return Err(wrong!(
+            return Err(violation!(
                 "{path} returned revision {revision} after revision {known} had been returned"
             ));
         }
-        self.course.newest.fetch_max(revision, SeqCst);
-        Ok(Answer {
+        self.context.newest.fetch_max(revision, SeqCst);
+        Ok(Response {
             message,
             revision,
             known,
         })
     }
 
-    /// Notes that the answer is of a write that changed something, and has a revision of its own for that.
-    pub(super) fn wrote(&self, answer: &Answer) -> Checked<i64> {
-        self.course.writes.fetch_add(1, SeqCst);
-        if answer.revision > answer.known {
-            return Ok(answer.revision);
+    /// Counts a write that changed the store, and checks that it created a new revision.
+    pub(super) fn wrote(&self, response: &Response) -> Checked<i64> {
+        self.context.writes.fetch_add(1, SeqCst);
+        if response.revision > response.known {
+            return Ok(response.revision);
         }
-        Err(wrong!(
+        Err(violation!(
             "a write returned revision {}, which already existed",
-            answer.revision
+            response.revision
         ))
     }
 
-    /// Takes the refusal that a read at `revision` has earned; any other is an error.
-    pub(super) fn excuse(&self, revision: i64, error: BenchError) -> Checked {
+    /// Accepts a "compacted" error if a compaction past `revision` has been requested. Any other error fails the run.
+    pub(super) fn expect_compacted(&self, revision: i64, error: BenchError) -> Checked {
         let BenchError::Refused { status, .. } = &error else {
             return Err(error);
         };
-        let is_compacted = revision < self.course.compaction_begun.load(SeqCst);
+        let is_compacted = revision < self.context.compaction_begun.load(SeqCst);
         if is_compacted
             && status
                 .message
@@ -201,6 +201,8 @@ impl<'a> Caller<'a> {
         {
             return Ok(());
         }
-        Err(wrong!("a read at revision {revision} is refused: {status}"))
+        Err(violation!(
+            "a read at revision {revision} was rejected: {status}"
+        ))
     }
 }

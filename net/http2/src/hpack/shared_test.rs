@@ -1,6 +1,6 @@
-//! HPACK decoding against the worked examples of RFC 7541, appendix C.
+//! The streaming decoder against the worked examples of RFC 7541, appendix C.
 
-use super::hpack::{Decoder, HpackError, write_integer, write_string};
+use super::{DecodeError, StreamingDecoder, write_integer, write_string};
 
 fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(|b| !b.is_ascii_whitespace()).collect();
@@ -10,7 +10,7 @@ fn hex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-fn fields(decoder: &mut Decoder, block: &str) -> Result<Vec<String>, HpackError> {
+fn fields(decoder: &mut StreamingDecoder, block: &str) -> Result<Vec<String>, DecodeError> {
     let mut seen = Vec::new();
     decoder.decode(&hex(block), |name, value| {
         seen.push(format!("{}={}", name.escape_ascii(), value.escape_ascii()));
@@ -21,7 +21,7 @@ fn fields(decoder: &mut Decoder, block: &str) -> Result<Vec<String>, HpackError>
 /// C.6: three responses on one connection, Huffman coded, through the dynamic table.
 #[test]
 fn responses_with_huffman_and_dynamic_table() {
-    let mut decoder = Decoder::default();
+    let mut decoder = StreamingDecoder::default();
     let first = fields(
         &mut decoder,
         "4882 6402 5885 aec3 771a 4b61 96d0 7abe 9410 54d4 44a8 2005 9504 0b81 66e0 82a6
@@ -54,14 +54,14 @@ fn malformed_blocks_are_refused() {
         "4082ffff 00",
         "ffffffffffff7f",
     ] {
-        let mut decoder = Decoder::default();
+        let mut decoder = StreamingDecoder::default();
         assert!(fields(&mut decoder, block).is_err(), "{block} was accepted");
     }
 }
 
 #[test]
 fn a_table_size_update_evicts() {
-    let mut decoder = Decoder::default();
+    let mut decoder = StreamingDecoder::default();
     assert_eq!(fields(&mut decoder, "4001 6101 62").unwrap(), ["a=b"]);
     assert_eq!(fields(&mut decoder, "be").unwrap(), ["a=b"]);
     assert!(
@@ -78,7 +78,7 @@ fn integers_and_strings_round_trip() {
         write_string(&mut block, b"name");
         write_string(&mut block, &vec![b'v'; value]);
         let mut length = None;
-        Decoder::default()
+        StreamingDecoder::default()
             .decode(&block, |name, text| {
                 assert_eq!(name, b"name");
                 length = Some(text.len());

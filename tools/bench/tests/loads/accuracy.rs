@@ -1,11 +1,11 @@
-//! What the program must not claim: rates that were not reached, costs nobody had, results of runs
-//! that came to nothing. And what it must not leave behind.
+//! Checks that `reeve-bench` never reports rates it did not achieve, CPU costs without requests, or success for a failed run, and
+//! that it revokes its leases.
 
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use crate::fake::{Fake, Fault, PUT_TAKES};
+use crate::fake::{Fake, Fault, PUT_DURATION};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use reeve_bench::result::{Campaign, Comparison, RunResult};
@@ -29,7 +29,7 @@ fn assert_ends_early(output: &Output, why: &str) {
 }
 
 #[test]
-fn a_rate_beyond_the_server_is_not_claimed() {
+fn reported_rate_does_not_exceed_server_capacity() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("slow.json");
     let server = Fake::start(Fault::Slow);
@@ -49,8 +49,8 @@ fn a_rate_beyond_the_server_is_not_claimed() {
     assert_eq!(output.status.code(), Some(0));
     let result: RunResult = read(&json);
     let put = &result.operations[0];
-    // One put after the other: more than this cannot have been done in the time.
-    let possible = result.seconds / PUT_TAKES.as_secs_f64() + 1.0;
+    // Puts are serialized, so no more than this many can have completed.
+    let possible = result.seconds / PUT_DURATION.as_secs_f64() + 1.0;
     assert!(
         put.rate * result.seconds <= possible,
         "{} a second",
@@ -58,20 +58,23 @@ fn a_rate_beyond_the_server_is_not_claimed() {
     );
     assert!(
         put.count as f64 > possible,
-        "late answers count for the latency"
+        "late responses must count toward latency"
     );
     let busy = result.generator.busiest;
-    assert!(busy < 0.4, "it spins while it waits for them: {busy}");
+    assert!(
+        busy < 0.4,
+        "the generator spins while waiting for responses: {busy}"
+    );
     let highest = put.series.iter().map(|point| point.rate);
     let highest = highest.fold(0.0, f64::max);
     assert!(
-        highest <= 1.5 / PUT_TAKES.as_secs_f64(),
-        "the last interval holds what came later: {highest}"
+        highest <= 1.5 / PUT_DURATION.as_secs_f64(),
+        "the last interval includes late responses: {highest}"
     );
 }
 
-/// A hundred puts in two seconds, by a generator that is stopped for so long after the first ones.
-fn held_up(time: Duration) -> RunResult {
+/// Runs 100 puts in 2 s, and suspends the load generator for `time` after the first few.
+fn run_suspended(time: Duration) -> RunResult {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("stopped.json");
     let server = Fake::start(Fault::None);
@@ -85,7 +88,7 @@ fn held_up(time: Duration) -> RunResult {
     while server.revision() < 5 && generator.try_wait().unwrap().is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    // Between two puts: the answer to one would have it look for the next.
+    // Suspend it between two puts. A pending response would wake it up to send the next one.
     std::thread::sleep(Duration::from_millis(8));
     let id = Pid::from_raw(generator.id().try_into().unwrap());
     kill(id, Signal::SIGSTOP).unwrap();
@@ -96,15 +99,18 @@ fn held_up(time: Duration) -> RunResult {
 }
 
 #[test]
-fn what_was_due_while_the_generator_stood_still_until_the_end_is_not_left_out() {
-    assert_eq!(held_up(Duration::from_secs(2)).operations[0].count, 100);
+fn requests_due_during_a_suspension_are_still_sent() {
+    assert_eq!(
+        run_suspended(Duration::from_secs(2)).operations[0].count,
+        100
+    );
 }
 
 #[test]
-fn what_is_too_late_to_be_waited_for_is_told() {
-    // Answers count for ten seconds after the end, and are read for two more.
-    let runs =
-        [13, 15].map(|seconds| std::thread::spawn(move || held_up(Duration::from_secs(seconds))));
+fn requests_past_the_deadline_are_reported() {
+    // Responses are recorded for 10 s after the end, and read for 2 s more.
+    let runs = [13, 15]
+        .map(|seconds| std::thread::spawn(move || run_suspended(Duration::from_secs(seconds))));
     for run in runs {
         let result = run.join().unwrap();
         let unanswered = result.counters["requests that were due but not answered by the end"];
@@ -113,7 +119,7 @@ fn what_is_too_late_to_be_waited_for_is_told() {
 }
 
 #[test]
-fn a_total_ends_a_run_whose_rate_is_beyond_the_server() {
+fn total_ends_an_overloaded_run() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("total.json");
     let server = Fake::start(Fault::Slow);
@@ -128,14 +134,14 @@ fn a_total_ends_a_run_whose_rate_is_beyond_the_server() {
 }
 
 #[test]
-fn what_the_server_does_not_know_ends_the_run() {
+fn an_unimplemented_method_ends_the_run() {
     let server = Fake::start(Fault::None);
     let output = bench(&["lock", "--endpoints", &server.endpoint()]);
     assert_ends_early(&output, "every request fails: Unimplemented");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(
-        text.contains("generator: - CPU a request"),
-        "a cost per lock without a lock: {text}"
+        text.contains("generator: - CPU per request"),
+        "CPU per request was reported without any request: {text}"
     );
     let (granted, left) = server.leases();
     assert!(granted > 0);
@@ -143,9 +149,9 @@ fn what_the_server_does_not_know_ends_the_run() {
 }
 
 #[test]
-fn renewed_leases_are_not_left_behind() {
+fn renewed_leases_are_revoked() {
     let server = Fake::start(Fault::None);
-    // The stream is not served: what matters is what becomes of the leases.
+    // The fake server does not implement the keep-alive stream. Only the cleanup of leases matters here.
     bench(&[
         "lease-keepalive",
         "--endpoints",
@@ -161,7 +167,7 @@ fn renewed_leases_are_not_left_behind() {
 }
 
 #[test]
-fn connections_that_fail_for_long_end_a_storm() {
+fn persistent_connection_failures_end_a_storm() {
     let server = Fake::start(Fault::Dies);
     let endpoint = server.endpoint();
     let output = bench(&[
@@ -177,7 +183,7 @@ fn connections_that_fail_for_long_end_a_storm() {
 }
 
 #[test]
-fn keys_of_another_size_do_not_pass_for_loaded() {
+fn keys_of_another_size_do_not_count_as_loaded() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("get.json");
     let server = Fake::start(Fault::None);

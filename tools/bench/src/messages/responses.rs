@@ -1,30 +1,30 @@
-//! Reading what the generator needs from answers of the etcd v3 API.
+//! Extracts the fields that the load generator needs from etcd v3 responses.
 
 use super::{Fields, Value};
 
-/// First field `number` of `message`.
+/// The first occurrence of field `number` in `message`.
 fn field(message: &[u8], number: u32) -> Option<Value<'_>> {
     Fields(message)
         .find(|(found, _)| *found == number)
         .map(|(_, value)| value)
 }
 
-/// Bytes of the first field `number`, empty when it is absent.
+/// The value of bytes field `number`, or an empty slice if it is absent.
 #[must_use]
 pub fn bytes_of(message: &[u8], number: u32) -> &[u8] {
     field(message, number).map_or(&[], Value::bytes)
 }
 
-/// Number in the first field `number`, 0 when it is absent.
+/// The value of integer field `number`, or 0 if it is absent.
 #[must_use]
 pub fn number_of(message: &[u8], number: u32) -> i64 {
     field(message, number).map_or(0, Value::number)
 }
 
-/// `header.revision`: in every answer the header is field 1, and the revision its field 3.
+/// `header.revision`. In every response the header is field 1, and the revision is the header's field 3.
 #[must_use]
-pub fn revision(answer: &[u8]) -> i64 {
-    number_of(bytes_of(answer, 1), 3)
+pub fn revision(response: &[u8]) -> i64 {
+    number_of(bytes_of(response, 1), 3)
 }
 
 /// A key with its value and revisions.
@@ -36,7 +36,7 @@ pub struct KeyValue<'a> {
     pub create_revision: i64,
     /// Revision of the last put.
     pub mod_revision: i64,
-    /// Puts since the last deletion.
+    /// Number of puts since the last deletion.
     pub version: i64,
     /// The value.
     pub value: &'a [u8],
@@ -64,68 +64,68 @@ impl<'a> KeyValue<'a> {
     }
 }
 
-/// The keys of a range answer.
-pub fn range_keys(answer: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
-    Fields(answer)
+/// The key-values of a range response.
+pub fn range_keys(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
+    Fields(response)
         .filter(|(number, _)| *number == 2)
         .map(|(_, value)| KeyValue::read(value.bytes()))
 }
 
-/// Whether a range answer was cut by its limit.
+/// Whether a range response was truncated by its limit.
 #[must_use]
-pub fn range_more(answer: &[u8]) -> bool {
-    number_of(answer, 3) != 0
+pub fn range_more(response: &[u8]) -> bool {
+    number_of(response, 3) != 0
 }
 
-/// How many keys a range answer says lie in the interval.
+/// The `count` field of a range response.
 #[must_use]
-pub fn range_count(answer: &[u8]) -> i64 {
-    number_of(answer, 4)
+pub fn range_count(response: &[u8]) -> i64 {
+    number_of(response, 4)
 }
 
-/// Whether the comparisons of a transaction held.
+/// Whether a transaction's comparisons succeeded.
 #[must_use]
-pub fn txn_succeeded(answer: &[u8]) -> bool {
-    number_of(answer, 2) != 0
+pub fn txn_succeeded(response: &[u8]) -> bool {
+    number_of(response, 2) != 0
 }
 
 /// The keys that the range operations of a transaction returned.
-pub fn txn_keys(answer: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
-    Fields(answer)
+pub fn txn_keys(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
+    Fields(response)
         .filter(|(number, _)| *number == 3)
         .map(|(_, operation)| bytes_of(operation.bytes(), 1))
         .flat_map(range_keys)
 }
 
-/// Number and TTL (seconds) of a granted or renewed lease.
+/// The ID and TTL in seconds of a granted or renewed lease.
 #[must_use]
-pub fn lease(answer: &[u8]) -> (i64, i64) {
-    (number_of(answer, 2), number_of(answer, 3))
+pub fn lease(response: &[u8]) -> (i64, i64) {
+    (number_of(response, 2), number_of(response, 3))
 }
 
-/// What a watch answer says beside its events.
+/// The fields of a watch response other than its events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchHead {
-    /// The watcher.
+    /// The watch ID.
     pub watch: i64,
     /// The watcher was created.
     pub created: bool,
-    /// The watcher is gone.
+    /// The watcher was cancelled.
     pub canceled: bool,
-    /// The compacted revision that cancelled it, else 0.
+    /// The compact revision if a compaction cancelled the watcher, otherwise 0.
     pub compacted: i64,
 }
 
-/// Reads the head of a watch answer.
+/// Reads the fields of a watch response other than its events.
 #[must_use]
-pub fn watch_head(answer: &[u8]) -> WatchHead {
+pub fn watch_head(response: &[u8]) -> WatchHead {
     let mut head = WatchHead {
         watch: 0,
         created: false,
         canceled: false,
         compacted: 0,
     };
-    for (number, value) in Fields(answer) {
+    for (number, value) in Fields(response) {
         match number {
             2 => head.watch = value.number(),
             3 => head.created = value.number() != 0,
@@ -137,16 +137,16 @@ pub fn watch_head(answer: &[u8]) -> WatchHead {
     head
 }
 
-/// Why the server cancelled the watcher; empty when it did not, or does not say.
+/// The `cancel_reason` of a watch response; empty if there is none.
 #[must_use]
-pub fn watch_cancel_reason(answer: &[u8]) -> String {
-    String::from_utf8_lossy(bytes_of(answer, 6)).into_owned()
+pub fn watch_cancel_reason(response: &[u8]) -> String {
+    String::from_utf8_lossy(bytes_of(response, 6)).into_owned()
 }
 
-/// An event of a watch answer: whether it is a deletion, and the key.
-pub fn watch_events(answer: &[u8]) -> impl Iterator<Item = (bool, KeyValue<'_>)> {
+/// The events of a watch response, each as a deletion flag and a key-value.
+pub fn watch_events(response: &[u8]) -> impl Iterator<Item = (bool, KeyValue<'_>)> {
     const EVENTS: u32 = 11;
-    Fields(answer)
+    Fields(response)
         .filter(|(number, _)| *number == EVENTS)
         .map(|(_, event)| {
             let event = event.bytes();
@@ -154,43 +154,43 @@ pub fn watch_events(answer: &[u8]) -> impl Iterator<Item = (bool, KeyValue<'_>)>
         })
 }
 
-/// What a server says of itself in the answer to a status request.
+/// Selected fields of a status response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServerStatus {
-    /// Its version.
+    /// The server's version.
     pub version: String,
-    /// Its cluster's identity, 0 when it names none.
+    /// The cluster ID, or 0 if absent.
     pub cluster: u64,
-    /// Its own identity.
+    /// The member ID.
     pub member: u64,
-    /// The identity of the leader it knows of, 0 for none.
+    /// The leader's member ID, or 0 if there is no known leader.
     pub leader: u64,
 }
 
 impl ServerStatus {
-    /// Reads the answer to a status request.
+    /// Reads a status response.
     #[must_use]
-    pub fn read(answer: &[u8]) -> Self {
-        let header = |number| number_of(bytes_of(answer, 1), number).cast_unsigned();
+    pub fn read(response: &[u8]) -> Self {
+        let header = |number| number_of(bytes_of(response, 1), number).cast_unsigned();
         Self {
-            version: String::from_utf8_lossy(bytes_of(answer, 2)).into_owned(),
+            version: String::from_utf8_lossy(bytes_of(response, 2)).into_owned(),
             cluster: header(1),
             member: header(2),
-            leader: number_of(answer, 4).cast_unsigned(),
+            leader: number_of(response, 4).cast_unsigned(),
         }
     }
 
-    /// Whether it leads its cluster.
+    /// Whether this member is the leader.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.leader != 0 && self.leader == self.member
     }
 }
 
-/// The previous values in the deletions of a watch answer, of those that carry one.
-pub fn watch_previous(answer: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
+/// The `prev_kv` of each deletion event in a watch response that has one.
+pub fn watch_previous(response: &[u8]) -> impl Iterator<Item = KeyValue<'_>> {
     const EVENTS: u32 = 11;
-    Fields(answer)
+    Fields(response)
         .filter(|(number, _)| *number == EVENTS)
         .filter(|(_, event)| number_of(event.bytes(), 1) != 0)
         .filter_map(|(_, event)| field(event.bytes(), 3))

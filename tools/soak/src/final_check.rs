@@ -1,23 +1,22 @@
-//! What has to hold for the store as a whole while nobody writes.
+//! Checks the whole store against the model while no writes are in flight.
 
 use super::contested::Contested;
-use super::course::{Caller, Course};
+use super::context::{Caller, RunContext};
 use super::keyspace::{Event, Keyspace};
-use super::steward::hash;
+use super::maintenance::hash;
 use super::values::Pool;
 use super::worker::Worker;
-use super::{Checked, wrong};
-use reeve_bench::messages::answers::range_count;
+use super::{Checked, violation};
 use reeve_bench::messages::requests::Range;
+use reeve_bench::messages::responses::range_count;
 use reeve_bench::messages::{bytes, integer};
 use reeve_bench::method::Method;
 use reeve_bench::target::Target;
 
-/// There must be no key and no revision that no write of ours has made, and the hash of the history must be what etcd would
-/// answer.
-pub(super) fn check(course: &Course, target: &Target, workers: &mut [Worker<'_>]) -> Checked {
-    let mut caller = Caller::connect(course, target)?;
-    let mut contested = course.contested();
+/// Checks that the store has no key or revision that our writes did not create, and that HashKV returns what etcd would.
+pub(super) fn check(context: &RunContext, target: &Target, workers: &mut [Worker<'_>]) -> Checked {
+    let mut caller = Caller::connect(context, target)?;
+    let mut contested = context.contested();
     contested.check_everything(&mut caller)?;
     let own = workers.iter_mut().map(Worker::keys);
     let spaces: Vec<&Keyspace> = own.chain([Contested::keys(&contested)]).collect();
@@ -28,29 +27,31 @@ pub(super) fn check(course: &Course, target: &Target, workers: &mut [Worker<'_>]
         count_only: true,
         ..Range::default()
     };
-    let answer = caller.call(Method::Range, |out| all.write(out))?;
-    let count = range_count(&answer.message);
+    let response = caller.call(Method::Range, |out| all.write(out))?;
+    let count = range_count(&response.message);
     let expected: usize = spaces.iter().map(|keys| keys.live_keys()).sum();
     if count != expected as i64 {
-        return Err(wrong!("the store holds {count} keys, expected {expected}"));
+        return Err(violation!(
+            "the store holds {count} keys, expected {expected}"
+        ));
     }
-    let (revision, expected) = (answer.revision, course.expected_revision());
+    let (revision, expected) = (response.revision, context.expected_revision());
     if revision != expected {
-        return Err(wrong!(
+        return Err(violation!(
             "the store is at revision {revision}, expected {expected}"
         ));
     }
     let [found, compacted, _] = hash(&mut caller, revision)?;
-    let expected = expected_hash(&spaces, &course.pool);
+    let expected = expected_hash(&spaces, &context.pool);
     if found != i64::from(expected) {
-        return Err(wrong!(
+        return Err(violation!(
             "HashKV at revision {revision}, compacted at {compacted}, is {found}, expected {expected}"
         ));
     }
     Ok(())
 }
 
-/// What etcd's HashKV gives: a CRC-32C over `key`, and then each record with its revision in the order of revisions.
+/// Computes etcd's HashKV: a CRC-32C over the bucket name `key`, followed by each revision and its record in revision order.
 fn expected_hash(spaces: &[&Keyspace], pool: &Pool) -> u32 {
     let mut changes = Vec::new();
     for keys in spaces {

@@ -1,12 +1,12 @@
-//! Numbers without a pattern that follow from a seed: the same on every machine and in every version, so that a run of a test
-//! can be repeated. They are no secret: whoever has seen one knows the next.
+//! A seeded pseudorandom number generator whose output is identical on every machine and in every release, so that test runs are
+//! reproducible. It is not cryptographically secure: one output reveals the next.
 
 /// SplitMix64 (Steele, Lea, Flood: "Fast splittable pseudorandom number generators", OOPSLA 2014).
 #[derive(Clone, Debug)]
 pub struct SplitMix64(u64);
 
 impl SplitMix64 {
-    /// Two with the same seed give the same numbers.
+    /// Creates a generator. Equal seeds produce equal sequences.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
@@ -27,9 +27,9 @@ impl SplitMix64 {
 mod tests {
     use super::SplitMix64;
 
-    /// The numbers that the authors' own program gives for this seed.
+    /// The expected values come from the authors' reference implementation.
     #[test]
-    fn the_numbers_are_those_of_the_paper() {
+    fn output_matches_the_reference_implementation() {
         let mut random = SplitMix64::new(1_234_567);
         assert_eq!(random.draw(), 6_457_827_717_110_365_317);
         assert_eq!(random.draw(), 3_203_168_211_198_807_973);

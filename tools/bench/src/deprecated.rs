@@ -1,0 +1,53 @@
+//! Old names of public items, kept so that dependent code still compiles.
+
+#![allow(deprecated)]
+
+use crate::collector::{Collector, LiveStats};
+
+/// Old name of [`LiveStats`].
+#[deprecated(note = "use `LiveStats`")]
+pub type Glimpse = LiveStats;
+
+/// Old name of [`WorkerContext`](crate::plan::WorkerContext).
+#[deprecated(note = "use `WorkerContext`")]
+pub type Seat = crate::plan::WorkerContext;
+
+impl Collector {
+    /// Old name of [`Collector::live_stats`].
+    #[deprecated(note = "use `live_stats`")]
+    #[must_use]
+    pub fn glimpse(&self) -> LiveStats {
+        self.live_stats()
+    }
+}
+
+/// Old name of [`error_line`](crate::report::printer::error_line).
+#[deprecated(note = "use `error_line`")]
+pub fn complain(text: impl std::fmt::Display) {
+    crate::report::printer::error_line(text);
+}
+
+/// Old name of [`responses`](crate::messages::responses).
+#[deprecated(note = "use `messages::responses`")]
+pub mod answers {
+    pub use crate::messages::responses::*;
+}
+
+/// Replaced by [`reeve_http2::hpack`].
+#[deprecated(note = "use `reeve_http2::hpack`")]
+pub mod hpack {
+    pub use reeve_http2::hpack::{
+        DecodeError as HpackError, STATIC_TABLE, StreamingDecoder as Decoder, write_integer,
+        write_string,
+    };
+    pub use reeve_http2::limits::HEADER_TABLE_BYTES as TABLE_SIZE;
+
+    /// A header field. The decoder no longer uses this type.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct Field {
+        /// Lower-case name.
+        pub name: Box<[u8]>,
+        /// Value as sent.
+        pub value: Box<[u8]>,
+    }
+}
