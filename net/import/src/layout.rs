@@ -12,7 +12,7 @@
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
 use crate::member_files::{LOG, MEMBER, PAGES};
-use std::fs::{File, TryLockError};
+use std::fs::File;
 use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::{Path, PathBuf};
 
@@ -118,14 +118,8 @@ impl Layout {
     /// Excludes other imports and rollbacks until the file is closed. It locks the directory, so that a refusal leaves no file.
     pub fn lock(&self) -> Result<File, Failure> {
         let directory = File::open(&self.member).map_err(at(&self.member))?;
-        match directory.try_lock() {
-            Ok(()) => Ok(directory),
-            Err(TryLockError::WouldBlock) => {
-                let what = "locked by another process: a server is running on this data directory";
-                Err(Failure::at(&self.member, what))
-            }
-            Err(TryLockError::Error(error)) => Err(Failure::at(&self.member, error)),
-        }
+        let in_use = "locked by another process: a server is running on this data directory";
+        crate::lock::acquire(directory, &self.member, in_use)
     }
 
     /// Atomically replaces `member/snap/db` with a file that etcd cannot open.

@@ -15,6 +15,7 @@ pub mod failure;
 mod files;
 pub mod history;
 pub mod layout;
+mod lock;
 pub mod member_files;
 pub mod new_store;
 pub mod rollback;

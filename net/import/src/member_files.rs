@@ -1,4 +1,4 @@
-//! The files of one member of reeve, as the server lays them out, for a tool that has them for itself.
+//! The names of the files in a data directory, which the server and the tools share, and offline access to those files.
 
 use crate::failure::Failure;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
@@ -6,7 +6,7 @@ use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::{CheckpointSummary, MappedSource, Stop};
 use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
 /// Address space for the page file, as much as the server takes.
@@ -17,12 +17,18 @@ const CACHE_BYTES: u64 = 256 << 20;
 
 const RESERVE_BYTES: u64 = 32 << 20;
 
-/// The directory of the member in its data directory.
+/// The directory below `--data-dir` that holds all files of the member.
 pub const MEMBER: &str = "member";
-/// The log in there, unless it lies elsewhere.
+/// The WAL directory in [`MEMBER`], unless `--wal-dir` is set.
 pub const LOG: &str = "reeve-wal";
-/// The trees in there.
+/// The page file in [`MEMBER`].
 pub const PAGES: &str = "reeve.pages";
+/// The lock file in [`MEMBER`].
+pub const MEMBER_LOCK: &str = "reeve.lock";
+/// The lock file in the WAL directory. It has its own name because `--wal-dir` may be [`MEMBER`] itself.
+pub const WAL_LOCK: &str = "reeve-wal.lock";
+/// The file in [`MEMBER`] that marks a member which failed a corruption check.
+pub const FENCED: &str = "reeve.fenced";
 
 /// Sizes of a store that only a tool uses.
 pub fn sizes() -> StoreOptions {
@@ -65,8 +71,8 @@ impl MemberFiles {
         let log = wal_dir.map_or_else(|| member.join(LOG), Path::to_path_buf);
         let in_use = "a server is running on these files: stop it first";
         let locks = [
-            lock(&member, "reeve.lock", in_use)?,
-            lock(&log, "reeve-wal.lock", in_use)?,
+            lock(&member, MEMBER_LOCK, in_use)?,
+            lock(&log, WAL_LOCK, in_use)?,
         ];
         Ok(MemberFiles {
             pages,
@@ -143,9 +149,5 @@ pub fn lock(directory: &Path, name: &str, in_use: &str) -> Result<File, Failure>
         .write(true)
         .open(&path);
     let file = opened.map_err(|error| Failure::at(&path, error))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Failure::at(&path, in_use)),
-        Err(TryLockError::Error(error)) => Err(Failure::at(&path, error)),
-    }
+    crate::lock::acquire(file, &path, in_use)
 }
