@@ -332,6 +332,7 @@ impl<D: Disk> Node<D> {
         }
         if !self.waits_for_pages
             && (self.is_behind_with_pages()
+                || self.awaits_write_back()
                 || self.is_regaining_pages()
                 || self.awaits_own_log(now_ms)
                 || self.awaits_free_pages())

@@ -22,6 +22,9 @@ const CREDIT_LIMIT: i64 = 1 << 20;
 /// Bytes after which the page file is flushed.
 const SYNC_BYTES: u64 = 1 << 20;
 
+/// Slices that one turn writes while clients dirty pages faster than they are written back: about a millisecond of copying.
+const CATCH_UP_SLICES: u64 = 64;
+
 /// Groups of the log up to this length are of few clients.
 const FEW_CLIENTS_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 
@@ -106,6 +109,13 @@ impl<D: Disk> Node<D> {
             false => (options.pace, SYNC_BYTES),
         };
         let credit = self.pace.credit(pace, now_ms);
+        if self.has_write_back_backlog() {
+            return Slice {
+                bytes: options.slice_bytes.saturating_mul(CATCH_UP_SLICES),
+                sync_bytes: options.sync_bytes,
+                is_urgent: true,
+            };
+        }
         let is_calm =
             self.store.dirty_bytes() < self.most_dirty_bytes() && !self.is_checkpoint_late();
         match is_calm && self.has_time_to_write(now_ms) {
@@ -116,6 +126,22 @@ impl<D: Disk> Node<D> {
             },
             false => self.largest_slice(),
         }
+    }
+
+    /// Whether clients dirty pages faster than the running job writes them, so that two more write-backs are due already.
+    fn has_write_back_backlog(&self) -> bool {
+        self.store.settled_bytes() / 2 >= self.options.checkpoints.settled_bytes
+    }
+
+    /// Whether applying waits for the running job. With a backlog, clients may add one byte to it for every two that the job writes.
+    /// Otherwise large values would fill memory up to the dirty-page limit, and the WAL would grow by as much.
+    pub(super) fn awaits_write_back(&self) -> bool {
+        self.checkpoints.progress().is_some_and(|(written, _)| {
+            let backlog = self.store.settled_bytes().saturating_sub(written / 2);
+            // On a full disk the job may never finish, and deletes have to go on.
+            backlog / 2 >= self.options.checkpoints.settled_bytes
+                && !self.checkpoints.is_out_of_room()
+        })
     }
 
     /// What brings the time nearer at which a write-out gives up the pace, each with the amount at which it does: the log that counts,

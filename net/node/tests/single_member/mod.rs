@@ -14,6 +14,7 @@ mod log_room;
 mod pace;
 mod page_file;
 mod room;
+mod write_back;
 
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
