@@ -70,6 +70,13 @@ impl<'r> RangeTask<'r> {
         self
     }
 
+    /// Uses `total`, if the caller knows it, as the number of keys in the interval, instead of counting the keys beyond the limit.
+    #[must_use]
+    pub fn with_total(mut self, total: Option<i64>) -> Self {
+        self.progress.known_total = total;
+        self
+    }
+
     /// Goes on, and hands the pairs to `sink` in the order of the answer. What the sink was given
     /// is never given again.
     ///
@@ -95,6 +102,7 @@ impl<'r> RangeTask<'r> {
 pub(crate) struct RangeProgress {
     values: Values,
     total: bool,
+    known_total: Option<i64>,
     pinned: Option<Pinned>,
     stage: Stage,
 }
@@ -137,6 +145,7 @@ impl RangeProgress {
         Self {
             values,
             total,
+            known_total: None,
             pinned: None,
             stage: Stage::Walk {
                 walk: Walk::default(),
@@ -277,12 +286,12 @@ impl RangeProgress {
                 return self.count(view, course, more, budget);
             }
         };
-        if found.cut && self.total {
+        if found.cut && self.total && self.known_total.is_none() {
             return self.count(view, course, more, budget);
         }
         Ok(Step::Done(RangeSummary {
             revision: 0,
-            count: found.visited,
+            count: self.known_total.unwrap_or(found.visited),
             more,
         }))
     }

@@ -5,6 +5,7 @@
 
 mod measure;
 mod pieces;
+mod remaining;
 mod stream;
 mod txn;
 
@@ -24,6 +25,7 @@ use reeve_api::mvccpb;
 use reeve_engine::auth::Need;
 use reeve_engine::command::{RangeRequest, check};
 use reeve_engine::mvcc::{Budget, RangeTask, Step};
+use remaining::RemainingKeys;
 use std::rc::Rc;
 use std::time::Instant;
 
@@ -34,8 +36,9 @@ const READING: &str = "read the keys";
 /// Registers the methods.
 pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
     let gate_range = Rc::clone(gate);
+    let remaining = Rc::default();
     router.unary_deferred(kv_methods::RANGE, move |context, message, responder| {
-        range(&gate_range, &context, message, responder);
+        range(&gate_range, &remaining, &context, message, responder);
     });
     let gate_stream = Rc::clone(gate);
     router.streaming(kv_methods::RANGE_STREAM, move |context, requests, sink| {
@@ -43,7 +46,13 @@ pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
     });
 }
 
-fn range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Responder) {
+fn range(
+    gate: &Rc<Gate>,
+    remaining: &Rc<RemainingKeys>,
+    context: &RequestContext,
+    message: Bytes,
+    responder: Responder,
+) {
     let request = match decode::<pb::RangeRequest>(message) {
         Ok(request) => request,
         Err(status) => return responder.finish(Err(status)),
@@ -62,18 +71,20 @@ fn range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: R
     let is_current = request.serializable || gate.published.reads_are_linearizable();
     // Hundreds of clients may each begin with a full slice, so an overdue reactor puts intervals off.
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
-    if tries_now && let Some(outcome) = try_at_once(gate, context, &request) {
+    if tries_now && let Some(outcome) = try_at_once(gate, remaining, context, &request) {
         return responder.finish(outcome);
     }
-    let (gate, context) = (Rc::clone(gate), context.clone());
-    let respond =
-        async move { range_in_task(&gate, &context, &request, tries_now, responder).await };
+    let (gate, remaining, context) = (Rc::clone(gate), Rc::clone(remaining), context.clone());
+    let respond = async move {
+        range_in_task(&gate, &remaining, &context, &request, tries_now, responder).await
+    };
     reactor::spawn(respond).detach();
 }
 
 /// Responds if one slice without missing pages is enough.
 fn try_at_once(
     gate: &Gate,
+    remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
 ) -> Option<Result<Bytes, Status>> {
@@ -82,10 +93,10 @@ fn try_at_once(
     }
     let store = gate.store();
     let view = store.view();
-    let mut collected = Collected::with_capacity(512);
     let converted = convert::range(request);
+    let mut collected = Collected::new(&converted, 512);
     let needs = [Need::Read(converted.interval())];
-    let mut task = RangeTask::new(converted);
+    let mut task = RangeTask::new(converted).with_total(remaining.count_of(&converted));
     let step = gate.access.judged(&view, context, &needs, |view| {
         task.step(view, &mut Budget::new(SLICE), &mut |pair| {
             collected.add(&pair)
@@ -93,6 +104,7 @@ fn try_at_once(
     });
     match (step, collected.encoded) {
         (Ok(Step::Done(summary)), Some(mut message)) => {
+            remaining.record(&converted, &summary, &collected.last_key);
             encode::put_range_summary(&gate.header(summary.revision), &summary, &mut message);
             Some(Ok(message.into()))
         }
@@ -104,6 +116,7 @@ fn try_at_once(
 /// Serves a range that has to wait. `was_tried`: one slice has turned out not to be enough.
 async fn range_in_task(
     gate: &Gate,
+    remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
     was_tried: bool,
@@ -118,7 +131,7 @@ async fn range_in_task(
     responder.note(AGREEMENT, asked.elapsed());
     let room = responder.room().await;
     yield_to_requests().await;
-    if !was_tried && let Some(outcome) = try_at_once(gate, context, request) {
+    if !was_tried && let Some(outcome) = try_at_once(gate, remaining, context, request) {
         return responder.finish(outcome);
     }
     let begun = Instant::now();
@@ -126,7 +139,13 @@ async fn range_in_task(
     let converted = convert::range(request);
     let measured = async {
         authorize(gate, context, &read, &[Need::Read(converted.interval())]).await?;
-        measure(&read, converted, 0, &responder).await
+        measure(
+            &read,
+            (converted, remaining.count_of(&converted)),
+            0,
+            &responder,
+        )
+        .await
     };
     let measured = measured.await;
     let found = measured
@@ -140,6 +159,7 @@ async fn range_in_task(
         Ok(range) => range,
         Err(status) => return responder.finish(Err(status)),
     };
+    remaining.record(&converted, &range.summary, &range.last_key);
     let mut tail = Vec::new();
     encode::put_range_summary(
         &gate.header(range.summary.revision),

@@ -41,6 +41,7 @@ mod memory;
 #[cfg(test)]
 mod nested_txns;
 #[cfg(test)]
+mod pagination;
 mod past_watch;
 #[cfg(test)]
 mod profiles;

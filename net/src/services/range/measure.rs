@@ -27,11 +27,16 @@ pub(super) struct Collected {
     held_before: usize,
     /// `None` once they are too many.
     pub(super) encoded: Option<Vec<u8>>,
+    limit: i64,
+    /// The key with which the limit was reached.
+    pub(super) last_key: Vec<u8>,
 }
 
 impl Collected {
-    pub(super) fn with_capacity(bytes: usize) -> Self {
+    pub(super) fn new(request: &RangeRequest<'_>, bytes: usize) -> Self {
         Collected {
+            limit: request.limit,
+            last_key: Vec::new(),
             count: 0,
             bytes: 0,
             held_before: 0,
@@ -45,6 +50,9 @@ impl Collected {
         let held = self.held_before + self.bytes;
         self.count += 1;
         self.bytes += length;
+        if self.count == self.limit {
+            self.last_key = pair.key.to_vec();
+        }
         let Some(encoded) = &mut self.encoded else {
             return;
         };
@@ -70,22 +78,24 @@ pub(super) struct Measured<'r> {
     pub(super) bytes: usize,
     /// The key-values, unless they are too many.
     pub(super) encoded: Option<Vec<u8>>,
+    /// The key with which the limit was reached.
+    pub(super) last_key: Vec<u8>,
 }
 
 /// Reads a range, of a response of which `held_before` bytes are in memory already. Once it is known to be large, values are no
 /// longer read.
 pub(super) async fn measure<'r>(
     read: &PinnedRead,
-    request: RangeRequest<'r>,
+    (request, known_total): (RangeRequest<'r>, Option<i64>),
     held_before: usize,
     responder: &Responder,
 ) -> Result<Measured<'r>, Status> {
     let mut collected = Collected {
         held_before,
-        ..Collected::with_capacity(0)
+        ..Collected::new(&request, 0)
     };
     let mut charge = budget().responses.charge();
-    let mut task = RangeTask::new(request);
+    let mut task = RangeTask::new(request).with_total(known_total);
     loop {
         if responder.is_closed() {
             return Err(Status::canceled());
@@ -103,6 +113,7 @@ pub(super) async fn measure<'r>(
                 count: collected.count,
                 bytes: collected.bytes,
                 encoded: collected.encoded,
+                last_key: collected.last_key,
             });
         }
         if collected.encoded.is_none() {

@@ -67,7 +67,7 @@ async fn measure_txn<'r>(
         let Operation::Range(request) = operation else {
             unreachable!("the transaction is read-only");
         };
-        let range = measure(&read, *request, held, responder).await?;
+        let range = measure(&read, (*request, None), held, responder).await?;
         held += range.encoded.as_ref().map_or(0, Vec::len);
         let (head, tail) = encode::around_txn_range(&range.summary, range.bytes);
         segments.extend([

@@ -1,0 +1,55 @@
+//! Lists in pages at a pinned revision, as the Kubernetes API server makes them.
+
+use bytes::Bytes;
+use reeve_api::etcdserverpb::{
+    DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, kv_methods,
+};
+
+use crate::support::grpc::Client;
+use crate::support::server::Launch;
+use crate::support::{run, turn};
+
+const KEYS: i64 = 95;
+
+/// Small values are served in one slice, large ones in pieces.
+#[test]
+fn every_page_counts_the_keys_that_were_left_at_the_pinned_revision() {
+    let _turn = turn::shared();
+    let server = Launch::under_test().start();
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        for (prefix, value_bytes) in [("small", 10), ("large", 50_000)] {
+            let key = |number: i64| format!("{prefix}/{number:03}");
+            for number in 0..KEYS {
+                let value = vec![b'v'; value_bytes];
+                client
+                    .put(key(number).as_bytes(), &value)
+                    .await
+                    .expect("a put");
+            }
+            let mut request = RangeRequest {
+                key: key(0).into(),
+                range_end: format!("{prefix}0").into(),
+                limit: 10,
+                ..RangeRequest::default()
+            };
+            for listed in (0..KEYS).step_by(10) {
+                let page = client.call(kv_methods::RANGE, &request).await;
+                let page: RangeResponse = page.expect("a page");
+                assert_eq!((page.count, page.more), (KEYS - listed, KEYS - listed > 10));
+                assert_eq!(page.kvs[0].key, key(listed));
+                if request.revision == 0 {
+                    request.revision = page.header.expect("a header").revision;
+                }
+                let last = page.kvs.last().expect("a key-value");
+                request.key = Bytes::from([&last.key[..], &[0]].concat());
+                let delete = DeleteRangeRequest {
+                    key: key(KEYS - 1 - listed / 10).into(),
+                    ..DeleteRangeRequest::default()
+                };
+                let deleted = client.call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete);
+                assert_eq!(deleted.await.expect("a delete").deleted, 1);
+            }
+        }
+    });
+}
