@@ -42,6 +42,9 @@ const OVERDUE: Duration = Duration::from_millis(2);
 /// Bulk work runs for as long as the other tasks did before it, but for at most this long.
 const MAX_BULK_SLICE: Duration = Duration::from_millis(4);
 
+/// How far [`with_time_slice`] stretches a slice. The task then delays others by no more than they have delayed it.
+const MAX_SLICE_FACTOR: u32 = 5;
+
 thread_local! {
     /// The executor that runs on this thread.
     static HERE: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
@@ -265,16 +268,19 @@ pub(crate) fn is_overdue() -> bool {
 }
 
 /// Lets `future` run for `slice` each time it is polled before [`yield_if_needed`] yields, regardless of how long other tasks ran
-/// before it. For a task that has to keep up with the work that the others produce.
+/// before it. For a task that has to keep up with the work that the others produce: after a slice that it has used up, it runs for
+/// as long as they did in between, up to [`MAX_SLICE_FACTOR`] times `slice`.
 pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
+    let mut preempted_at: Option<Instant> = None;
     poll_fn(|context| {
-        let local = here();
-        let begun = local
-            .begun
-            .replace(Instant::now() + slice.saturating_sub(SPELL));
+        let (local, start) = (here(), Instant::now());
+        let waited = preempted_at.map_or(slice, |at| start - at);
+        let granted = waited.clamp(slice, slice * MAX_SLICE_FACTOR);
+        let begun = local.begun.replace(start + granted.saturating_sub(SPELL));
         let outcome = future.as_mut().poll(context);
         local.begun.set(begun);
+        preempted_at = Some(Instant::now()).filter(|end| *end - start >= granted);
         outcome
     })
     .await
