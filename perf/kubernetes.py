@@ -38,8 +38,7 @@ class Server:
     client_flags: list[str]
 
 
-# The one compaction uses the revision at the start, so a slow server can finish its lists.
-CLUSTER = "kubernetes --nodes=5000 --duration=30s --list-every=10s --compact-every=20s"
+CLUSTER = "kubernetes --nodes=5000 --duration=35s --list-every=10s --compact-every=10s"
 SCENARIOS = {
     "full": CLUSTER,
     "steady": f"{CLUSTER} --rate=500",
@@ -53,6 +52,7 @@ ROWS = [
     ("Writes per second at full rate", "full.writes_per_second"),
     ("Server CPU per write, watches and lists included, µs", "full.server_cpu_us_per_write"),
     ("Watch lag p99, ms", "full.watch_lag_p99_ms"),
+    ("Lists completed during the run", "full.lists_during_writes"),
     ("Device bytes written per byte", "full.device_bytes_per_byte"),
     ("Server CPU per GB listed, s", "full.server_cpu_s_per_gb_listed"),
     ("At 500 writes/s: database size, MB", "steady.database_mb"),
@@ -178,7 +178,7 @@ def write_docs(figures: str, rounds: int) -> None:
 {method} of `perf/kubernetes.py` on {today}, with one member and the load generator
 on the same {os.cpu_count()} cores. The cluster has 5,000 nodes and 100,000 pods of 10 KB. Three API servers send guarded
 transactions over TLS and watch every resource with `prev_kv`.
-A run lasts 30 s and lists all pods every 10 s. The history that it writes is not compacted.
+A run lasts 35 s. Every 10 s it lists all pods, and compacts the history up to the previous compaction request.
 The last two rows use plain TCP, 5 connections and 200 requests in flight. Every server fsyncs each write.
 
 {figures}

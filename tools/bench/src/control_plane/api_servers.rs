@@ -198,8 +198,8 @@ impl ApiServers {
             self.objects
                 .write_value(name, i64::from(known.version) + 1, value);
         }
-        let link =
-            self.random.usize(..self.options.api_servers) * Resource::ALL.len() + resource as usize;
+        let api_server = self.random.usize(..self.options.api_servers);
+        let link = resource as usize * self.options.api_servers + api_server;
         let lease = if resource == Resource::Events {
             self.lease
         } else {
@@ -266,14 +266,16 @@ impl ApiServers {
     }
 
     fn open_watches(&mut self, links: &mut Links) {
-        let connections = self.options.watcher_count() * Resource::ALL.len();
-        for (link, resource) in (0..connections).zip(Resource::ALL.into_iter().cycle()) {
+        let (api_servers, watchers) = (self.options.api_servers, self.options.watcher_count());
+        for resource in Resource::ALL {
             let (start, end) = self.objects.keys_of(resource);
-            links.stream(link, Method::Watch, WATCH_TAG, |out| {
-                requests::watch_create(out, &start, &end, self.revision + 1, true);
-            });
+            for link in (resource as usize * api_servers..).take(watchers) {
+                links.stream(link, Method::Watch, WATCH_TAG, |out| {
+                    requests::watch_create(out, &start, &end, self.revision + 1, true);
+                });
+            }
         }
-        self.watches = Some(Watches::new(connections, self.revision + 1));
+        self.watches = Some(Watches::new(watchers, self.revision + 1));
     }
 
     /// Sends the writes that are due; returns when the next one is.
@@ -308,8 +310,13 @@ impl Driver for ApiServers {
             self.acknowledge(write, payload, now);
         } else if let Some(watches) = self.watches.as_mut().filter(|_| tag == WATCH_TAG) {
             let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+            let (resource, api_server) = (
+                link / self.options.api_servers,
+                link % self.options.api_servers,
+            );
+            let watch = api_server * Resource::ALL.len() + resource;
             let checked =
-                watches.receive((link, payload), &self.objects, (&mut tally.watch_lag, now));
+                watches.receive((watch, payload), &self.objects, (&mut tally.watch_lag, now));
             drop(tally);
             checked.unwrap_or_else(|violation| self.fail(violation));
         }

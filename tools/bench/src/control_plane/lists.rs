@@ -2,7 +2,6 @@
 
 use super::objects::{Objects, Resource};
 use super::options::ListMethod;
-use crate::client::Client;
 use crate::error::{BenchError, BenchResult};
 use crate::messages::{answers, requests};
 use crate::method::Method;
@@ -15,6 +14,8 @@ const PAGE_KEYS: i64 = 10_000;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Listed {
     pub(super) lists: u64,
+    /// Lists that were given up because their revision was compacted.
+    pub(super) compacted: u64,
     pub(super) keys: u64,
     /// Of keys and values.
     pub(super) bytes: u64,
@@ -29,7 +30,7 @@ impl Listed {
 }
 
 pub(super) struct Lister<'a> {
-    client: Client,
+    servers: &'a Servers,
     objects: &'a Objects,
     method: ListMethod,
     lists: u64,
@@ -69,17 +70,13 @@ impl Reading<'_> {
 }
 
 impl<'a> Lister<'a> {
-    pub(super) fn new(
-        servers: &Servers,
-        objects: &'a Objects,
-        method: ListMethod,
-    ) -> BenchResult<Self> {
-        Ok(Self {
-            client: servers.client()?,
+    pub(super) fn new(servers: &'a Servers, objects: &'a Objects, method: ListMethod) -> Self {
+        Self {
+            servers,
             objects,
             method,
             lists: 0,
-        })
+        }
     }
 
     /// Lists all pods, and checks their order, their count and one value in `checked_one_in`.
@@ -89,6 +86,8 @@ impl<'a> Lister<'a> {
             method => method == ListMethod::Stream,
         };
         self.lists += 1;
+        // Servers close a connection that stays silent before its first request.
+        let mut client = self.servers.client()?;
         let (mut start, end) = self.objects.keys_of(Resource::Pods);
         let mut reading = Reading {
             objects: self.objects,
@@ -119,7 +118,7 @@ impl<'a> Lister<'a> {
             } else {
                 Method::Range
             };
-            self.client.call_stream(
+            client.call_stream(
                 method,
                 |out| range.write(out),
                 |message| {

@@ -21,6 +21,7 @@ use std::time::Duration;
 use crate::clock::{Nanos, nanos, now};
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
+use crate::http2::Code;
 use crate::messages::{answers, requests};
 use crate::meter::Schedule;
 use crate::method::Method;
@@ -57,7 +58,7 @@ pub(crate) fn run(
         report = write_load(options, run, &servers, &objects, stop)?;
     }
     if !options.heartbeats_only {
-        let mut lister = Lister::new(&servers, &objects, options.list)?;
+        let mut lister = Lister::new(&servers, &objects, options.list);
         let before = Usage::read(&servers);
         let listed = lister.list(1)?;
         report.add_idle_list(&listed, &before, &Usage::read(&servers));
@@ -132,11 +133,17 @@ fn list_repeatedly(
 ) -> BenchResult<Listed> {
     /// Checking every value would take CPU time from the server.
     const CHECKED_ONE_IN: u64 = 64;
-    let mut lister = Lister::new(servers, objects, options.list)?;
+    let mut lister = Lister::new(servers, objects, options.list);
     let mut total = Listed::default();
     let mut next = now() + nanos(options.list_every) / 2;
     while !options.heartbeats_only && sleep_until(next, is_over) {
-        total.add(&lister.list(CHECKED_ONE_IN)?);
+        match lister.list(CHECKED_ONE_IN) {
+            // A compaction has overtaken the list. An API server gives such a list up, too.
+            Err(BenchError::Refused { status, .. }) if status.code == Code::OUT_OF_RANGE => {
+                total.compacted += 1;
+            }
+            listed => total.add(&listed?),
+        }
         next += nanos(options.list_every);
     }
     Ok(total)

@@ -74,6 +74,7 @@ impl Report {
                 milliseconds(tally.watch_lag.value_at_quantile(0.99)),
             ),
             ("lists_during_writes", listed.lists as f64),
+            ("lists_compacted", listed.compacted as f64),
         ]);
         if used.processes > 0 && writes > 0.0 {
             figures.insert("server_cpu_us_per_write", used.cpu_seconds * 1e6 / writes);

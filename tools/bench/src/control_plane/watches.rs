@@ -22,7 +22,7 @@ struct Watch {
 
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    /// By connection.
+    /// By API server, then by resource.
     watches: Vec<Watch>,
     /// Acknowledged writes by resource.
     writes: [u64; 4],
@@ -32,10 +32,10 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// Watches on the first `connections`, from `first_revision` on.
-    pub(super) fn new(connections: usize, first_revision: i64) -> Self {
+    /// The watches of this many API servers, from `first_revision` on.
+    pub(super) fn new(api_servers: usize, first_revision: i64) -> Self {
         Self {
-            watches: vec![Watch::default(); connections],
+            watches: vec![Watch::default(); api_servers * Resource::ALL.len()],
             first_revision,
             ..Self::default()
         }
@@ -59,11 +59,11 @@ impl Watches {
     /// Checks one response and records the lag of its events.
     pub(super) fn receive(
         &mut self,
-        (connection, response): (usize, &[u8]),
+        (watch, response): (usize, &[u8]),
         objects: &Objects,
         (lag, now): (&mut Histogram<u64>, Nanos),
     ) -> Result<(), String> {
-        let resource = Resource::ALL[connection % Resource::ALL.len()];
+        let resource = Resource::ALL[watch % Resource::ALL.len()];
         let head = answers::watch_head(response);
         if head.canceled {
             let (reason, compacted) = (answers::watch_cancel_reason(response), head.compacted);
@@ -71,7 +71,7 @@ impl Watches {
                 "a watch was cancelled (compacted at {compacted}): {reason}"
             ));
         }
-        let watch = &mut self.watches[connection];
+        let watch = &mut self.watches[watch];
         for (_, event) in Fields(response).filter(|(field, _)| *field == EVENTS) {
             let event = event.bytes();
             let is_put = answers::number_of(event, 1) == 0;

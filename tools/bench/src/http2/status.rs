@@ -19,6 +19,8 @@ impl Code {
     pub const PERMISSION_DENIED: Self = Self(7);
     /// The peer is out of something.
     pub const RESOURCE_EXHAUSTED: Self = Self(8);
+    /// The revision is compacted, or in the future.
+    pub const OUT_OF_RANGE: Self = Self(11);
     /// The method does not exist.
     pub const UNIMPLEMENTED: Self = Self(12);
     /// The peer broke the protocol.
