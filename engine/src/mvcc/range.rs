@@ -69,6 +69,13 @@ impl<'r> RangeTask<'r> {
         self
     }
 
+    /// Uses `total`, if the caller knows it, as the number of keys in the interval, instead of counting the keys beyond the limit.
+    #[must_use]
+    pub fn with_total(mut self, total: Option<i64>) -> Self {
+        self.progress.known_total = total;
+        self
+    }
+
     /// Runs one slice and passes the key-values to `sink` in response order, each exactly once.
     ///
     /// # Errors
@@ -93,6 +100,7 @@ impl<'r> RangeTask<'r> {
 pub(crate) struct RangeProgress {
     values: Values,
     total: bool,
+    known_total: Option<i64>,
     pinned: Option<Pinned>,
     stage: Stage,
 }
@@ -135,6 +143,7 @@ impl RangeProgress {
         Self {
             values,
             total,
+            known_total: None,
             pinned: None,
             stage: Stage::Walk {
                 walk: Walk::default(),
@@ -274,12 +283,12 @@ impl RangeProgress {
                 return self.count(view, spec, more, budget);
             }
         };
-        if found.cut && self.total {
+        if found.cut && self.total && self.known_total.is_none() {
             return self.count(view, spec, more, budget);
         }
         Ok(Step::Done(RangeSummary {
             revision: 0,
-            count: found.visited,
+            count: self.known_total.unwrap_or(found.visited),
             more,
         }))
     }

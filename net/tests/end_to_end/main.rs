@@ -46,6 +46,8 @@ mod memory;
 #[cfg(test)]
 mod nested_txns;
 #[cfg(test)]
+mod pagination;
+#[cfg(test)]
 mod profiles;
 #[cfg(test)]
 mod proxies;

@@ -331,6 +331,7 @@ impl<D: Disk> Node<D> {
         }
         if !self.waits_for_pages
             && (self.is_over_dirty_limit()
+                || self.awaits_write_back()
                 || self.is_regaining_pages()
                 || self.awaits_wal(now_ms)
                 || self.awaits_free_pages())

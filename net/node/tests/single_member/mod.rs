@@ -14,6 +14,7 @@ mod pace;
 mod page_file;
 mod responses;
 mod wal_space;
+mod write_back;
 
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
