@@ -39,7 +39,7 @@ pub(crate) mod auth {
 /// Re-exported by [`crate::btree`].
 pub(crate) mod btree {
     use crate::btree::Store;
-    use crate::pages::{CheckpointJob, Damage, Outcome, PageSpace};
+    use crate::pages::{CheckpointJob, Corruption, Outcome, PageSpace};
 
     /// The former name of [`TreeStats`](crate::btree::TreeStats).
     #[deprecated(note = "use `TreeStats`")]
@@ -48,7 +48,7 @@ pub(crate) mod btree {
     /// The former name of [`blocking_read`](crate::btree::blocking_read).
     #[deprecated(note = "use `blocking_read`")]
     #[allow(clippy::missing_errors_doc)]
-    pub fn patiently<T>(space: &PageSpace, look: impl Fn() -> Outcome<T>) -> Result<T, Damage> {
+    pub fn patiently<T>(space: &PageSpace, look: impl Fn() -> Outcome<T>) -> Result<T, Corruption> {
         crate::btree::blocking_read(space, look)
     }
 

@@ -5,6 +5,7 @@ pub mod apply;
 pub mod auth;
 pub mod btree;
 pub mod command;
+mod deprecated;
 mod deprecated_store;
 pub mod disk;
 pub mod lease;

@@ -10,7 +10,7 @@ use crate::btree_support::*;
 use crate::effort;
 use reeve_engine::btree::{Pinned, Reader, Store, TreeId, View};
 use reeve_engine::disk::Disk;
-use reeve_engine::pages::{CheckpointJob, Progress, drive};
+use reeve_engine::pages::{CheckpointJob, Progress, blocking};
 
 /// A pin and the expected contents of its view.
 struct PinnedState {
@@ -265,7 +265,7 @@ fn an_unchanged_tree_survives_write_outs_of_others() {
         rig.store.publish();
         let plan = rig.plan();
         let mut job = rig.store.begin_spill(plan).unwrap();
-        drive::run_job(&mut rig.disk, &mut job);
+        blocking::run_job(&mut rig.disk, &mut job);
         rig.store.finish_write_out(job).unwrap();
         let look = |reader: &Reader| Ok(reader.view().get(TreeId::Leases, b"lease")?.is_some());
         assert!(rig.look(look).unwrap());
@@ -291,7 +291,7 @@ fn a_root_that_has_collapsed_while_others_are_written_out() {
     let mut job = rig.store.begin_spill(plan).unwrap();
     rig.write(|store| insert(store, TreeId::Keys, &[0]))
         .unwrap();
-    drive::run_job(&mut rig.disk, &mut job);
+    blocking::run_job(&mut rig.disk, &mut job);
     rig.store.finish_write_out(job).unwrap();
     let mut removed = 0;
     while rig.store.verify().unwrap().leaves > 1 {
@@ -399,7 +399,7 @@ fn an_urgent_checkpoint_submits_more_concurrent_writes() {
     assert_eq!(job.step(&mut rig.disk, u64::MAX), Progress::Waiting);
     assert_eq!(rig.disk.outstanding(), 24);
 
-    drive::run_job(&mut rig.disk, &mut job);
+    blocking::run_job(&mut rig.disk, &mut job);
     rig.store.finish_write_out(job).unwrap();
     let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(rig.opened_at, 1);

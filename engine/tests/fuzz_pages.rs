@@ -6,7 +6,7 @@
 //! parsers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::btree_support::contents::patiently_or_damage;
+use crate::btree_support::contents::try_blocking_read;
 use crate::btree_support::rig::{Rig, new_medium, path};
 use crate::forge::{FIRST, fix_checksums, forge};
 use crate::fuzz;
@@ -77,7 +77,8 @@ fn sample(puts: u8) -> Vec<u8> {
         );
     }
     if puts == WITH_KEY_PREFIXES {
-        rig.write(crate::btree_support::begin_stems).unwrap();
+        rig.write(crate::btree_support::enable_prefix_compression)
+            .unwrap();
         for number in 0..300 {
             let key = format!("{number:064}");
             apply(
@@ -258,7 +259,7 @@ fn forged_files_are_read() {
         medium.write_file(&path(), &forge(&pages(&sample(puts))));
         let rig = Rig::open_any(&medium).unwrap();
         let view = rig.reader.view();
-        let live = patiently_or_damage(&rig.space, || view.count_live(TreeId::Keys, b"", None));
+        let live = try_blocking_read(&rig.space, || view.count_live(TreeId::Keys, b"", None));
         assert!(live.unwrap() > 0);
     }
 }

@@ -8,8 +8,6 @@ mod btree_room;
 mod btree_support;
 mod effort;
 mod forge;
-#[allow(clippy::print_stdout, dead_code, unreachable_pub)]
-mod fuzz;
 mod fuzz_command;
 mod fuzz_pages;
 mod mvcc_rules;
@@ -24,3 +22,5 @@ mod writing_cost;
 /// page faults.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+use reeve_fuzz as fuzz;

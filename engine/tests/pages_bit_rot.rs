@@ -45,7 +45,7 @@ fn fill(rig: &mut Rig) {
     rig.store.publish();
     rig.checkpoint(1);
     rig.store.verify().unwrap();
-    rig.store.rest();
+    rig.store.unpin();
 }
 
 /// The same store, located after thousands of free pages.

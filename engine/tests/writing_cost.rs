@@ -1,12 +1,14 @@
 //! Bounds write amplification: in a large store, compactions and puts must dirty far fewer than one page per change.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::btree_support::patiently;
+use crate::btree_support::blocking_read;
 use crate::btree_support::rig::Rig;
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::command::{Body, Compact, Encoder, Header, Put};
-use reeve_engine::mvcc::{Answer, Budget, CompactTask, Events, SeparateTask, Step, Thoroughness};
+use reeve_engine::mvcc::{
+    Answer, Budget, CompactTask, Events, LayoutMigrationTask, Step, Thoroughness,
+};
 use reeve_engine::pages::PAGE_BYTES;
 
 /// A cache smaller than the store.
@@ -97,13 +99,13 @@ impl Member {
             let budget = &mut Budget::unlimited();
             task.step(store, revision, thoroughness, budget)
         });
-        let Ok(Step::Done(has_left_some)) = done else {
+        let Ok(Step::Done(has_dead_rows)) = done else {
             panic!("{done:?}");
         };
         self.rig.store.publish();
         let pages = self.rig.store.dirty_bytes() / PAGE_BYTES as u64;
         self.checkpoint();
-        (has_left_some, pages)
+        (has_dead_rows, pages)
     }
 
     /// Number of rows in the history.
@@ -111,10 +113,10 @@ impl Member {
         let (store, space) = (&self.rig.store, &self.rig.space);
         let mut cursor = store.cursor(TreeId::Revisions);
         let mut rows = 0;
-        while patiently(space, || cursor.next()).is_some() {
+        while blocking_read(space, || cursor.next()).is_some() {
             rows += 1;
         }
-        self.rig.store.rest();
+        self.rig.store.unpin();
         rows
     }
 }
@@ -125,8 +127,8 @@ fn a_compaction_writes_little_until_much_is_dead() {
     // After this, the remaining history consists only of updates to existing keys.
     member.put(1, 0..KEYS);
     member.put(1, 0..KEYS);
-    let (has_left_some, _) = member.compact(Thoroughness::Worthwhile);
-    assert!(!has_left_some, "all of the first round is dead");
+    let (has_dead_rows, _) = member.compact(Thoroughness::Worthwhile);
+    assert!(!has_dead_rows, "all of the first round is dead");
     assert_eq!(member.history(), KEYS);
     let loaded = member.rig.store.used_bytes();
     let whole = loaded / PAGE_BYTES as u64;
@@ -134,8 +136,8 @@ fn a_compaction_writes_little_until_much_is_dead() {
     // Supersede a tenth of the store, with a dead row on almost every page.
     let tenth = KEYS / 10;
     member.put(7919, 0..tenth);
-    let (has_left_some, pages) = member.compact(Thoroughness::Worthwhile);
-    assert!(has_left_some);
+    let (has_dead_rows, pages) = member.compact(Thoroughness::Worthwhile);
+    assert!(has_dead_rows);
     assert!(pages < tenth / 50, "{pages} pages for {tenth} changes");
     assert_eq!(member.history(), KEYS + tenth);
 
@@ -149,8 +151,8 @@ fn a_compaction_writes_little_until_much_is_dead() {
     assert!(used < loaded * 5 / 4, "{used} bytes instead of {loaded}");
 
     // The rest is swept when the member is idle.
-    let (has_left_some, _) = member.compact(Thoroughness::Everything);
-    assert!(!has_left_some);
+    let (has_dead_rows, _) = member.compact(Thoroughness::Everything);
+    assert!(!has_dead_rows);
     assert_eq!(member.history(), KEYS);
     let used = member.rig.store.used_bytes();
     assert!(used < loaded * 6 / 5, "{used} bytes instead of {loaded}");
@@ -162,7 +164,7 @@ fn puts_dirty_few_pages_in_the_large_store_layout() {
     let mut member = Member::new();
     member.put(1, 0..KEYS);
     let before = member.pages_of_puts(250);
-    let mut task = SeparateTask::new();
+    let mut task = LayoutMigrationTask::new();
     let done = member
         .rig
         .write(|store| task.step(store, &mut Budget::unlimited()));

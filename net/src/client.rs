@@ -86,7 +86,9 @@ impl Client {
         path: &'static str,
         request: &impl Message,
     ) -> Result<Response, ClientError> {
-        let result = self.runtime.block_on(self.client.ask(path, request));
+        let result = self
+            .runtime
+            .block_on(self.client.call_decoded(path, request));
         result.map_err(|status| ClientError::Refused(Box::new(status)))
     }
 }

@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::http::{Request, Response};
 use reeve_console::{API, ApiError, GUARD_HEADER, HEADERS, Mode, ROOT};
-use reeve_doctor::Picture;
+use reeve_doctor::ClusterState;
 use std::pin::Pin;
 use std::rc::Rc;
 
@@ -13,7 +13,7 @@ pub(crate) fn console_mode(config: &Config) -> Option<Mode> {
 }
 
 /// The result of a survey.
-pub(crate) type Surveyed = Pin<Box<dyn Future<Output = Result<Picture, ApiError>>>>;
+pub(crate) type Surveyed = Pin<Box<dyn Future<Output = Result<ClusterState, ApiError>>>>;
 
 /// Queries all members for the console's cluster view.
 pub(crate) trait Survey {

@@ -8,7 +8,6 @@ pub mod client_port;
 pub mod config;
 mod console;
 mod deprecated;
-mod duration;
 pub mod endpoints;
 mod gateway;
 pub mod grpc;
@@ -29,7 +28,11 @@ mod traces;
 pub mod transport;
 mod v2;
 
+pub use reeve_log::{debug, error, fatal, info, log, warn};
+
+// For the end-to-end tests, which exercise every route.
+#[doc(hidden)]
+pub use gateway::routes::ROUTES as GATEWAY_ROUTES;
+
 #[cfg(test)]
-#[path = "../../engine/tests/fuzz/mod.rs"]
-#[allow(unreachable_pub, reason = "the driver is shared with test binaries")]
-mod fuzz;
+use reeve_fuzz as fuzz;

@@ -24,7 +24,7 @@ const DATA_ERROR: u8 = 65;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().collect();
-    if reeve_proxy::is_meant(&arguments) {
+    if reeve_proxy::is_proxy_command(&arguments) {
         return reeve_proxy::run(&arguments, reeve_names::services);
     }
     let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();

@@ -7,8 +7,7 @@
     unreachable_pub
 )]
 
-#[path = "../../tests/fuzz/mod.rs"]
-mod fuzz;
+use reeve_fuzz as fuzz;
 
 use reeve_bbolt::{Database, FileError, FileWriter};
 

@@ -73,7 +73,7 @@ impl Writer {
             match act(&mut self.store) {
                 Ok(done) => return done,
                 Err(Stop::NeedPages(faults)) => {
-                    self.store.rest();
+                    self.store.unpin();
                     self.store.space().bring_in(&faults).unwrap();
                 }
                 Err(stop) => panic!("{stop}"),
@@ -169,7 +169,7 @@ fn run(file: &[u8]) {
         other.join().unwrap();
     }
     writer.store.verify().unwrap();
-    writer.store.rest();
+    writer.store.unpin();
 }
 
 fn explore(scheduler: impl Scheduler + 'static, file: &Arc<Vec<u8>>) {

@@ -13,7 +13,7 @@ use super::record::Entry;
 use super::search::malformed;
 use super::store::Store;
 use crate::pages::cell::{REFERENCE_BYTES, RunShape, encode_reference};
-use crate::pages::{Outcome, PageNumber, Places, Reference, Stop, TreeId, run_references};
+use crate::pages::{Outcome, PageNumber, Reference, RunSearchCache, Stop, TreeId, run_references};
 
 /// One defragmentation pass over all trees, run in slices.
 #[derive(Clone, Debug)]
@@ -84,7 +84,7 @@ impl DefragmentTask {
     #[must_use]
     pub fn after(store: &mut Store, in_runs: u64) -> Self {
         let mut task = DefragmentTask::new(store);
-        task.limits.0 = store.workspace.put_runs_behind(in_runs);
+        task.limits.0 = store.workspace.place_runs_last(in_runs);
         task
     }
 
@@ -100,7 +100,7 @@ impl DefragmentTask {
     /// # Errors
     /// [`Stop`](crate::pages::Stop). The task can be resumed.
     pub fn step(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
-        let (mut left, mut places) = (pages, Places::default());
+        let (mut left, mut places) = (pages, RunSearchCache::default());
         while left > 0 {
             let Some(tree) = TreeId::ALL.get(self.tree) else {
                 return Ok(Some(self.moved));
@@ -150,7 +150,7 @@ impl Editor<'_> {
         &mut self,
         key: &[u8],
         limits: (PageNumber, PageNumber),
-        places: &mut Places,
+        places: &mut RunSearchCache,
     ) -> Outcome<Lowered> {
         if self.root.is_empty() {
             return Ok(Lowered::default());
@@ -159,14 +159,14 @@ impl Editor<'_> {
         let found = self.high_references(&path, limits, places)?;
         let runs = self.copies(&found.high)?;
         let mut steps = path.steps[..=path.top].iter();
-        let mut is_high = |page| self.workspace.can_be_lowered(page, 1, limits.0, places);
+        let mut is_high = |page| self.workspace.can_move_down(page, 1, limits.0, places);
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
             return Ok(Lowered {
                 in_runs: found.in_leaf,
                 ..Lowered::default()
             });
         }
-        self.workspace.check_room(path.top as u64 + 1, false)?;
+        self.workspace.check_space(path.top as u64 + 1, false)?;
         self.make_writable(&mut path);
         let mut run_pages = 0;
         for run in runs {
@@ -174,7 +174,7 @@ impl Editor<'_> {
             // Earlier runs may have used up the free space. Leave the run then, so that every move lowers a position.
             let workspace = &mut self.workspace;
             let limit = if count == 1 { limits.0 } else { limits.1 };
-            if !workspace.can_be_lowered(run.reference.page, count, limit, places) {
+            if !workspace.can_move_down(run.reference.page, count, limit, places) {
                 continue;
             }
             let moved = workspace.move_run(&run.reference, &run.bytes)?;
@@ -220,7 +220,7 @@ impl Editor<'_> {
         &self,
         path: &TreePath,
         limits: (PageNumber, PageNumber),
-        places: &mut Places,
+        places: &mut RunSearchCache,
     ) -> Outcome<Runs> {
         let (mut runs, mut found) = (Runs::default(), 0);
         for level in (0..=path.top).rev() {
@@ -236,7 +236,7 @@ impl Editor<'_> {
                     runs.in_leaf += pages;
                 }
                 let workspace = &self.workspace;
-                if !workspace.can_be_lowered(reference.page, pages, limit, places) {
+                if !workspace.can_move_down(reference.page, pages, limit, places) {
                     continue;
                 }
                 if found >= RUN_PAGES {

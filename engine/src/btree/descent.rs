@@ -4,7 +4,8 @@ use super::root::TreeRoot;
 use super::search::{child_index, malformed};
 use crate::pages::node::Node;
 use crate::pages::{
-    Damage, Outcome, PageBytes, PageNumber, Pages, Reference, TreeId, Workspace, header, load_slots,
+    Corruption, Outcome, PageBytes, PageNumber, Pages, Reference, TreeId, Workspace, header,
+    prefetch_slots,
 };
 
 /// The most levels that a tree can have.
@@ -28,14 +29,16 @@ fn fitting<'a>(
     tree: u8,
     level: u8,
 ) -> Outcome<Node<'a>> {
-    load_slots(page);
+    prefetch_slots(page);
     let fits = header::number(page) == reference.page
         && header::kind(page) == level
         && header::tree(page) == tree;
     let node = if fits { Node::new(page) } else { None };
     match node {
         Some(node) if node.count() > 0 => Ok(node),
-        _ => Err(Damage::malformed(reference.page, "the page does not match its reference").into()),
+        _ => Err(
+            Corruption::malformed(reference.page, "the page does not match its reference").into(),
+        ),
     }
 }
 

@@ -5,8 +5,8 @@ use super::root::TreeRoot;
 use super::run::{self, RunOwner};
 use crate::pages::cell::{CellKey, LONG_KEY_HERE, RunShape};
 use crate::pages::header::{KIND_BLOB, KIND_KEY};
+use crate::pages::key_prefix::{KeyPrefix, MovedCell};
 use crate::pages::node_edit::NodeEdit;
-use crate::pages::stem::{MovedCell, Stem};
 use crate::pages::{Generation, PageNumber, Reference, Workspace};
 
 /// Reusable buffers for tree modifications.
@@ -100,13 +100,13 @@ impl Editor<'_> {
     }
 
     /// The common key prefix for a leaf with the keys from `first` to `last`.
-    pub(crate) fn key_prefix_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> Stem {
+    pub(crate) fn key_prefix_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> KeyPrefix {
         // Cells that were prefix-compressed may not fit uncompressed, so keep compressing them regardless of the file's feature
         // flag.
         if self.has_stems || !first[0].is_empty() || !last[0].is_empty() {
-            Stem::common(first, last)
+            KeyPrefix::common(first, last)
         } else {
-            Stem::NONE
+            KeyPrefix::NONE
         }
     }
 
@@ -118,12 +118,13 @@ impl Editor<'_> {
         cell: impl Fn(usize) -> MovedCell<'c>,
     ) {
         // A single key would become the whole prefix, which the next inserted key would not share.
-        let stem = if numbers.len() > 1 {
+        let key_prefix = if numbers.len() > 1 {
             self.key_prefix_for(cell(numbers.start).key(), cell(numbers.end - 1).key())
         } else {
-            Stem::NONE
+            KeyPrefix::NONE
         };
-        self.edit(page).rebuild(stem.bytes(), numbers.map(cell));
+        self.edit(page)
+            .rebuild(key_prefix.bytes(), numbers.map(cell));
     }
 
     /// Creates an empty page in this tree.

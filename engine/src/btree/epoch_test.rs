@@ -4,16 +4,16 @@ use std::path::Path;
 
 use super::{Reader, Store, StoreOptions, TreeId};
 use crate::disk::{SimulatedDisk, SimulatedMedium};
-use crate::pages::{SimulatedSource, Stop, WritePlan, create_page_file, drive};
+use crate::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
 
 /// Whether memory that is retired now gets reclaimed.
 fn is_reclaimed(store: &Store) -> bool {
-    let seat = store.space().seat();
+    let participant = store.space().participant();
     // Each call advances the global epoch by one.
     for _ in 0..8 {
-        seat.mark(1);
+        participant.mark(1);
     }
-    seat.passed() == 1
+    participant.passed() == 1
 }
 
 fn open() -> (SimulatedDisk, Store, WritePlan) {
@@ -59,7 +59,7 @@ fn an_idle_writer_does_not_block_reclamation() {
         }
         .unwrap();
         assert!(is_reclaimed(&store), "while a write-out is under way");
-        drive::run_job(&mut disk, &mut job);
+        blocking::run_job(&mut disk, &mut job);
         let view = reader.view();
         store.finish_write_out(job).unwrap();
         drop(view);

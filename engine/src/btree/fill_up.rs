@@ -70,7 +70,7 @@ impl Editor<'_> {
         if low.run.is_some() || high.run.is_some() {
             return None;
         }
-        let mut separator = right.stem().to_vec();
+        let mut separator = right.key_prefix().to_vec();
         separate(&self.workspace.pages(), &low, &high, &mut separator).ok()?;
         Some(Move {
             pages: [*left.page(), *right.page()],
@@ -86,11 +86,11 @@ impl Editor<'_> {
         let mut whole = left.whole_bytes();
         let fits = |at: &usize| {
             let cell = right.moved_cell(*at);
-            whole += cell.bytes_behind(0);
-            let stem = self.key_prefix_for(first, cell.key());
+            whole += cell.size_with_prefix(0);
+            let key_prefix = self.key_prefix_for(first, cell.key());
             // In a corrupt file the two leaves may be out of order.
-            inner.iter().all(|cell| stem.begins(cell.key()))
-                && stem.leaf_bytes(left.count() + at + 1, whole) <= CAPACITY
+            inner.iter().all(|cell| key_prefix.begins(cell.key()))
+                && key_prefix.leaf_bytes(left.count() + at + 1, whole) <= CAPACITY
         };
         (0..right.count() - 1).take_while(fits).count()
     }

@@ -9,8 +9,8 @@ use crate::pages::cell::{
     CAPACITY, CELL_LIMIT, CellBlob, CellKey, LEAF_KEY, LONG_KEY_HERE, LeafCell, REFERENCE_BYTES,
     SLOT_BYTES,
 };
+use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
-use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, Reference};
 
 /// A record to be inserted.
@@ -105,7 +105,7 @@ impl Editor<'_> {
         if self.root.is_empty() {
             let runs = self.runs(record, true, 0);
             self.workspace
-                .check_room_with_runs(1, runs, self.from_reserve)?;
+                .check_space_with_runs(1, runs, self.from_reserve)?;
             return self.insert_first(record);
         }
         let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
@@ -187,7 +187,7 @@ impl Editor<'_> {
         }
         let runs = self.runs(record, found.is_err(), separator_run);
         self.workspace
-            .check_room_with_runs(needed, runs, self.from_reserve)?;
+            .check_space_with_runs(needed, runs, self.from_reserve)?;
         Ok(Plan {
             index,
             replaced,
@@ -197,11 +197,11 @@ impl Editor<'_> {
 
     fn fits_with_new_prefix(&self, cells: &VirtualLeaf<'_>) -> bool {
         let count = cells.count();
-        let stem = self.key_prefix_for(
+        let key_prefix = self.key_prefix_for(
             cells.prefix_and_suffix(0),
             cells.prefix_and_suffix(count - 1),
         );
-        stem.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
+        key_prefix.leaf_bytes(count, cells.whole_bytes()) <= CAPACITY
     }
 
     fn apply(&mut self, path: &mut TreePath, record: &NewRecord<'_>, plan: Plan) {
@@ -213,12 +213,12 @@ impl Editor<'_> {
         self.make_writable(path);
         let mut cell = std::mem::take(&mut self.scratch.cell);
         let page = path.steps[0].page;
-        let stem = match left {
+        let key_prefix = match left {
             Some(_) => 0,
-            None => self.edit(page).node().stem().len(),
+            None => self.edit(page).node().key_prefix().len(),
         };
         let key_run = replaced.and_then(|replaced| replaced.key_run);
-        self.encode(record, key_run, stem, &mut cell);
+        self.encode(record, key_run, key_prefix, &mut cell);
         *self.last_insert = LastInsert { leaf: page, index };
         match left {
             Some(left) => {
@@ -226,7 +226,7 @@ impl Editor<'_> {
                 self.redistribute(path, place, MovedCell::whole(&cell, record.live), left);
             }
             None => {
-                let (mut leaf, key) = (self.edit(page), &record.key_here()[stem..]);
+                let (mut leaf, key) = (self.edit(page), &record.key_here()[key_prefix..]);
                 match replaced {
                     Some(_) => leaf.replace(index, key, &cell, record.live),
                     None => leaf.insert(index, key, &cell, record.live),
@@ -244,7 +244,7 @@ impl Editor<'_> {
         &mut self,
         record: &NewRecord<'_>,
         key_run: Option<Reference>,
-        stem: usize,
+        key_prefix: usize,
         cell: &mut Vec<u8>,
     ) {
         let mut key = match key_run {
@@ -254,7 +254,7 @@ impl Editor<'_> {
             },
             None => self.create_key(record.key),
         };
-        key.here = &key.here[stem..];
+        key.here = &key.here[key_prefix..];
         let blob = match record.blob {
             Some(blob) if record.blob_in_run() => CellBlob::Run(self.create_blob(record.key, blob)),
             Some(blob) => CellBlob::Here(blob),
@@ -268,7 +268,7 @@ impl Editor<'_> {
         cell.clear();
         new.encode(cell);
         assert!(
-            stem + cell.len() == record.cell_bytes(),
+            key_prefix + cell.len() == record.cell_bytes(),
             "the cell is as long as was planned"
         );
     }

@@ -7,7 +7,7 @@ use super::store::Store;
 use super::view::sealed::Rooted;
 use crate::pages::node::Node;
 use crate::pages::{
-    Damage, Outcome, PageNumber, PageSpace, Reference, Stop, TreeId, header, validate_tree_page,
+    Corruption, Outcome, PageNumber, PageSpace, Reference, Stop, TreeId, header, validate_tree_page,
 };
 
 /// Information about one inspected page.
@@ -24,7 +24,7 @@ pub struct InspectedPage {
     /// The generation of the checkpoint that wrote it, or 0 if it has not been written.
     pub generation: u64,
     /// The corruption found in the page, if any. Its subtree is then skipped.
-    pub damage: Option<Damage>,
+    pub damage: Option<Corruption>,
 }
 
 /// A depth-first traversal of a tree's pages. It holds a few hundred pending references per level.
@@ -76,7 +76,7 @@ impl TreeInspector {
         reference: &Reference,
         seen: &mut InspectedPage,
         record: &mut dyn FnMut(&Entry<'_>, &PageSpace),
-    ) -> Result<(), Damage> {
+    ) -> Result<(), Corruption> {
         let (pages, space, tree) = (store.pages(), &**store.space(), self.tree as u8);
         let node: Node<'_> = blocking_read(space, || open(&pages, reference, tree, seen.level))?;
         seen.cells = node.count();
@@ -102,7 +102,7 @@ impl TreeInspector {
 ///
 /// # Errors
 /// A page is corrupt.
-pub fn blocking_read<T>(space: &PageSpace, read: impl Fn() -> Outcome<T>) -> Result<T, Damage> {
+pub fn blocking_read<T>(space: &PageSpace, read: impl Fn() -> Outcome<T>) -> Result<T, Corruption> {
     match space.with_pages(read) {
         Ok(found) => Ok(found),
         Err(Stop::Damage(damage)) => Err(*damage),

@@ -2,8 +2,8 @@
 
 use super::{Store, StoreOptions, TreeId, View};
 use crate::pages::cell::CAPACITY;
+use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
-use crate::pages::stem::MovedCell;
 use reeve_random::SplitMix64;
 use std::collections::BTreeMap;
 
@@ -52,12 +52,12 @@ fn only_a_large_store_uses_prefix_compression() {
 
 #[test]
 fn keys_outside_the_prefix_of_a_full_leaf_do_not_get_a_page_each() {
-    for stem in [vec![b'm'; 60], [&[b'm'][..], &[0xff; 59]].concat()] {
+    for key_prefix in [vec![b'm'; 60], [&[b'm'][..], &[0xff; 59]].concat()] {
         let mut store = store(true);
         for number in 0..500_u16 {
             put(
                 &mut store,
-                &[&stem[..], &number.to_be_bytes()].concat(),
+                &[&key_prefix[..], &number.to_be_bytes()].concat(),
                 b"",
             );
         }

@@ -48,7 +48,7 @@ pub use view::View;
 #[allow(deprecated)]
 pub use crate::deprecated_store::btree::{Census, patiently};
 
-pub(crate) use crate::pages::stem::STEM_LIMIT;
+pub(crate) use crate::pages::key_prefix::KEY_PREFIX_LIMIT;
 pub(crate) use run::{RUN_LIMIT, blob_pages};
 pub(crate) use tree_end::TreeEnd;
 

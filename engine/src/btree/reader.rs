@@ -4,7 +4,7 @@ use super::lent::LentValues;
 use super::root::{Root, TreeRoot};
 use super::view::View;
 use super::view::sealed::Rooted;
-use crate::pages::{EpochCell, EpochGuard, PageSpace, Pages, Pins, Seat, TreeId, lock};
+use crate::pages::{EpochCell, EpochGuard, PageSpace, Pages, Participant, Pins, TreeId, lock};
 use crate::sync::Mutex;
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub struct Reader {
     // Must be dropped before the page space, which owns its epoch collector.
-    seat: Seat,
+    participant: Participant,
     shared: Arc<Shared>,
 }
 
 impl Reader {
     pub(crate) fn new(shared: &Arc<Shared>) -> Reader {
         Reader {
-            seat: shared.space.seat(),
+            participant: shared.space.participant(),
             shared: Arc::clone(shared),
         }
     }
@@ -37,7 +37,7 @@ impl Reader {
     /// because no memory is reclaimed while a view is alive.
     #[must_use]
     pub fn view(&self) -> ReadView<'_> {
-        let epoch = self.seat.pin();
+        let epoch = self.participant.pin();
         let root = self.shared.root.load(epoch.guard()).clone();
         ReadView {
             epoch,
@@ -52,7 +52,7 @@ impl Reader {
     pub fn pin(&self) -> Pinned {
         loop {
             // The epoch protects the root's pages until the pin is registered.
-            let epoch = self.seat.pin();
+            let epoch = self.participant.pin();
             let root = self.shared.root.load(epoch.guard()).clone();
             let id = lock(&self.shared.pins).add(root.stamp, root.write_outs);
             // If the root is still the published one, none of its pages was freed before the pin took effect.
@@ -79,7 +79,7 @@ impl Reader {
             "reader and pin are of one store"
         );
         // Enter the epoch before checking the pin, so that a concurrent abort cannot free pages under this view.
-        let epoch = self.seat.pin();
+        let epoch = self.participant.pin();
         if !lock(&self.shared.pins).is_alive(pinned.id) {
             return None;
         }

@@ -65,7 +65,7 @@ impl<'a> Record<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     /// The leaf's common key prefix, which the cell omits.
-    stem: &'a [u8],
+    key_prefix: &'a [u8],
     record: Record<'a>,
 }
 
@@ -73,7 +73,7 @@ impl<'a> Entry<'a> {
     /// The entry of cell `index` of a leaf.
     pub(crate) fn of(pages: &Pages<'a>, leaf: &Node<'a>, index: usize) -> Option<Entry<'a>> {
         Some(Entry {
-            stem: leaf.stem(),
+            key_prefix: leaf.key_prefix(),
             record: Record::of(pages, leaf, index)?,
         })
     }
@@ -85,8 +85,8 @@ impl<'a> Entry<'a> {
     pub fn key(&self) -> Outcome<Cow<'a, [u8]>> {
         let key = &self.record.cell.key;
         Ok(match &key.run {
-            None if self.stem.is_empty() => key.here.into(),
-            None => [self.stem, key.here].concat().into(),
+            None if self.key_prefix.is_empty() => key.here.into(),
+            None => [self.key_prefix, key.here].concat().into(),
             Some(reference) => run::read(&self.record.pages, reference, KIND_KEY)?.into(),
         })
     }

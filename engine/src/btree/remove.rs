@@ -5,8 +5,8 @@ use super::editor::Editor;
 use super::root::TreeRoot;
 use super::search::{find, malformed};
 use crate::pages::cell::{CAPACITY, CellBlob, CellKey, InnerCell, REFERENCE_BYTES, SLOT_BYTES};
+use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
-use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, Reference, TreeId, header};
 
 /// The thresholds for merging pages.
@@ -49,7 +49,8 @@ impl Editor<'_> {
             None
         };
         // Space for copies of the path, of one sibling at each level below the root, and of one more leaf.
-        self.workspace.check_room(2 * (path.top as u64 + 1), true)?;
+        self.workspace
+            .check_space(2 * (path.top as u64 + 1), true)?;
 
         self.make_writable(&mut path);
         let mut leaf = self.edit(path.steps[0].page);
@@ -76,7 +77,7 @@ impl Editor<'_> {
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
         self.workspace
-            .check_room(2 * (path.top as u64 + 1), self.from_reserve)?;
+            .check_space(2 * (path.top as u64 + 1), self.from_reserve)?;
         self.make_writable(&mut path);
         let index = path.steps[1].index;
         if index > 0 && self.merge_pair(&path, 0, index) {
@@ -247,13 +248,13 @@ impl Editor<'_> {
         let mut bytes = left.whole_bytes() + right.whole_bytes();
         if level == 0 {
             let (first, last) = (left.moved_cell(0), right.moved_cell(right.count() - 1));
-            let stem = self.key_prefix_for(first.key(), last.key());
+            let key_prefix = self.key_prefix_for(first.key(), last.key());
             // In a corrupt file the two pages may be out of order.
             let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
-            if !inner.iter().all(|cell| stem.begins(cell.key())) {
+            if !inner.iter().all(|cell| key_prefix.begins(cell.key())) {
                 return None;
             }
-            bytes = stem.leaf_bytes(left.count() + right.count(), bytes);
+            bytes = key_prefix.leaf_bytes(left.count() + right.count(), bytes);
         }
         (bytes <= limit).then(|| (*left.page(), *right.page()))
     }

@@ -2,7 +2,7 @@
 
 use crate::pages::cell::RunShape;
 use crate::pages::header::{self, HEADER_BYTES};
-use crate::pages::{Damage, Outcome, PAGE_BYTES, Pages, Reference};
+use crate::pages::{Corruption, Outcome, PAGE_BYTES, Pages, Reference};
 
 /// The maximum number of bytes of the owner's key that a run stores as a hint.
 const HINT_LIMIT: usize = 255;
@@ -77,7 +77,7 @@ pub(crate) fn fill(bytes: &mut [u8], kind: u8, owner: &RunOwner<'_>, contents: &
 /// The contents of the run that `reference` points to.
 pub(crate) fn read<'a>(pages: &Pages<'a>, reference: &Reference, kind: u8) -> Outcome<&'a [u8]> {
     let shape = RunShape::of(reference);
-    let malformed = |what| Damage::malformed(reference.page, what);
+    let malformed = |what| Corruption::malformed(reference.page, what);
     if shape.pages == 0 {
         return Err(malformed("a reference to a run of no pages").into());
     }

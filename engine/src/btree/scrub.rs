@@ -6,7 +6,7 @@ use super::search::malformed;
 use super::view::sealed::Rooted;
 use crate::pages::cell::{CellBlob, RunShape};
 use crate::pages::node::Node;
-use crate::pages::{Damage, Outcome, Pages, Reference, Stop, TreeId};
+use crate::pages::{Corruption, Outcome, Pages, Reference, Stop, TreeId};
 
 /// This many references to uncached pages can be skipped in the time it takes to verify one page. Skipping is charged for because a
 /// file may have a million such pages.
@@ -52,7 +52,7 @@ impl Scrub {
     ///
     /// # Errors
     /// A page is corrupt. The member must stop.
-    pub fn step(&mut self, limit: usize) -> Result<bool, Damage> {
+    pub fn step(&mut self, limit: usize) -> Result<bool, Corruption> {
         let allowed = limit.max(1) * ABSENT_PER_PAGE;
         let left = allowed.saturating_sub(self.excess);
         self.excess = self.excess.saturating_sub(allowed);
@@ -62,7 +62,7 @@ impl Scrub {
         loop {
             match self.walk(left) {
                 Ok(is_round) => return Ok(is_round),
-                Err(Stop::NeedPages(faults)) => self.reader.space().find_damage(&faults)?,
+                Err(Stop::NeedPages(faults)) => self.reader.space().find_corruption(&faults)?,
                 Err(Stop::Damage(damage)) => return Err(*damage),
                 Err(stop) => unreachable!("reading a page cannot fail with {stop}"),
             }
@@ -101,9 +101,11 @@ impl Step<'_> {
         };
         let node = bytes.first_chunk().and_then(Node::new);
         let Some(node) = node.filter(|node| usize::from(node.level()) == level) else {
-            return Err(
-                Damage::malformed(reference.page, "the page does not match its reference").into(),
-            );
+            return Err(Corruption::malformed(
+                reference.page,
+                "the page does not match its reference",
+            )
+            .into());
         };
         while self.cells[level] < node.count() {
             if self.left == 0 {

@@ -4,7 +4,7 @@ use super::run;
 use crate::pages::cell::CellKey;
 use crate::pages::header::{self, KIND_KEY};
 use crate::pages::node::{Node, Slot, head_of};
-use crate::pages::{Damage, Outcome, Pages, load_lines};
+use crate::pages::{Corruption, Outcome, Pages, prefetch_lines};
 use std::cmp::Ordering;
 
 /// This many slots are prefetched together with the page header.
@@ -15,14 +15,19 @@ const PARTS: usize = 8;
 
 /// Reports corruption in the page of `node`.
 #[cold]
-pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Damage {
-    Damage::malformed(header::number(node.page()), what)
+pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Corruption {
+    Corruption::malformed(header::number(node.page()), what)
 }
 
 /// Compares `key`, from which the page's key prefix has been stripped, with a cell's key. Reads the run of a long key only if
 /// necessary.
 #[inline]
-fn compare(key: &[u8], stem: usize, cell: &CellKey<'_>, pages: &Pages<'_>) -> Outcome<Ordering> {
+fn compare(
+    key: &[u8],
+    key_prefix: usize,
+    cell: &CellKey<'_>,
+    pages: &Pages<'_>,
+) -> Outcome<Ordering> {
     let Some(long) = &cell.run else {
         return Ok(key.cmp(cell.here));
     };
@@ -31,7 +36,7 @@ fn compare(key: &[u8], stem: usize, cell: &CellKey<'_>, pages: &Pages<'_>) -> Ou
         // `key` starts with the part stored in the cell, so the whole long key is needed.
         Ordering::Equal if known.is_some() => {
             let whole = run::read(pages, long, KIND_KEY)?;
-            Ok(key.cmp(whole.get(stem..).unwrap_or_default()))
+            Ok(key.cmp(whole.get(key_prefix..).unwrap_or_default()))
         }
         decided => Ok(decided),
     }
@@ -45,17 +50,17 @@ pub(crate) fn find(
     key: &[u8],
     pages: &Pages<'_>,
 ) -> Outcome<Result<usize, usize>> {
-    let (first, prefix) = (node.first_key(), node.prefix());
+    let (first, prefix) = (node.first_key(), node.head_offset());
     let Some(slots) = node.slots().get(first..) else {
         return Ok(Err(0));
     };
-    let stem = node.stem();
-    let key = if stem.is_empty() {
+    let key_prefix = node.key_prefix();
+    let key = if key_prefix.is_empty() {
         key
     } else {
-        match key.strip_prefix(stem) {
+        match key.strip_prefix(key_prefix) {
             Some(rest) => rest,
-            None if key < stem => return Ok(Err(0)),
+            None if key < key_prefix => return Ok(Err(0)),
             None => return Ok(Err(node.count())),
         }
     };
@@ -64,7 +69,7 @@ pub(crate) fn find(
     let same = node.slots().get(low..).unwrap_or(&[]);
     let mut high = low + equal_heads(same, head);
     if low < high && node.level() == 0 {
-        load_lines(node.cell(low).unwrap_or_default());
+        prefetch_lines(node.cell(low).unwrap_or_default());
     }
     if prefix > 0 {
         // Any cell contains the bytes that all keys share. Use the one that is compared next anyway, to avoid another cache miss.
@@ -85,7 +90,7 @@ pub(crate) fn find(
         let middle = low + (high - low) / 2;
         let cell = node.key(middle);
         let cell = cell.ok_or_else(|| malformed(node, "a cell is malformed"))?;
-        match compare(key, stem.len(), &cell, pages)? {
+        match compare(key, key_prefix.len(), &cell, pages)? {
             Ordering::Less => high = middle,
             Ordering::Equal => return Ok(Ok(middle)),
             Ordering::Greater => low = middle + 1,
@@ -106,7 +111,7 @@ fn heads_below(slots: &[[u8; 8]], head: u32) -> usize {
     let pivots = slots.iter().step_by(stride).skip(1);
     let start = stride * pivots.filter(|slot| is_below(slot)).count();
     let near = &slots[start..slots.len().min(start + stride)];
-    load_lines(near.as_flattened());
+    prefetch_lines(near.as_flattened());
     start + near.partition_point(is_below)
 }
 

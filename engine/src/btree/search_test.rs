@@ -29,7 +29,7 @@ fn an_inner_page_with_one_child_left_leads_to_it() {
     for (index, key) in keys.into_iter().enumerate() {
         edit.insert(index, key, &cell(key), false);
     }
-    assert_eq!(edit.node().prefix(), b"prefix ".len());
+    assert_eq!(edit.node().head_offset(), b"prefix ".len());
     for index in [3, 2, 1] {
         edit.remove(index);
     }

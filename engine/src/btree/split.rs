@@ -5,8 +5,8 @@ use super::editor::Editor;
 use super::run;
 use crate::pages::cell::{CAPACITY, CellKey, InnerCell, SLOT_BYTES};
 use crate::pages::header::KIND_KEY;
+use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
-use crate::pages::stem::MovedCell;
 use crate::pages::{Outcome, PageBytes, PageNumber, Pages, Reference};
 
 /// A split point may be this many bytes from the middle, if that gives a shorter separator.
@@ -33,7 +33,7 @@ impl<'a> VirtualLeaf<'a> {
 
     /// Whether the new key starts with the page's key prefix. If not, it sorts before or after all other keys.
     pub(crate) fn keeps_key_prefix(&self) -> bool {
-        self.node.stem().is_empty() || self.key.starts_with(self.node.stem())
+        self.node.key_prefix().is_empty() || self.key.starts_with(self.node.key_prefix())
     }
 
     /// The index in the node of a cell that is not the new one.
@@ -44,7 +44,7 @@ impl<'a> VirtualLeaf<'a> {
     /// The size of a cell and its slot, if the key prefix is kept.
     fn cell_bytes(&self, index: usize) -> usize {
         let length = if index == self.index {
-            self.length - self.node.stem().len()
+            self.length - self.node.key_prefix().len()
         } else {
             self.node
                 .slot(self.old_index(index))
@@ -56,7 +56,9 @@ impl<'a> VirtualLeaf<'a> {
     /// The size of all cells and slots without prefix compression.
     pub(crate) fn whole_bytes(&self) -> usize {
         let replaced = match self.node.slot(self.index) {
-            Some(slot) if self.replaces => self.node.stem().len() + slot.length() + SLOT_BYTES,
+            Some(slot) if self.replaces => {
+                self.node.key_prefix().len() + slot.length() + SLOT_BYTES
+            }
             _ => 0,
         };
         self.node.whole_bytes() - replaced + self.length + SLOT_BYTES
@@ -64,7 +66,7 @@ impl<'a> VirtualLeaf<'a> {
 
     /// The size of all cells and slots and of the key prefix, if that is kept.
     pub(crate) fn bytes(&self) -> usize {
-        self.whole_bytes() - (self.count() - 1) * self.node.stem().len()
+        self.whole_bytes() - (self.count() - 1) * self.node.key_prefix().len()
     }
 
     /// A cell's key as prefix and suffix, limited to what the page stores.
@@ -72,7 +74,7 @@ impl<'a> VirtualLeaf<'a> {
         if index == self.index {
             [&[], self.key]
         } else {
-            [self.node.stem(), self.key(index).here]
+            [self.node.key_prefix(), self.key(index).here]
         }
     }
 
@@ -80,7 +82,7 @@ impl<'a> VirtualLeaf<'a> {
     pub(crate) fn key(&self, index: usize) -> CellKey<'a> {
         if index == self.index {
             return CellKey {
-                here: &self.key[self.node.stem().len()..],
+                here: &self.key[self.node.key_prefix().len()..],
                 run: None,
             };
         }
@@ -98,9 +100,9 @@ pub(crate) fn plan_split(
     is_ascending: bool,
     into: &mut Vec<u8>,
 ) -> Outcome<usize> {
-    let stem = cells.node.stem();
+    let key_prefix = cells.node.key_prefix();
     into.clear();
-    into.extend_from_slice(stem);
+    into.extend_from_slice(key_prefix);
     if cells.keeps_key_prefix() {
         let left = choose_split(cells, is_ascending);
         separate(pages, &cells.key(left - 1), &cells.key(left), into)?;
@@ -124,8 +126,8 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
     if is_ascending {
         return count - 1;
     }
-    let stem = cells.node.stem().len();
-    let (total, capacity) = (cells.bytes() - stem, CAPACITY - stem);
+    let key_prefix = cells.node.key_prefix().len();
+    let (total, capacity) = (cells.bytes() - key_prefix, CAPACITY - key_prefix);
     let mut left = 0;
     let mut best = (usize::MAX, usize::MAX, 0);
     for index in 1..count {
@@ -154,10 +156,10 @@ pub(super) fn separate(
     high: &CellKey<'_>,
     into: &mut Vec<u8>,
 ) -> Outcome<()> {
-    let stem = into.len();
+    let key_prefix = into.len();
     let mut shorten = |low: &[u8], high: &[u8]| {
         let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
-        into.truncate(stem);
+        into.truncate(key_prefix);
         into.extend_from_slice(&high[..high.len().min(common + 1)]);
         common
     };
@@ -168,7 +170,7 @@ pub(super) fn separate(
     }
     let whole = |key: &CellKey<'_>| match &key.run {
         Some(reference) => run::read(pages, reference, KIND_KEY)
-            .map(|whole| whole.get(stem..).unwrap_or_default().to_vec()),
+            .map(|whole| whole.get(key_prefix..).unwrap_or_default().to_vec()),
         None => Ok(key.here.to_vec()),
     };
     shorten(&whole(low)?, &whole(high)?);

@@ -152,7 +152,7 @@ impl Store {
     /// Leaves the epoch that the last operation entered. Call this before waiting for anything, including pages, because no memory
     /// is reclaimed until then. [`Store::publish`] also leaves the epoch.
     pub fn unpin(&mut self) {
-        self.workspace.rest();
+        self.workspace.unpin();
     }
 
     /// The store's page space, for loading missing pages.

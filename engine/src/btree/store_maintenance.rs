@@ -87,7 +87,7 @@ impl Store {
         for tree in &mut self.root.trees {
             tree.reference = self.workspace.completed(&tree.reference);
         }
-        self.workspace.rest();
+        self.workspace.unpin();
         Ok(summary)
     }
 

@@ -10,7 +10,7 @@ use crate::pages::cell::{CellBlob, CellKey, RunShape};
 use crate::pages::header::{self, KIND_BLOB, KIND_KEY};
 use crate::pages::node::Node;
 use crate::pages::{
-    Damage, Outcome, PageNumber, PageSpace, Pages, Reference, TreeId, validate_tree_page,
+    Corruption, Outcome, PageNumber, PageSpace, Pages, Reference, TreeId, validate_tree_page,
 };
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ impl Store {
     ///
     /// # Panics
     /// If pages are marked as used but unreachable.
-    pub fn verify(&self) -> Result<TreeStats, Damage> {
+    pub fn verify(&self) -> Result<TreeStats, Corruption> {
         let (stats, seen) = (TreeStats::default(), BTreeSet::new());
         let (pages, space) = (self.pages(), self.space());
         let mut walk = Walk {
@@ -91,39 +91,39 @@ impl Store {
     }
 }
 
-fn check_count(reference: &Reference, live: u64) -> Result<(), Damage> {
+fn check_count(reference: &Reference, live: u64) -> Result<(), Corruption> {
     if reference.amount == live {
         return Ok(());
     }
-    Err(Damage::malformed(
+    Err(Corruption::malformed(
         reference.page,
         "the count of live records below it is wrong",
     ))
 }
 
 impl<'a> Walk<'a> {
-    fn blocking_read<T>(&self, read: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Damage> {
+    fn blocking_read<T>(&self, read: impl Fn(&Pages<'a>) -> Outcome<T>) -> Result<T, Corruption> {
         blocking_read(self.space, || read(&self.pages))
     }
 
-    fn mark_seen(&mut self, first: PageNumber, count: u32) -> Result<(), Damage> {
+    fn mark_seen(&mut self, first: PageNumber, count: u32) -> Result<(), Corruption> {
         for page in first.0..first.0 + count {
             if !self.seen.insert(PageNumber(page)) {
                 let what = "referred to twice";
-                return Err(Damage::malformed(PageNumber(page), what));
+                return Err(Corruption::malformed(PageNumber(page), what));
             }
         }
         Ok(())
     }
 
-    fn run(&mut self, reference: &Reference, kind: u8) -> Result<&'a [u8], Damage> {
+    fn run(&mut self, reference: &Reference, kind: u8) -> Result<&'a [u8], Corruption> {
         let pages = RunShape::of(reference).pages;
         self.mark_seen(reference.page, u32::from(pages))?;
         self.stats.run_pages += u64::from(pages);
         self.blocking_read(|pages| run::read(pages, reference, kind))
     }
 
-    fn key(&mut self, key: &CellKey<'a>) -> Result<&'a [u8], Damage> {
+    fn key(&mut self, key: &CellKey<'a>) -> Result<&'a [u8], Corruption> {
         match &key.run {
             Some(reference) => self.run(reference, KIND_KEY),
             None => Ok(key.here),
@@ -136,7 +136,7 @@ impl<'a> Walk<'a> {
         reference: &Reference,
         level: u8,
         bounds: Bounds<'_>,
-    ) -> Result<u64, Damage> {
+    ) -> Result<u64, Corruption> {
         self.mark_seen(reference.page, 1)?;
         self.stats.tree_pages += 1;
         let tree = self.tree;
@@ -149,7 +149,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn inner(&mut self, node: &Node<'a>, level: u8, bounds: Bounds<'_>) -> Result<u64, Damage> {
+    fn inner(&mut self, node: &Node<'a>, level: u8, bounds: Bounds<'_>) -> Result<u64, Corruption> {
         let mut keys = Vec::new();
         for index in 0..node.count() {
             let cell = node
@@ -174,7 +174,7 @@ impl<'a> Walk<'a> {
         Ok(live)
     }
 
-    fn leaf(&mut self, node: &Node<'a>, bounds: Bounds<'_>) -> Result<u64, Damage> {
+    fn leaf(&mut self, node: &Node<'a>, bounds: Bounds<'_>) -> Result<u64, Corruption> {
         let (mut key, mut last) = (Vec::new(), Vec::new());
         for index in 0..node.count() {
             let cell = node
@@ -182,7 +182,7 @@ impl<'a> Walk<'a> {
                 .ok_or_else(|| malformed(node, "a cell is malformed"))?;
             key.clear();
             if cell.key.run.is_none() {
-                key.extend_from_slice(node.stem());
+                key.extend_from_slice(node.key_prefix());
             }
             key.extend_from_slice(self.key(&cell.key)?);
             if &key[..] < bounds.from || bounds.to.is_some_and(|to| &key[..] >= to) {

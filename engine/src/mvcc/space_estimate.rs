@@ -14,7 +14,7 @@
 
 use super::VALUE_INLINE_LIMIT;
 use super::history::stored_key_row;
-use crate::btree::{KEY_INLINE_LIMIT, STEM_LIMIT, Store, TreeId, View, blob_pages};
+use crate::btree::{KEY_INLINE_LIMIT, KEY_PREFIX_LIMIT, Store, TreeId, View, blob_pages};
 use crate::command::{
     AuthCommand, Body, Command, DeleteRange, Interval, Operation, Put, Txn, visit_lengths,
 };
@@ -337,7 +337,7 @@ impl SpaceEstimate {
                 view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves, leaves, attached.min(keys));
             if view.has_stems() {
-                self.bytes += keys * (STEM_LIMIT as u64 + TOMBSTONE_EXTRA_BYTES);
+                self.bytes += keys * (KEY_PREFIX_LIMIT as u64 + TOMBSTONE_EXTRA_BYTES);
             }
         }
         Ok(())

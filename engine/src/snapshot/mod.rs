@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::Xxh3;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamSummary {
     /// The number of records in each tree that snapshots include, in the order of [`TreeId::ALL`].
-    pub records: [u64; TreeId::TRAVELLING],
+    pub records: [u64; TreeId::SNAPSHOT_COUNT],
     /// The length of the stream in bytes.
     pub bytes: u64,
     /// The xxh3-64 hash of the stream.
@@ -33,7 +33,7 @@ pub struct StreamSummary {
 /// Computes a [`StreamSummary`] incrementally.
 #[derive(Clone, Default)]
 struct StreamHasher {
-    records: [u64; TreeId::TRAVELLING],
+    records: [u64; TreeId::SNAPSHOT_COUNT],
     bytes: u64,
     hasher: Xxh3,
 }

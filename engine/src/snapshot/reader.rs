@@ -32,7 +32,7 @@ impl SnapshotReader {
     /// # Errors
     /// [`Stop`](crate::pages::Stop). The records appended before the error remain part of the stream.
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
-        while let Some(&tree) = TreeId::ALL[..TreeId::TRAVELLING].get(self.tree) {
+        while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
             let mut cursor = view.cursor(tree);
             let mut entry = cursor.seek(&self.resume)?;
             while let Some(here) = entry {

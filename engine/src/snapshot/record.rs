@@ -50,7 +50,7 @@ impl<'a> StreamRecord<'a> {
             return Ok(None);
         };
         let [tree, flags, i0, i1, k0, k1, k2, k3, b0, b1, b2, b3] = *header;
-        let is_included = usize::from(tree) < TreeId::TRAVELLING;
+        let is_included = usize::from(tree) < TreeId::SNAPSHOT_COUNT;
         let Some(tree) = TreeId::from_number(tree).filter(|_| is_included) else {
             return Err("a record of a tree that does not exist");
         };
@@ -114,7 +114,7 @@ mod tests {
             StreamRecord::decode(&header).map(|record| record.map(|(_, length)| length))
         };
         assert_eq!(header(0, 1, 0), Ok(Some(HEADER_BYTES)));
-        assert!(header(TreeId::TRAVELLING as u8, 1, 0).is_err());
+        assert!(header(TreeId::SNAPSHOT_COUNT as u8, 1, 0).is_err());
         assert!(header(0, 4, 0).is_err());
         assert!(header(0, 1, 1).is_err());
         assert!(header(0, 3, u32::MAX).is_err());

@@ -2,7 +2,7 @@
 
 use super::{Value, value_of};
 use reeve_engine::btree::{Store, TreeId, View};
-use reeve_engine::pages::{Damage, Outcome, PageSpace, Stop};
+use reeve_engine::pages::{Corruption, Outcome, PageSpace, Stop};
 use std::collections::BTreeMap;
 
 /// The records of all trees.
@@ -12,7 +12,7 @@ pub type Contents = BTreeMap<(u8, Vec<u8>), Value>;
 pub fn try_blocking_read<T>(
     space: &PageSpace,
     mut look: impl FnMut() -> Outcome<T>,
-) -> Result<T, Damage> {
+) -> Result<T, Corruption> {
     loop {
         match look() {
             Ok(found) => return Ok(found),
@@ -32,7 +32,7 @@ fn walk_tree(
     space: &PageSpace,
     tree: TreeId,
     mut each: impl FnMut(&[u8], Value),
-) -> Result<(), Damage> {
+) -> Result<(), Corruption> {
     let mut cursor = view.cursor(tree);
     let mut entry = try_blocking_read(space, || cursor.first())?;
     while let Some(here) = entry {
@@ -49,7 +49,7 @@ pub fn walk_keys(
     view: &impl View,
     space: &PageSpace,
     each: impl FnMut(&[u8], Value),
-) -> Result<(), Damage> {
+) -> Result<(), Corruption> {
     walk_tree(view, space, TreeId::Keys, each)
 }
 
@@ -58,7 +58,7 @@ fn walk(
     view: &impl View,
     space: &PageSpace,
     mut each: impl FnMut(u8, &[u8], Value),
-) -> Result<(), Damage> {
+) -> Result<(), Corruption> {
     for tree in TreeId::ALL {
         walk_tree(view, space, tree, |key, value| each(tree as u8, key, value))?;
     }
@@ -76,7 +76,11 @@ pub fn contents_of(view: &impl View, space: &PageSpace) -> Contents {
 }
 
 /// Scans all trees and checks that everything up to the first corruption matches `expected`.
-pub fn read_all(view: &impl View, space: &PageSpace, expected: &Contents) -> Result<(), Damage> {
+pub fn read_all(
+    view: &impl View,
+    space: &PageSpace,
+    expected: &Contents,
+) -> Result<(), Corruption> {
     let mut next = expected.iter();
     walk(view, space, |tree, key, value| {
         let ((expected_tree, expected_key), expected) =

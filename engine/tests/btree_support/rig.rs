@@ -4,7 +4,7 @@ use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId};
 use reeve_engine::disk::{FileHandle, Operation, SimulatedDisk, SimulatedMedium};
 use reeve_engine::pages::{
     CheckpointJob, CheckpointSummary, Generation, OpenError, Outcome, PageFault, PageSource,
-    PageSpace, SimulatedSource, Stop, WritePlan, create_page_file, drive,
+    PageSpace, SimulatedSource, Stop, WritePlan, blocking, create_page_file,
 };
 use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
@@ -142,7 +142,7 @@ impl Rig {
             offset,
             length,
         };
-        let granted = drive::perform(&mut self.disk, operation).is_ok();
+        let granted = blocking::perform(&mut self.disk, operation).is_ok();
         if granted {
             self.store.space_granted(request);
         }
@@ -196,7 +196,7 @@ impl Rig {
             .store
             .begin_spill(plan)
             .expect("the write-out should start");
-        drive::run_job(&mut self.disk, &mut job);
+        blocking::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
     }
 
@@ -207,7 +207,7 @@ impl Rig {
             .store
             .begin_advance(plan)
             .expect("the write-out should start");
-        drive::run_job(&mut self.disk, &mut job);
+        blocking::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
     }
 
@@ -226,7 +226,7 @@ impl Rig {
             .store
             .begin_checkpoint((applied, 1), plan)
             .expect("the write-out should start");
-        drive::run_job(&mut self.disk, &mut job);
+        blocking::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
     }
 

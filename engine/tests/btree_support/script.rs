@@ -6,7 +6,7 @@ use super::{Model, Random, Shape, key, value};
 use reeve_engine::btree::TreeId;
 use reeve_engine::disk::{Disk, Operation, SimulatedMedium};
 use reeve_engine::pages::{
-    CheckpointJob, Damage, OpenError, Outcome, Progress, Stop, WriteOutSummary, WritePlan,
+    CheckpointJob, Corruption, OpenError, Outcome, Progress, Stop, WriteOutSummary, WritePlan,
 };
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ pub enum End {
     /// The disk is full.
     NoRoom,
     /// A page of the file is corrupt.
-    Damage(Damage),
+    Damage(Corruption),
 }
 
 /// A store, the model, and what its checkpoints hold.
@@ -222,7 +222,7 @@ impl Script {
     }
 
     /// Checks the working state against the model, reading from memory and the file.
-    pub fn check_working_state(&self) -> Result<(), Damage> {
+    pub fn check_working_state(&self) -> Result<(), Corruption> {
         compare(&self.rig, &self.model)
     }
 
@@ -264,7 +264,7 @@ impl Script {
 }
 
 /// Compares everything in a store with the model.
-pub fn compare(rig: &Rig, model: &Model) -> Result<(), Damage> {
+pub fn compare(rig: &Rig, model: &Model) -> Result<(), Corruption> {
     let mut expected = model.iter();
     walk_keys(&rig.store, &rig.space, |key, found| {
         let (expected_key, value) = expected.next().expect("unexpected extra record");

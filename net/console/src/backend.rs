@@ -1,7 +1,7 @@
 //! What the console needs from the program that serves it.
 
 use bytes::Bytes;
-use reeve_doctor::Picture;
+use reeve_doctor::ClusterState;
 
 /// The largest response that [`Backend::call`] accepts. Scans shrink their pages to stay below it.
 pub const MAX_PAGE_BYTES: usize = 32 << 20;
@@ -16,7 +16,7 @@ pub trait Backend {
     ) -> impl Future<Output = Result<Bytes, ApiError>>;
 
     /// Queries all members. Fails unless the user is allowed to call the Status RPC.
-    fn picture(&self) -> impl Future<Output = Result<Picture, ApiError>>;
+    fn picture(&self) -> impl Future<Output = Result<ClusterState, ApiError>>;
 }
 
 /// Why a request of the console failed.

@@ -2,7 +2,7 @@
 
 use reeve_api::etcdserverpb::AlarmMember;
 use reeve_doctor::certificates::Certificate;
-use reeve_doctor::{Finding, Member, Picture, Weight, findings, metrics};
+use reeve_doctor::{ClusterState, Finding, Member, Severity, findings, metrics};
 use serde_json::{Value, json};
 
 const STARTED: &str = "grpc_server_started_total";
@@ -29,7 +29,7 @@ pub fn needed_metrics(text: &str) -> String {
     text.split_inclusive('\n').filter(is_needed).collect()
 }
 
-pub(crate) fn report(picture: &Picture) -> Value {
+pub(crate) fn report(picture: &ClusterState) -> Value {
     let members = picture.members.iter().map(|each| member(picture, each));
     json!({
         "members": Vec::from_iter(members),
@@ -38,7 +38,7 @@ pub(crate) fn report(picture: &Picture) -> Value {
     })
 }
 
-fn member(picture: &Picture, member: &Member) -> Value {
+fn member(picture: &ClusterState, member: &Member) -> Value {
     let version = member.metrics().and_then(|text| {
         let (labels, _) = metrics::lines(text, REEVE_VERSION).next()?;
         metrics::label(labels, "version")
@@ -117,10 +117,10 @@ fn alarm(alarm: &AlarmMember) -> Value {
 }
 
 fn finding(finding: &Finding) -> Value {
-    let severity = match finding.weight {
-        Weight::Problem => "problem",
-        Weight::Warning => "warning",
-        Weight::Note => "note",
+    let severity = match finding.severity {
+        Severity::Problem => "problem",
+        Severity::Warning => "warning",
+        Severity::Note => "note",
     };
     json!({ "severity": severity, "text": finding.text, "advice": finding.advice })
 }

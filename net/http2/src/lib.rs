@@ -27,7 +27,7 @@ mod field;
 mod frame;
 pub mod grpc;
 mod head;
-mod hpack;
+pub mod hpack;
 pub mod limits;
 mod output;
 mod settings;

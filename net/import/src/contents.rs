@@ -8,11 +8,11 @@ use prost::Message;
 use reeve_api::{authpb, leasepb};
 use reeve_bbolt::schema;
 use reeve_engine::auth::{
-    Access, AuthState, Permission, RoleRecord, Secret, UserRecord, take_over_role, take_over_state,
-    take_over_user,
+    Access, AuthState, Permission, RoleRecord, Secret, UserRecord, import_role, import_state,
+    import_user,
 };
 use reeve_engine::lease::{LeaseRow, save_lease};
-use reeve_engine::mvcc::{EtcdRecord, Revision, TakeOver, TakenOverState, save_bump};
+use reeve_engine::mvcc::{EtcdRecord, HistoryImport, ImportedState, Revision, save_bump};
 use reeve_node::RestoredMembers;
 
 /// What was imported.
@@ -38,7 +38,7 @@ pub fn take_over(
         revision: compactions.asked_for.max(1),
         changes: 0,
     };
-    let mut history = TakeOver::new(compactions.finished);
+    let mut history = HistoryImport::new(compactions.finished);
     each_change(file, |revision, value, pair| {
         taken.revision = taken.revision.max(revision.main);
         if value.is_empty() {
@@ -66,7 +66,7 @@ pub fn take_over(
         compacted = taken.revision;
         store.change(|store| save_bump(store, Revision::new(compacted, 0)))?;
     }
-    let state = TakenOverState {
+    let state = ImportedState {
         revision: taken.revision,
         compacted,
         applied: members.applied(),
@@ -96,16 +96,16 @@ pub fn take_over_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(
         enabled: enabled.as_deref() == Some(&[1]),
         revision: revision.unwrap_or(0).max(1),
     };
-    store.change(|store| take_over_state(store, state))?;
+    store.change(|store| import_state(store, state))?;
     file.each(schema::AUTH_USERS, |name, value| {
         let user = authpb::User::decode(value).map_err(|_| file.unreadable("a user"))?;
         let user = user_record(user);
-        store.change(|store| take_over_user(store, name, &user))
+        store.change(|store| import_user(store, name, &user))
     })?;
     file.each(schema::AUTH_ROLES, |name, value| {
         let role = authpb::Role::decode(value).map_err(|_| file.unreadable("a role"))?;
         let role = role_record(role).ok_or_else(|| file.unreadable("a permission"))?;
-        store.change(|store| take_over_role(store, name, &role))
+        store.change(|store| import_role(store, name, &role))
     })
 }
 

@@ -9,7 +9,7 @@ use reeve_engine::disk::{FileDisk, FileHandle, Operation};
 use reeve_engine::mvcc::{
     Answer, Budget, CompactTask, Events, HashKvTask, KvHash, Refusal, Step, Thoroughness,
 };
-use reeve_engine::pages::{Outcome, Stop, WritePlan, create_page_file, drive};
+use reeve_engine::pages::{Outcome, Stop, WritePlan, blocking, create_page_file};
 use reeve_engine::wal::Identity;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -184,7 +184,7 @@ impl<'a> NewStore<'a> {
     }
 
     fn resolve(&mut self, stop: Stop) -> Result<(), Failure> {
-        self.store.rest();
+        self.store.unpin();
         match stop {
             Stop::NeedPages(faults) => {
                 let space = Arc::clone(self.store.space());
@@ -203,7 +203,7 @@ impl<'a> NewStore<'a> {
                 offset: request.offset,
                 length: request.length,
             };
-            let made = drive::perform(self.disk, operation);
+            let made = blocking::perform(self.disk, operation);
             made.map_err(|error| self.failed(&error))?;
             self.store.space_granted(request);
         }
@@ -226,7 +226,7 @@ impl<'a> NewStore<'a> {
         let Some(mut job) = job else {
             return Err(self.failed(&"the page file cannot accept more writes"));
         };
-        drive::run_job(self.disk, &mut job);
+        blocking::run_job(self.disk, &mut job);
         let finished = self.store.finish_write_out(job);
         finished.map_err(|error| self.failed(&error))?;
         Ok(())
@@ -244,7 +244,7 @@ impl<'a> NewStore<'a> {
     pub fn close(self) -> Result<(), Failure> {
         let (path, file) = (self.path, self.file);
         drop(self.store);
-        let closed = drive::perform(self.disk, Operation::Close { file });
+        let closed = blocking::perform(self.disk, Operation::Close { file });
         closed.map_err(|error| Failure::at(&path, error))?;
         Ok(())
     }

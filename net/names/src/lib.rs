@@ -24,6 +24,4 @@ pub fn services(name: &str) -> Result<Vec<Service>, String> {
 }
 
 #[cfg(test)]
-#[path = "../../../engine/tests/fuzz/mod.rs"]
-#[allow(unreachable_pub, reason = "the driver is shared with test binaries")]
-mod fuzz;
+use reeve_fuzz as fuzz;

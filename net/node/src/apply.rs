@@ -13,7 +13,7 @@ use reeve_engine::auth::TokenChange;
 use reeve_engine::btree::Store;
 use reeve_engine::command::{Refusal, RequestId};
 use reeve_engine::members::{MemberRecord, MemberTable};
-use reeve_engine::mvcc::{Answer, Budget, Digest, Events, Room, Step};
+use reeve_engine::mvcc::{Answer, Budget, Digest, Events, SpaceEstimate, Step};
 use reeve_engine::pages::{PageFault, Stop};
 use reeve_raft::{Entry, EntryKind};
 use std::collections::VecDeque;
@@ -314,7 +314,7 @@ impl Pipeline {
         if force_next || free >= limits.ample_pages {
             return None;
         }
-        let wanted = Room::free_before(store, &next.data);
+        let wanted = SpaceEstimate::free_before(store, &next.data);
         (free < wanted).then_some(wanted)
     }
 

@@ -2,7 +2,7 @@
 
 use reeve_engine::command::CommandError;
 use reeve_engine::disk::DiskError;
-use reeve_engine::pages::{Damage, Stop};
+use reeve_engine::pages::{Corruption, Stop};
 use reeve_engine::wal::{AppendError, WalError};
 use reeve_raft::{ConfigurationError, LogReadError, StartError};
 
@@ -23,7 +23,7 @@ pub enum NodeError {
     Append(#[from] AppendError),
     /// A page of the store is corrupt.
     #[error("page file: {0}")]
-    Damage(Damage),
+    Damage(Corruption),
     /// A write to the page file failed. Acknowledged writes are safe in the WAL.
     #[error("page file: {0}")]
     PageFile(#[from] DiskError),

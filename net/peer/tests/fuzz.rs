@@ -2,9 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-#[path = "../../../engine/tests/fuzz/mod.rs"]
-#[allow(clippy::print_stdout, unreachable_pub)]
-mod fuzz;
+use reeve_fuzz as fuzz;
 
 use bytes::Bytes;
 use reeve_peer::{

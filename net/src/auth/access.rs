@@ -3,7 +3,7 @@
 use super::authentication::{Authentication, CallerIdentity};
 use super::credentials::CallCredentials;
 use crate::grpc::RequestContext;
-use reeve_engine::auth::{AuthRefusal, AuthState, Caller, Judgement, Need, Permits};
+use reeve_engine::auth::{AuthRefusal, AuthState, Caller, Need, PermissionCache, PermissionCheck};
 use reeve_engine::btree::View;
 use reeve_engine::command::Refusal;
 use reeve_engine::mvcc::{Budget, Step};
@@ -31,7 +31,7 @@ pub(crate) enum Proposer<'a> {
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(crate) authentication: Arc<Authentication>,
-    permits: RefCell<Permits>,
+    permits: RefCell<PermissionCache>,
     /// Verified JWTs, cached because checking a signature costs more than the rest of a request.
     verified: RefCell<HashMap<Vec<u8>, CallerIdentity>>,
     /// The generation of the JWT keys that verified the cached tokens.
@@ -92,7 +92,7 @@ impl Access {
         view: &impl View,
         context: &RequestContext,
         needs: &[Need<'_>],
-        check: &mut Judgement,
+        check: &mut PermissionCheck,
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
         let state = AuthState::load(view)?;
@@ -118,7 +118,7 @@ impl Access {
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Outcome<Option<Refusal>> {
-        let (check, budget) = (&mut Judgement::default(), &mut Budget::unlimited());
+        let (check, budget) = (&mut PermissionCheck::default(), &mut Budget::unlimited());
         Ok(match self.step(view, context, needs, check, budget)? {
             Step::Refused(refusal) => Some(refusal),
             Step::Done(()) | Step::Yield => None,
@@ -145,7 +145,7 @@ impl Access {
             revision: identity.revision,
         };
         let (permits, budget) = (&mut self.permits.borrow_mut(), &mut Budget::unlimited());
-        let mut check = Judgement::default();
+        let mut check = PermissionCheck::default();
         let step = check.step(view, permits, &state, &caller, &[Need::Root], budget)?;
         Ok(match step {
             Step::Refused(refusal) => Some(refusal),

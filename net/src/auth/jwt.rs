@@ -63,7 +63,7 @@ impl JwtTokens {
         }
         let lifetime = match option("ttl") {
             None => DEFAULT_LIFETIME,
-            Some(text) => crate::duration::parse_duration(text)
+            Some(text) => reeve_duration::parse_duration(text)
                 .map_err(|why| JwtError::Option(format!("ttl {text:?}: {why}")))?,
         };
         let method = option("sign-method").unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Routes HTTP requests on a client port to the operational endpoints, the console, the v2 API or the JSON gateway.
 
 use super::server::Server;
-use crate::endpoints::{Asker, takes_long};
+use crate::endpoints::{ClientInfo, takes_long};
 use crate::gateway::{Gateway, wants_websocket};
 use crate::grpc::ConnectionInfo;
 use crate::http::{BodyStream, Handler, HandlerFuture, Request, Response};
@@ -35,7 +35,7 @@ impl Requests {
 
     /// The response of an operational endpoint; `None` if the request is not for one.
     async fn try_endpoints(&self, request: &Request) -> Option<Response> {
-        let asker = Asker {
+        let asker = ClientInfo {
             is_encrypted: self.is_encrypted,
             certificate_name: self.info.certificate_name.as_deref(),
         };

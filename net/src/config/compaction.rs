@@ -2,7 +2,7 @@
 
 use super::defaults::Config;
 use super::number::parse_number;
-use crate::duration::{mistake, parse_duration};
+use reeve_duration::{describe_duration_error, parse_duration};
 use reeve_node::AutoCompaction;
 use std::time::Duration;
 
@@ -48,7 +48,8 @@ impl Config {
                 Ok(Some(AutoCompaction::Periodic(Duration::from_secs(seconds))))
             }
             ("periodic", None) => {
-                let age = parse_duration(text).map_err(|_| parse_failure(&mistake(text)))?;
+                let age = parse_duration(text)
+                    .map_err(|_| parse_failure(&describe_duration_error(text)))?;
                 Ok((!age.is_zero()).then_some(AutoCompaction::Periodic(age)))
             }
             ("revision", Some(revisions)) => Ok(Some(AutoCompaction::Revision(revisions))),

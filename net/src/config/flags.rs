@@ -2,7 +2,7 @@
 
 use super::defaults::Config;
 use super::table::SECTIONS;
-use crate::duration::parse_duration;
+use reeve_duration::parse_duration;
 use std::time::Duration;
 
 /// A flag's value type, with its setter.

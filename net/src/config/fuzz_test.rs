@@ -1,7 +1,7 @@
 //! Arbitrary text as a configuration file, as arguments, and as URLs and durations.
 
 use super::{Url, file, load};
-use crate::{duration, fuzz};
+use crate::fuzz;
 use std::collections::BTreeMap;
 
 fn text(bytes: &[u8]) -> String {
@@ -58,6 +58,6 @@ fn fuzz_url_and_duration() {
             let again = Url::parse(&url.to_string());
             assert_eq!(again.as_ref(), Ok(url), "{text:?} is shown as another URL");
         }
-        u64::from(url.is_ok()) + 2 * u64::from(duration::parse_duration(&text).is_ok())
+        u64::from(url.is_ok()) + 2 * u64::from(reeve_duration::parse_duration(&text).is_ok())
     });
 }

@@ -57,7 +57,7 @@ impl Io {
         }
         match (self, UringDisk::new()) {
             (_, Ok(_)) => Ok(Io::Only(Access::Ring)),
-            (Io::Auto, Err(reason)) if reason.is_lasting() => {
+            (Io::Auto, Err(reason)) if reason.is_permanent() => {
                 crate::warn!(
                     "io_uring cannot be used; falling back to a thread pool for disk I/O. Writes are equally durable, but may \
                      be slower when the CPUs are busy",

@@ -6,8 +6,8 @@ use super::defaults::{
 use super::load::{Notice, notice};
 use super::url::Url;
 use super::without_effect;
-use crate::duration::format_duration;
 use crate::log::Level;
+use reeve_duration::format_duration;
 use reeve_engine::wal::{DEFAULT_SEGMENT_BYTES, largest_entry};
 use std::fmt::Display;
 use std::ops::RangeInclusive;

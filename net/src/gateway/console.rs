@@ -10,7 +10,7 @@ use crate::reactor::yield_if_needed;
 use bytes::{Bytes, BytesMut};
 use reeve_api::etcdserverpb::maintenance_methods;
 use reeve_console::{ApiError, Backend, MAX_PAGE_BYTES, Route};
-use reeve_doctor::Picture;
+use reeve_doctor::ClusterState;
 use std::future::poll_fn;
 use std::rc::Rc;
 
@@ -91,7 +91,7 @@ impl Backend for Caller<'_> {
         }
     }
 
-    async fn picture(&self) -> Result<Picture, ApiError> {
+    async fn picture(&self) -> Result<ClusterState, ApiError> {
         self.call(maintenance_methods::STATUS, Bytes::new()).await?;
         Rc::clone(&self.console.survey).picture().await
     }

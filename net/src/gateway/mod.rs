@@ -10,7 +10,7 @@ mod json;
 mod local_call;
 mod requests;
 mod response;
-mod routes;
+pub(crate) mod routes;
 mod websocket;
 
 pub(crate) use local_call::LocalCall;

@@ -10,7 +10,7 @@ use reeve_api::{
 };
 
 /// The paths under `/v3/`, with the methods that they call.
-pub(super) const ROUTES: &[(&str, &str)] = &[
+pub const ROUTES: &[(&str, &str)] = &[
     ("kv/range", kv::RANGE),
     ("kv/put", kv::PUT),
     ("kv/deleterange", kv::DELETE_RANGE),

@@ -1,7 +1,7 @@
 //! Decoding requests as Go does: a field with a known number but the wrong wire type counts as unknown and is skipped.
 
 use super::Status;
-use crate::metrics::note_failed_stream;
+use crate::metrics::count_failed_stream;
 use bytes::Bytes;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost::{DecodeError, Message};
@@ -30,7 +30,7 @@ pub(crate) fn decode_streamed<M: Message + Default>(
     streams: &'static str,
     message: Bytes,
 ) -> Result<M, Status> {
-    decode(message).inspect_err(|_| note_failed_stream(streams))
+    decode(message).inspect_err(|_| count_failed_stream(streams))
 }
 
 /// prost's errors can be distinguished only by their text.

@@ -11,7 +11,7 @@ use crate::grpc::{
     start_streaming,
 };
 use crate::http::Handler;
-use crate::metrics::note_sent;
+use crate::metrics::mark_sent;
 use crate::reactor;
 use crate::transport::{Connections, Supervised, Traffic, TransportStream, Unwritten};
 use bytes::Bytes;
@@ -397,7 +397,7 @@ impl Unwritten for Connection {
             self.write_in_task();
         }
         self.flush();
-        note_sent();
+        mark_sent();
     }
 }
 

@@ -1,6 +1,6 @@
 //! Wraps the disk to measure fsync latency, because the engine reads no clock.
 
-use super::{Level, Mark, Time, mark, observe, shift};
+use super::{Gauge, Mark, Time, mark, observe, shift};
 use reeve_engine::disk::{Completion, Disk, FileDisk, Operation, OptionalFsync};
 use std::{
     os::fd::{AsFd, BorrowedFd},
@@ -12,7 +12,7 @@ use std::{
 pub(crate) struct TimedDisk {
     disk: OptionalFsync<FileDisk>,
     /// The token, histogram and start time of each fsync in flight. There are only a few.
-    flushes: Vec<(u64, Time, Instant)>,
+    fsyncs: Vec<(u64, Time, Instant)>,
 }
 
 impl TimedDisk {
@@ -20,17 +20,17 @@ impl TimedDisk {
     pub(crate) fn new(disk: OptionalFsync<FileDisk>) -> Self {
         TimedDisk {
             disk,
-            flushes: Vec::new(),
+            fsyncs: Vec::new(),
         }
     }
 
-    fn note(&mut self, completions: &[Completion]) {
+    fn record(&mut self, completions: &[Completion]) {
         for completion in completions {
             let known = |flush: &(u64, Time, Instant)| flush.0 == completion.token;
-            let Some(at) = self.flushes.iter().position(known) else {
+            let Some(at) = self.fsyncs.iter().position(known) else {
                 continue;
             };
-            let (_, what, begun) = self.flushes.remove(at);
+            let (_, what, begun) = self.fsyncs.remove(at);
             if completion.result.is_ok() {
                 let took = begun.elapsed();
                 observe(what, took);
@@ -54,7 +54,7 @@ impl Disk for TimedDisk {
         // The WAL writes and syncs a group in one operation. The page file uses a separate fsync.
         let what = match &operation {
             Operation::WriteDurable { buffer, .. } => {
-                shift(Level::LogBytes, buffer.len() as i64);
+                shift(Gauge::LogBytes, buffer.len() as i64);
                 mark(Mark::Written);
                 Some(Time::LogFsync)
             }
@@ -62,7 +62,7 @@ impl Disk for TimedDisk {
             _ => None,
         };
         if let Some(what) = what {
-            self.flushes.push((token, what, Instant::now()));
+            self.fsyncs.push((token, what, Instant::now()));
         }
         self.disk.submit(token, operation);
     }
@@ -70,15 +70,15 @@ impl Disk for TimedDisk {
     fn reap(&mut self, into: &mut Vec<Completion>) {
         let before = into.len();
         self.disk.reap(into);
-        if into.len() > before && !self.flushes.is_empty() {
-            self.note(into.get(before..).unwrap_or_default());
+        if into.len() > before && !self.fsyncs.is_empty() {
+            self.record(into.get(before..).unwrap_or_default());
         }
     }
 
     fn wait(&mut self, into: &mut Vec<Completion>) {
         let before = into.len();
         self.disk.wait(into);
-        self.note(into.get(before..).unwrap_or_default());
+        self.record(into.get(before..).unwrap_or_default());
     }
 
     fn outstanding(&self) -> usize {

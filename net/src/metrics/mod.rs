@@ -28,37 +28,37 @@ mod snapshots;
 mod streams;
 mod text;
 
-pub(crate) use applied::note_applied;
+pub(crate) use applied::record_applied;
 pub(crate) use cells::{count, observe, observe_all, shift};
 pub(crate) use checkpoints::count_checkpoint;
-pub(crate) use checks::note_check;
+pub(crate) use checks::record_check;
 pub(crate) use clients::count_client;
 pub(crate) use disk::TimedDisk;
-pub(crate) use features::tell_features;
+pub(crate) use features::record_features;
 pub(crate) use grpc::{CallCounts, MethodCounts, time_calls};
-pub(crate) use names::{Count, Level, Time, milliseconds};
+pub(crate) use names::{Count, Gauge, Time, milliseconds};
 pub(crate) use peers::{PeerCounts, peer};
-pub(crate) use promotions::note_failed_promotion;
-pub(crate) use puts::{Mark, begin_put, end_put, mark, note_sent, trace_puts};
+pub(crate) use promotions::count_failed_promotion;
+pub(crate) use puts::{Mark, begin_put, end_put, mark, mark_sent, trace_puts};
 pub(crate) use snapshots::{begin_transfer, end_transfer};
-pub(crate) use streams::note_failed_stream;
+pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};
 
 use cells::Sums;
-use names::{COUNTS, LEVELS, TIMES};
+use names::{COUNTS, GAUGES, TIMES};
 
 /// Renders the metrics of all threads, appended to `readings`. This takes a few milliseconds, so do not call it on a reactor.
 pub(crate) fn expose(readings: String) -> String {
-    let mut readings = Exposition::behind(readings);
+    let mut readings = Exposition::appending_to(readings);
     let sums = Sums::take();
     for ((name, help), count) in COUNTS.iter().zip(sums.counters()) {
         readings.single(Kind::Counter, name, help, *count as f64);
     }
-    for ((name, help), level) in LEVELS.iter().zip(sums.levels()) {
+    for ((name, help), level) in GAUGES.iter().zip(sums.gauges()) {
         readings.single(Kind::Gauge, name, help, level.max(0) as f64);
     }
-    for (place, (name, help, bounds)) in TIMES.iter().enumerate() {
-        let (buckets, sum) = sums.histogram(place);
+    for (index, (name, help, bounds)) in TIMES.iter().enumerate() {
+        let (buckets, sum) = sums.histogram(index);
         readings.family(Kind::Histogram, name, help);
         readings.histogram(name, &[], &bounds.all(), buckets, sum);
     }

@@ -3,7 +3,7 @@
 //! A put passes through several independent threads, and each records a timestamp. One global set of timestamps is enough, because
 //! only puts that overlap with no other are sampled. Without the flag, each timestamp costs one comparison.
 
-use crate::duration::format_duration;
+use reeve_duration::format_duration;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};

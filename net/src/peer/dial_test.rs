@@ -4,9 +4,9 @@ use super::dial::connect;
 use super::links::PeerAddress;
 use super::peer_test::{MemberBuilder, local, on_reactor, secured, start_member, until};
 use crate::config::Url;
-use crate::reactor::{self, Names};
+use crate::reactor::{self, NameResolver};
 use crate::tls::test_certificates::Authority;
-use crate::transport::Deaf;
+use crate::transport::BlackHole;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -30,9 +30,9 @@ fn the_next_address_is_tried_if_one_drops_packets() {
         let two = start_member(local(2));
         let port = port(&two.address);
         let gone: SocketAddr = ([127, 0, 0, 2], 0).into();
-        let _deaf = Deaf::at(SocketAddr::new(gone.ip(), port));
+        let _deaf = BlackHole::at(SocketAddr::new(gone.ip(), port));
         let mut builder = MemberBuilder::new(local(1));
-        builder.names = Names::with(move |host| {
+        builder.names = NameResolver::with(move |host| {
             assert_eq!(host, "two.example");
             Ok(vec![gone, ([127, 0, 0, 1], 0).into()])
         });
@@ -56,7 +56,7 @@ fn a_hung_resolver_does_not_delay_other_peers() {
         let (end, ends) = mpsc::channel::<()>();
         let ends = Mutex::new(ends);
         let mut builder = secured(folder.path(), 1, &authority, &trusted_ca);
-        builder.names = Names::with(move |_| {
+        builder.names = NameResolver::with(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
             let _ = ends.lock().map(|ends| ends.recv());
             Ok(Vec::new())

@@ -6,7 +6,7 @@ use super::incoming::Inbound;
 use super::no_inbound::NoInboundWarning;
 use super::outgoing::Outgoing;
 use crate::config::Url;
-use crate::reactor::{self, Names, Requester};
+use crate::reactor::{self, NameResolver, Requester};
 use crate::tls::Credentials;
 use crate::transport::Rejections;
 use reeve_node::Parcel;
@@ -57,7 +57,7 @@ pub(crate) struct LinkOptions {
     /// The source address for outbound connections; `None` lets the kernel choose.
     pub(crate) local_address: Option<IpAddr>,
     /// The resolver for peer host names.
-    pub(crate) names: Names,
+    pub(crate) names: NameResolver,
 }
 
 struct Peer {
@@ -230,7 +230,7 @@ impl Links {
             "remote-peer-urls" => address.to_string(),
         );
         let remote = Remote {
-            peer: self.start_peer(&address, Requester::Stranger),
+            peer: self.start_peer(&address, Requester::UnknownPeer),
             seen: Instant::now(),
         };
         remotes.insert(address.member, remote);

@@ -36,7 +36,7 @@ impl NoInboundWarning {
         }
         let since = self.since.get().unwrap_or(now);
         self.since.set(Some(since));
-        now.duration_since(since) >= GRACE_PERIOD && self.lines.tell_at((), now).is_some()
+        now.duration_since(since) >= GRACE_PERIOD && self.lines.should_log_at((), now).is_some()
     }
 }
 

@@ -322,7 +322,7 @@ impl Outgoing {
         }
         let text = error.to_string();
         // Only the prompt lane logs, to avoid duplicate lines.
-        if self.lane != Lane::Prompt || self.warnings.tell(text.clone()).is_none() {
+        if self.lane != Lane::Prompt || self.warnings.should_log(text.clone()).is_none() {
             return;
         }
         crate::warn!(

@@ -4,7 +4,7 @@ use super::links::{LinkOptions, Links, PeerAddress};
 use super::port::{HttpHandler, PeerPort};
 use super::{Activity, Arrived};
 use crate::config::{Config, TransportSecurity, Url};
-use crate::reactor::{self, Names};
+use crate::reactor::{self, NameResolver};
 use crate::tls::Credentials;
 use crate::tls::test_certificates::{Authority, Subject};
 use crate::transport::{ListenAddress, Listener, Traffic, UrlListener};
@@ -60,7 +60,7 @@ pub(super) struct MemberBuilder {
     scheme: &'static str,
     credentials: Arc<Credentials>,
     /// The resolver for peer host names.
-    pub(super) names: Names,
+    pub(super) names: NameResolver,
     /// The handler for HTTP connections.
     pub(super) http: HttpHandler,
 }
@@ -79,7 +79,7 @@ impl MemberBuilder {
             local,
             scheme: "http",
             credentials: Credentials::for_peers(&Config::default()).unwrap(),
-            names: Names::default(),
+            names: NameResolver::default(),
             http,
         }
     }
@@ -121,7 +121,7 @@ impl MemberBuilder {
 pub(super) fn on_reactor<F: Future<Output = ()> + 'static>(
     work: impl FnOnce() -> F + Send + 'static,
 ) {
-    reactor::run_apart(move || async move {
+    reactor::run_on_thread(move || async move {
         let late = async {
             reactor::sleep(Duration::from_secs(60)).await;
             panic!("the test timed out");

@@ -3,7 +3,7 @@
 //! The node accepts a limited number of requests. The rest wait here in arrival order, so an overload slows keepalive streams down
 //! instead of failing them. Memory is bounded by the reply slots of the reactors and the batch size of a stream.
 
-use reeve_node::{LeaseAnswer, LeaseQuestion};
+use reeve_node::{LeaseRequest, LeaseResponse};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ struct Batch {
     /// The reactor and slot that wait for the reply.
     sequence: u64,
     since: Instant,
-    requests: Vec<LeaseQuestion>,
-    responses: Vec<Option<LeaseAnswer>>,
+    requests: Vec<LeaseRequest>,
+    responses: Vec<Option<LeaseResponse>>,
     missing: usize,
 }
 
@@ -40,7 +40,7 @@ impl LeaseBatches {
         }
     }
 
-    pub(super) fn add(&mut self, sequence: u64, requests: Vec<LeaseQuestion>, now: Instant) {
+    pub(super) fn add(&mut self, sequence: u64, requests: Vec<LeaseRequest>, now: Instant) {
         assert!(!requests.is_empty(), "a batch has at least one request");
         self.next += requests.len() as u64;
         let batch = Batch {
@@ -59,7 +59,7 @@ impl LeaseBatches {
     }
 
     /// Offers waiting requests to `accept` until it returns false.
-    pub(super) fn submit(&mut self, mut accept: impl FnMut(u64, LeaseQuestion) -> bool) {
+    pub(super) fn submit(&mut self, mut accept: impl FnMut(u64, LeaseRequest) -> bool) {
         if !self.has_backlog() {
             return;
         }
@@ -79,8 +79,8 @@ impl LeaseBatches {
     pub(super) fn respond(
         &mut self,
         number: u64,
-        response: LeaseAnswer,
-    ) -> Option<(u64, Vec<LeaseAnswer>)> {
+        response: LeaseResponse,
+    ) -> Option<(u64, Vec<LeaseResponse>)> {
         let (&end, batch) = self.batches.range_mut(number + 1..).next()?;
         // A response to a batch that has timed out falls before the first request of the next one.
         let index = number.checked_sub(end - batch.requests.len() as u64)?;
@@ -108,15 +108,15 @@ impl LeaseBatches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use LeaseAnswer::KeptAlive;
+    use LeaseResponse::KeptAlive;
 
     const TIMEOUT: Duration = Duration::from_secs(7);
 
-    fn renewals(ids: &[i64]) -> Vec<LeaseQuestion> {
-        ids.iter().copied().map(LeaseQuestion::KeepAlive).collect()
+    fn renewals(ids: &[i64]) -> Vec<LeaseRequest> {
+        ids.iter().copied().map(LeaseRequest::KeepAlive).collect()
     }
 
-    fn submit(batches: &mut LeaseBatches, capacity: usize) -> Vec<LeaseQuestion> {
+    fn submit(batches: &mut LeaseBatches, capacity: usize) -> Vec<LeaseRequest> {
         let mut accepted = Vec::new();
         batches.submit(|_, request| {
             let fits = accepted.len() < capacity;

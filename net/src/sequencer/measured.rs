@@ -1,8 +1,8 @@
 //! Exports the node's measurements to `/metrics`.
 
 use crate::metrics::{
-    Count, Level, Time, TimedDisk, begin_transfer, count, count_checkpoint, end_transfer,
-    milliseconds, note_applied, observe, shift,
+    Count, Gauge, Time, TimedDisk, begin_transfer, count, count_checkpoint, end_transfer,
+    milliseconds, observe, record_applied, shift,
 };
 use reeve_node::{Measured, Node, Transfer, TransferStep, Turn};
 use std::{
@@ -19,14 +19,14 @@ pub(super) fn measured_turn() -> Turn {
 
 /// Drains a turn's measurements into the metrics.
 pub(super) fn count_measured(measured: &mut Measured) {
-    let amount: u64 = measured.applied.iter().map(|it| it.count).sum();
+    let amount: u64 = measured.applied.iter().map(|commands| commands.count).sum();
     // An entry may take many turns, so keep the elapsed time until one finishes.
     if let Ok(amount @ 1..) = u32::try_from(amount) {
         let each = take(&mut measured.applying) / amount;
         for commands in measured.applied.drain(..) {
-            note_applied(commands.name, commands.is_success, commands.count, each);
+            record_applied(commands.name, commands.is_success, commands.count, each);
         }
-        shift(Level::PutBytes, take(&mut measured.put_bytes) as i64);
+        shift(Gauge::PutBytes, take(&mut measured.put_bytes) as i64);
     }
     for slice in measured.compaction_slices.drain(..) {
         observe(Time::CompactionPause, milliseconds(slice));
@@ -35,11 +35,11 @@ pub(super) fn count_measured(measured: &mut Measured) {
         Count::CompactedChanges,
         take(&mut measured.compacted_changes),
     );
-    measured.transfers.drain(..).for_each(note_transfer);
+    measured.transfers.drain(..).for_each(record_transfer);
     measured.checkpoints.drain(..).for_each(count_checkpoint);
 }
 
-fn note_transfer(transfer: Transfer) {
+fn record_transfer(transfer: Transfer) {
     let Transfer {
         peer,
         is_sent,
@@ -47,14 +47,14 @@ fn note_transfer(transfer: Transfer) {
     } = transfer;
     match step {
         TransferStep::Begun => begin_transfer(peer, is_sent),
-        TransferStep::Installing => shift(Level::Installations, 1),
+        TransferStep::Installing => shift(Gauge::Installations, 1),
         TransferStep::Failed => {
             end_transfer(peer, is_sent, false);
         }
         TransferStep::Done => {
             let took = end_transfer(peer, is_sent, true);
             if !is_sent {
-                shift(Level::Installations, -1);
+                shift(Gauge::Installations, -1);
                 observe(Time::SnapshotSave, took);
             }
         }
@@ -79,7 +79,7 @@ impl Compactions {
     }
 
     /// Checks the progress of compaction after a turn that started at `turn_begun`.
-    pub(super) fn look(&mut self, node: &Node<TimedDisk>, turn_begun: Instant) {
+    pub(super) fn update(&mut self, node: &Node<TimedDisk>, turn_begun: Instant) {
         let compacted = node.state().compacted;
         let is_done = node.compaction_finished() >= compacted;
         let before = self.compacted.replace(compacted);
@@ -91,7 +91,7 @@ impl Compactions {
             observe(Time::Compaction, milliseconds(begun.elapsed()));
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
             let now = now.as_ref().map_or(0, Duration::as_secs) as i64;
-            shift(Level::LastCompaction, now - self.last);
+            shift(Gauge::LastCompaction, now - self.last);
             self.last = now;
         }
     }

@@ -44,7 +44,7 @@ pub(crate) use task::{Sequencer, Wiring};
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Refusal, RequestId};
-use reeve_node::{LeaseAnswer, LeaseQuestion, MemberChange};
+use reeve_node::{LeaseRequest, LeaseResponse, MemberChange};
 use std::sync::Arc;
 
 /// A message from a reactor to the sequencer.
@@ -87,7 +87,7 @@ pub(crate) enum Submission {
 #[derive(Clone, Debug)]
 pub(crate) enum LeaseQuery {
     /// A batch of at least one renewal or TTL request for the leader.
-    Leader(Vec<LeaseQuestion>),
+    Leader(Vec<LeaseRequest>),
     /// List the IDs of all leases on this member.
     List,
 }
@@ -137,7 +137,7 @@ pub(crate) enum Reply {
     /// The command was applied.
     Applied(Applied),
     /// The leader's responses to a batch, in request order.
-    Lease(Vec<LeaseAnswer>),
+    Lease(Vec<LeaseResponse>),
     /// The IDs of all leases.
     Leases(Vec<i64>),
     /// The requested operation has started.

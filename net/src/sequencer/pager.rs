@@ -6,7 +6,7 @@
 
 use crate::thread_reply::ThreadReply;
 use crossbeam::channel::{Receiver, Sender, TrySendError, bounded};
-use reeve_engine::pages::{Damage, PageFault, PageSpace};
+use reeve_engine::pages::{Corruption, PageFault, PageSpace};
 use std::sync::{Arc, OnceLock};
 
 /// The maximum number of queued load requests.
@@ -38,7 +38,7 @@ impl Request {
 pub(crate) enum PagerError {
     /// A page is corrupt.
     #[error("{0}")]
-    Corrupt(Arc<Damage>),
+    Corrupt(Arc<Corruption>),
     /// The queue is full.
     #[error("too many reads are waiting for the disk")]
     Busy,
@@ -59,8 +59,8 @@ pub(crate) struct Pager {
     corruption: Arc<OnceLock<String>>,
 }
 
-impl From<Damage> for PagerError {
-    fn from(corruption: Damage) -> Self {
+impl From<Corruption> for PagerError {
+    fn from(corruption: Corruption) -> Self {
         PagerError::Corrupt(Arc::new(corruption))
     }
 }

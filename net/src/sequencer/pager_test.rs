@@ -7,7 +7,7 @@ use crate::reactor;
 use futures_lite::future::{block_on, poll_once};
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
 use reeve_engine::disk::SimulatedMedium;
-use reeve_engine::pages::{SimulatedSource, Stop, WritePlan, create_page_file, drive};
+use reeve_engine::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
 use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;
@@ -35,7 +35,7 @@ fn a_loader_panic_fails_the_request() {
         sync_bytes: 1 << 20,
     };
     let mut job = store.begin_checkpoint((1, 1), plan).unwrap();
-    drive::run_job(&mut disk, &mut job);
+    blocking::run_job(&mut disk, &mut job);
     store.finish_write_out(job).unwrap();
     let Err(Stop::NeedPages(faults)) = store.reader().view().get(TreeId::Keys, b"key").map(drop)
     else {

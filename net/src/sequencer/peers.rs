@@ -19,7 +19,7 @@ pub(super) struct PeerWarnings {
 
 impl PeerWarnings {
     fn refused(&self, from: MemberId, refusal: &StepRefusal) {
-        if self.refused.tell(from).is_some() {
+        if self.refused.should_log(from).is_some() {
             crate::warn!(
                 "dropped a message from a peer",
                 "remote-peer-id" => format!("{from:x}"),
@@ -29,7 +29,7 @@ impl PeerWarnings {
     }
 
     fn removed(&self, by: MemberId) {
-        if self.removed.tell(by).is_some() {
+        if self.removed.should_log(by).is_some() {
             crate::warn!(
                 "a peer reports that this member was removed from the cluster",
                 "remote-peer-id" => format!("{by:x}"),

@@ -123,7 +123,7 @@ fn run(shared: &Shared) {
         if now < next_poll {
             continue;
         }
-        walk.space.look_for_writes();
+        walk.space.detect_external_writes();
         next_poll = now + POLL_INTERVAL;
         if now < step {
             continue;

@@ -22,7 +22,7 @@ use crate::peer::Links;
 use crate::reactor::{self, MailboxReceiver, MailboxSender, Priority, Signal, Watched};
 use reeve_engine::auth::TokenChange;
 use reeve_engine::members::MemberRecord;
-use reeve_engine::pages::Damage;
+use reeve_engine::pages::Corruption;
 use reeve_node::{Node, NodeError, Turn};
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
@@ -103,7 +103,7 @@ pub(crate) struct Sequencer {
     snapshot_wait: Option<PageWait>,
     retry_page_loads: bool,
     /// Set if a page that the node needs is corrupt.
-    corruption: Option<Arc<Damage>>,
+    corruption: Option<Arc<Corruption>>,
     wakeup: Rc<Wakeup>,
     /// When this member shuts down, if it was removed.
     pub(super) leave_at: Option<Instant>,
@@ -276,7 +276,7 @@ impl Sequencer {
         }
         self.taken = taken;
         self.lease_batches
-            .submit(|number, request| self.node.ask_lease(number, request).is_ok());
+            .submit(|number, request| self.node.submit_lease_request(number, request).is_ok());
     }
 
     /// Queues a reply, which is sent at the end of this turn.
@@ -292,7 +292,7 @@ impl Sequencer {
 
     fn turn(&mut self) -> Result<(), NodeError> {
         if let Some(corruption) = self.corruption.take() {
-            return Err(NodeError::Damage(Damage::clone(&corruption)));
+            return Err(NodeError::Damage(Corruption::clone(&corruption)));
         }
         if let Some(corruption) = self.pager.corruption() {
             return Err(NodeError::BadRecord(corruption.to_owned()));

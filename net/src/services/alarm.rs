@@ -7,7 +7,7 @@ use super::kv::check_leader;
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
-use crate::sequencer::{Failure, Gate};
+use crate::sequencer::{Failure, SequencerHandle};
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::alarm_request::AlarmAction;
 use reeve_engine::alarms::{Alarm, AlarmCause, AlarmTable, CORRUPT, NOSPACE};
@@ -20,77 +20,77 @@ use std::rc::Rc;
 
 /// Serves an Alarm request.
 pub(super) async fn alarm(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::AlarmRequest,
 ) -> Result<pb::AlarmResponse, Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     let alarms = match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get) => listed(&gate, request.alarm).await?,
+        Ok(AlarmAction::Get) => listed(&handle, request.alarm).await?,
         Ok(AlarmAction::Activate) if request.alarm != pb::AlarmType::None as i32 => {
-            change(&gate, &context, &request, false).await?
+            change(&handle, &context, &request, false).await?
         }
-        Ok(AlarmAction::Deactivate) => change(&gate, &context, &request, true).await?,
+        Ok(AlarmAction::Deactivate) => change(&handle, &context, &request, true).await?,
         // Activating `NONE` has no effect, and neither has an unknown action.
         Ok(AlarmAction::Activate) | Err(_) => {
-            gate.require(&context, &[Need::Root]).await?;
-            gate.linearizable().await?;
+            handle.require(&context, &[Need::Root]).await?;
+            handle.linearizable().await?;
             Vec::new()
         }
     };
-    let state = gate.read(|reader| State::load(&reader.view())).await?;
+    let state = handle.read(|reader| State::load(&reader.view())).await?;
     Ok(pb::AlarmResponse {
-        header: Some(gate.header(state.revision)),
+        header: Some(handle.header(state.revision)),
         alarms,
     })
 }
 
 /// The current alarms of this type, or of all types if `kind` is 0.
-async fn listed(gate: &Gate, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> {
-    gate.linearizable().await?;
+async fn listed(handle: &SequencerHandle, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> {
+    handle.linearizable().await?;
     let is_wanted =
         |alarm: &Alarm| kind == pb::AlarmType::None as i32 || alarm.kind == i64::from(kind);
-    let mut all = raised(gate).await?;
-    let own = local_nospace_alarm(gate);
-    if gate.published.lists_alarm_about_space() && !all.contains(&own) {
+    let mut all = raised(handle).await?;
+    let own = local_nospace_alarm(handle);
+    if handle.published.is_space_alarm_listed() && !all.contains(&own) {
         all.insert(0, own);
     }
     Ok(all.into_iter().filter(is_wanted).map(to_message).collect())
 }
 
 /// The alarms known to this member, including its local NOSPACE alarm.
-pub(super) async fn raised(gate: &Gate) -> Result<Vec<Alarm>, Failure> {
-    let table = table(gate).await?;
+pub(super) async fn raised(handle: &SequencerHandle) -> Result<Vec<Alarm>, Failure> {
+    let table = table(handle).await?;
     let mut alarms: Vec<Alarm> = table.iter().map(|(alarm, _)| alarm).collect();
-    let own = local_nospace_alarm(gate);
-    if gate.published.is_alarmed_about_space() && !alarms.contains(&own) {
+    let own = local_nospace_alarm(handle);
+    if handle.published.is_space_alarm_raised() && !alarms.contains(&own) {
         alarms.insert(0, own);
     }
     Ok(alarms)
 }
 
 /// This member's NOSPACE alarm, which is not replicated.
-fn local_nospace_alarm(gate: &Gate) -> Alarm {
+fn local_nospace_alarm(handle: &SequencerHandle) -> Alarm {
     Alarm {
         kind: NOSPACE,
-        member: gate.identity.member,
+        member: handle.identity.member,
     }
 }
 
 /// The replicated alarms.
-pub(super) async fn table(gate: &Gate) -> Result<AlarmTable, Failure> {
-    gate.read(|reader| AlarmTable::load(&reader.view())).await
+pub(super) async fn table(handle: &SequencerHandle) -> Result<AlarmTable, Failure> {
+    handle.read(|reader| AlarmTable::load(&reader.view())).await
 }
 
 async fn change(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     request: &pb::AlarmRequest,
     ends: bool,
 ) -> Result<Vec<pb::AlarmMember>, Status> {
-    gate.require(context, &[Need::Root]).await?;
-    gate.published.check_serving()?;
-    let agreed = gate
+    handle.require(context, &[Need::Root]).await?;
+    handle.published.check_serving()?;
+    let agreed = handle
         .read(|reader| load_version(&reader.view()))
         .await?
         .map_or(0, |version| version.format);
@@ -99,8 +99,8 @@ async fn change(
         member: request.member_id,
     };
     let disarmed = || {
-        let is_own = ends && alarm == local_nospace_alarm(gate);
-        let was_raised = is_own && gate.published.disarm_space();
+        let is_own = ends && alarm == local_nospace_alarm(handle);
+        let was_raised = is_own && handle.published.disarm_space_alarm();
         was_raised.then(|| to_message(alarm)).into_iter().collect()
     };
     if agreed < ALARM_FORMAT {
@@ -120,7 +120,7 @@ async fn change(
         ends,
     });
     let proposer = Proposer::Client(context);
-    let applied = gate.propose(proposer, &body, Priority::System).await?;
+    let applied = handle.propose(proposer, &body, Priority::System).await?;
     let disarmed = disarmed();
     match applied {
         Applied::AlarmRaised(alarm) | Applied::AlarmEnded(Some(alarm)) => {

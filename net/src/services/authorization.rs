@@ -5,8 +5,8 @@ use super::kv::check_leader;
 use crate::auth::{Freshness, Rule, freshness, rule};
 use crate::grpc::{Method, RequestContext, Router, Status};
 use crate::reactor::{self, yield_if_needed};
-use crate::sequencer::{Failure, Gate};
-use reeve_engine::auth::{AuthRefusal, Judgement, Need};
+use crate::sequencer::{Failure, SequencerHandle};
+use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
 use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -28,28 +28,28 @@ struct Policy {
 }
 
 /// Wraps every method registered so far in its policy. Call it after all registrations.
-pub(crate) fn protect(router: &mut Router, gate: &Rc<Gate>) {
+pub(crate) fn protect(router: &mut Router, handle: &Rc<SequencerHandle>) {
     router.wrap(|path, method| match rule(path) {
-        Some(Rule::Everybody) => method,
+        Some(Rule::Public) => method,
         rule => {
             let freshness = freshness(path);
-            guarded(method, gate, Policy { rule, freshness })
+            guarded(method, handle, Policy { rule, freshness })
         }
     });
 }
 
-fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
-    let gate = Rc::clone(gate);
+fn guarded(method: Method, handle: &Rc<SequencerHandle>, policy: Policy) -> Method {
+    let handle = Rc::clone(handle);
     match method {
         Method::Unary(serve) => {
             let serve = Rc::new(serve);
             Method::Unary(Box::new(move |context, message, responder| {
-                if needs_no_check(&gate, &context, policy) {
+                if needs_no_check(&handle, &context, policy) {
                     return serve(context, message, responder);
                 }
-                let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
+                let (handle, serve) = (Rc::clone(&handle), Rc::clone(&serve));
                 reactor::spawn(async move {
-                    match admit(&gate, &context, policy).await {
+                    match admit(&handle, &context, policy).await {
                         Ok(()) => serve(context, message, responder),
                         Err(status) => responder.finish(Err(status)),
                     }
@@ -60,10 +60,10 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
         Method::Streaming(serve) => {
             let serve = Rc::new(serve);
             Method::Streaming(Box::new(move |context, requests, responses| {
-                let (gate, serve) = (Rc::clone(&gate), Rc::clone(&serve));
+                let (handle, serve) = (Rc::clone(&handle), Rc::clone(&serve));
                 Box::pin(async move {
-                    if !needs_no_check(&gate, &context, policy) {
-                        admit(&gate, &context, policy).await?;
+                    if !needs_no_check(&handle, &context, policy) {
+                        admit(&handle, &context, policy).await?;
                     }
                     serve(context, requests, responses).await
                 })
@@ -73,62 +73,66 @@ fn guarded(method: Method, gate: &Rc<Gate>, policy: Policy) -> Method {
 }
 
 /// Whether the handler may run without any check before it.
-fn needs_no_check(gate: &Gate, context: &RequestContext, policy: Policy) -> bool {
+fn needs_no_check(handle: &SequencerHandle, context: &RequestContext, policy: Policy) -> bool {
     let is_fresh = matches!(
         policy.freshness,
         Freshness::WithRequest | Freshness::InHandler
-    ) || gate.published.reads_are_linearizable();
+    ) || handle.published.reads_are_linearizable();
     is_fresh
-        && (!gate.published.auth().enabled
-            || policy.rule == Some(Rule::Request) && !gate.is_token_ahead(context))
+        && (!handle.published.auth().enabled
+            || policy.rule == Some(Rule::Request) && !handle.is_token_ahead(context))
 }
 
-async fn admit(gate: &Gate, context: &RequestContext, policy: Policy) -> Result<(), Status> {
+async fn admit(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    policy: Policy,
+) -> Result<(), Status> {
     match policy.freshness {
         Freshness::WithRequest | Freshness::InHandler => {}
         Freshness::Confirmed => {
-            check_leader(gate, context)?;
-            gate.confirm_auth_state().await?;
+            check_leader(handle, context)?;
+            handle.confirm_auth_state().await?;
         }
-        Freshness::NotOutdated => refuse_if_outdated(gate).await?,
+        Freshness::NotOutdated => refuse_if_outdated(handle).await?,
     }
-    if gate.published.auth().enabled {
-        gate.catch_up_with(context).await?;
+    if handle.published.auth().enabled {
+        handle.catch_up_with(context).await?;
     }
     match policy.rule {
-        Some(Rule::Everybody | Rule::Request) => Ok(()),
-        Some(Rule::User) => gate.require_user(context),
+        Some(Rule::Public | Rule::Request) => Ok(()),
+        Some(Rule::User) => handle.require_user(context),
         // A method without a rule is for administrators only.
-        Some(Rule::Root) | None => gate.require(context, &[Need::Root]).await,
+        Some(Rule::Root) | None => handle.require(context, &[Need::Root]).await,
     }
 }
 
 /// See [`Freshness::NotOutdated`].
-async fn refuse_if_outdated(gate: &Gate) -> Result<(), Status> {
-    if gate.published.leader() != 0 {
-        let confirmed = async { gate.confirm_auth_state().await.is_ok() };
+async fn refuse_if_outdated(handle: &SequencerHandle) -> Result<(), Status> {
+    if handle.published.leader() != 0 {
+        let confirmed = async { handle.confirm_auth_state().await.is_ok() };
         let timeout = async {
-            reactor::sleep(gate.settings.election * BEST_EFFORT_ELECTIONS).await;
+            reactor::sleep(handle.settings.election * BEST_EFFORT_ELECTIONS).await;
             false
         };
         if futures_lite::future::or(confirmed, timeout).await {
             return Ok(());
         }
     }
-    if gate.published.is_auth_outdated() {
+    if handle.published.is_auth_outdated() {
         return Err(errors::auth_state_outdated());
     }
     Ok(())
 }
 
-impl Gate {
+impl SequencerHandle {
     /// Fails if the caller lacks any of `needs`, according to this member's current auth state.
     pub(crate) async fn require(
         &self,
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Result<(), Status> {
-        let mut judgement = Judgement::default();
+        let mut judgement = PermissionCheck::default();
         loop {
             let store = self.store();
             let budget = &mut Budget::new(SLICE);
@@ -188,7 +192,7 @@ impl Gate {
     /// Waits until that entry is applied. A forged token may name an entry that never comes, so after a timeout the token is
     /// checked against the current state.
     async fn catch_up_with(&self, context: &RequestContext) -> Result<(), Failure> {
-        let until = Instant::now() + self.settings.patience;
+        let until = Instant::now() + self.settings.timeout;
         while self.is_token_ahead(context) && Instant::now() < until {
             self.published.check_serving()?;
             reactor::sleep(POLL_INTERVAL).await;

@@ -2,7 +2,7 @@
 
 use crate::grpc::{Code, Status};
 use crate::reactor;
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use reeve_engine::members::MemberTable;
 use std::time::{Duration, Instant};
 
@@ -11,10 +11,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits until the cluster version allows commands of this format. A new cluster needs a moment to commit its version. Fails
 /// immediately if a member does not support the format; `what` names the feature in the error.
-pub(super) async fn wait_for_format(gate: &Gate, format: u64, what: &str) -> Result<(), Status> {
-    let until = Instant::now() + gate.settings.patience;
+pub(super) async fn wait_for_format(
+    handle: &SequencerHandle,
+    format: u64,
+    what: &str,
+) -> Result<(), Status> {
+    let until = Instant::now() + handle.settings.timeout;
     loop {
-        let table = gate
+        let table = handle
             .read(|reader| MemberTable::load(&reader.view()))
             .await?;
         if table
@@ -28,7 +32,7 @@ pub(super) async fn wait_for_format(gate: &Gate, format: u64, what: &str) -> Res
             let text = format!("etcdserver: {what} once every member runs this release");
             return Err(Status::new(Code::Unavailable, text));
         }
-        gate.published.check_serving()?;
+        handle.published.check_serving()?;
         reactor::sleep(POLL_INTERVAL).await;
     }
 }

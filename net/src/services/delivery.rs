@@ -2,7 +2,7 @@
 
 use super::Hub;
 use crate::reactor::{self, MailboxReceiver};
-use crate::sequencer::{Gate, ToReactor};
+use crate::sequencer::{SequencerHandle, ToReactor};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -13,28 +13,36 @@ const MESSAGES_PER_TURN: usize = 1024;
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Spawns the delivery task and the periodic cleanup task on the current reactor.
-pub(crate) fn spawn_delivery(gate: &Rc<Gate>, receiver: MailboxReceiver<ToReactor>, hub: &Rc<Hub>) {
-    reactor::spawn(receive(Rc::clone(gate), receiver, Rc::clone(hub))).detach();
-    reactor::spawn(look_after(Rc::clone(gate))).detach();
+pub(crate) fn spawn_delivery(
+    handle: &Rc<SequencerHandle>,
+    receiver: MailboxReceiver<ToReactor>,
+    hub: &Rc<Hub>,
+) {
+    reactor::spawn(receive(Rc::clone(handle), receiver, Rc::clone(hub))).detach();
+    reactor::spawn(look_after(Rc::clone(handle))).detach();
 }
 
-async fn receive(gate: Rc<Gate>, mut receiver: MailboxReceiver<ToReactor>, hub: Rc<Hub>) {
+async fn receive(
+    handle: Rc<SequencerHandle>,
+    mut receiver: MailboxReceiver<ToReactor>,
+    hub: Rc<Hub>,
+) {
     loop {
         receiver.ready().await;
         receiver.drain(MESSAGES_PER_TURN, |_, message| match message {
-            ToReactor::Answers(answers) => {
-                answers.into_iter().for_each(|answer| gate.deliver(answer))
-            }
-            ToReactor::Readable(ids) => gate.readable(&ids),
-            ToReactor::News => hub.wakeup().raise(),
+            ToReactor::Replies(answers) => answers
+                .into_iter()
+                .for_each(|answer| handle.deliver(answer)),
+            ToReactor::Readable(ids) => handle.readable(&ids),
+            ToReactor::Events => hub.wakeup().raise(),
         });
         reactor::yield_if_needed().await;
     }
 }
 
-async fn look_after(gate: Rc<Gate>) {
+async fn look_after(handle: Rc<SequencerHandle>) {
     loop {
         reactor::sleep(EXPIRY_INTERVAL).await;
-        gate.look_after(Instant::now());
+        handle.housekeep(Instant::now());
     }
 }

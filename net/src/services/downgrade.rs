@@ -8,7 +8,7 @@ use crate::auth::Proposer;
 use crate::config::CLUSTER_VERSION;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
-use crate::sequencer::{Failure, Gate};
+use crate::sequencer::{Failure, SequencerHandle};
 use reeve_api::etcdserverpb as pb;
 use reeve_api::etcdserverpb::downgrade_request::DowngradeAction;
 use reeve_engine::apply::Applied;
@@ -22,66 +22,70 @@ type Release = (i64, i64);
 
 /// Validates, enables or cancels a downgrade.
 pub(super) async fn downgrade(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::DowngradeRequest,
 ) -> Result<pb::DowngradeResponse, Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
-            validated(&gate, &request.version).await?;
+            validated(&handle, &request.version).await?;
         }
         Ok(DowngradeAction::Enable) => {
-            let (major, minor) = validated(&gate, &request.version).await?;
-            set_target(&gate, &context, &format!("{major}.{minor}.0")).await?;
+            let (major, minor) = validated(&handle, &request.version).await?;
+            set_target(&handle, &context, &format!("{major}.{minor}.0")).await?;
         }
         // As in etcd, cancelling without a downgrade in progress is not an error.
         Ok(DowngradeAction::Cancel) => {
-            gate.linearizable().await?;
-            if target(&gate).await?.is_some() {
-                set_target(&gate, &context, "").await?;
+            handle.linearizable().await?;
+            if target(&handle).await?.is_some() {
+                set_target(&handle, &context, "").await?;
             }
         }
         Err(_) => return Err(Status::new(Code::Unknown, "etcdserver: unknown method")),
     }
-    let state = gate.read(|reader| State::load(&reader.view())).await?;
+    let state = handle.read(|reader| State::load(&reader.view())).await?;
     let (major, minor) = own_release();
     Ok(pb::DowngradeResponse {
-        header: Some(gate.header(state.revision)),
+        header: Some(handle.header(state.revision)),
         version: format!("{major}.{minor}"),
     })
 }
 
 /// The target version of the downgrade in progress, if there is one.
-pub(super) async fn target(gate: &Gate) -> Result<Option<String>, Failure> {
-    gate.read(|reader| load_downgrade(&reader.view())).await
+pub(super) async fn target(handle: &SequencerHandle) -> Result<Option<String>, Failure> {
+    handle.read(|reader| load_downgrade(&reader.view())).await
 }
 
 /// Parses the requested version and checks that the cluster can be downgraded to it now.
-async fn validated(gate: &Gate, version: &str) -> Result<Release, Status> {
+async fn validated(handle: &SequencerHandle, version: &str) -> Result<Release, Status> {
     let wanted = release(version).ok_or_else(errors::downgrade_format)?;
-    if !gate.published.is_version_settled() {
+    if !handle.published.is_version_settled() {
         return Err(errors::cluster_version_unknown());
     }
-    gate.linearizable().await?;
+    handle.linearizable().await?;
     let (major, minor) = own_release();
     if wanted != (major, minor - 1) {
         return Err(errors::downgrade_target());
     }
-    match target(gate).await? {
+    match target(handle).await? {
         Some(_) => Err(errors::downgrade_in_process()),
         None => Ok(wanted),
     }
 }
 
-async fn set_target(gate: &Gate, context: &RequestContext, target: &str) -> Result<(), Status> {
+async fn set_target(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    target: &str,
+) -> Result<(), Status> {
     let what = "a downgrade can be enabled";
-    wait_for_format(gate, DOWNGRADE_FORMAT, what).await?;
+    wait_for_format(handle, DOWNGRADE_FORMAT, what).await?;
     let body = Body::Downgrade(Downgrade {
         target: target.as_bytes(),
     });
     let proposer = Proposer::Client(context);
-    match gate.propose(proposer, &body, Priority::System).await? {
+    match handle.propose(proposer, &body, Priority::System).await? {
         Applied::Downgrade(_) => Ok(()),
         other => unreachable!("unexpected result of a downgrade command: {other:?}"),
     }

@@ -59,7 +59,7 @@ pub(super) fn register(router: &mut Router, queues: &Rc<Queues>) {
         async move {
             let (guard_queues, guard_context) = (on(&queues), context.clone());
             let observed = observe(queues, context, requests, sink);
-            with_leader(&guard_queues.gate, &guard_context, observed).await
+            with_leader(&guard_queues.handle, &guard_context, observed).await
         }
     });
 }
@@ -176,7 +176,7 @@ async fn observe(
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
-    check_leader(&queues.gate, &context)?;
+    check_leader(&queues.handle, &context)?;
     let request: LeaderRequest = decode(requests.single().await?)?;
     let queue = Queue::new(&request.name);
     let send = async |revision, leader| {

@@ -219,7 +219,7 @@ impl From<Failure> for Status {
             Failure::ConnectionLost => timed_out_connection_lost(),
             Failure::Blocked => Status::deadline_exceeded(),
             Failure::Stopped => stopped(),
-            Failure::Damaged(_) => corrupt(),
+            Failure::Corrupt(_) => corrupt(),
         }
     }
 }

@@ -3,9 +3,9 @@
 use super::kv::check_leader;
 use super::{alarm, readings};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
-use crate::endpoints::{Check, Endpoints, Health, HealthRequest, Later, Source, Versions};
+use crate::endpoints::{Check, Endpoints, Health, HealthRequest, Source, SourceFuture, Versions};
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
-use crate::sequencer::{Failure, Gate};
+use crate::sequencer::{Failure, SequencerHandle};
 use prost::Message;
 use reeve_api::health::health_check_response::ServingStatus;
 use reeve_api::health::{
@@ -16,8 +16,8 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 /// Registers the service. The only known service name is the empty one.
-pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    let gate_check = Rc::clone(gate);
+pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let gate_check = Rc::clone(handle);
     router.unary_message(
         health_methods::CHECK,
         move |context: RequestContext, request: HealthCheckRequest| {
@@ -25,7 +25,7 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
             async move { led.and_then(|()| check(&request)) }
         },
     );
-    let gate_list = Rc::clone(gate);
+    let gate_list = Rc::clone(handle);
     router.unary_message(
         health_methods::LIST,
         move |context: RequestContext, _: HealthListRequest| {
@@ -76,15 +76,15 @@ async fn watch(
 }
 
 /// The HTTP endpoints.
-pub(crate) fn endpoints(gate: &Rc<Gate>) -> Endpoints {
-    Endpoints::new(Rc::new(Member(Rc::clone(gate))))
+pub(crate) fn endpoints(handle: &Rc<SequencerHandle>) -> Endpoints {
+    Endpoints::new(Rc::new(Member(Rc::clone(handle))))
 }
 
 /// Provides this member's state to the HTTP endpoints.
-struct Member(Rc<Gate>);
+struct Member(Rc<SequencerHandle>);
 
 impl Source for Member {
-    fn health(&self, request: HealthRequest) -> Later<Health> {
+    fn health(&self, request: HealthRequest) -> SourceFuture<Health> {
         Box::pin(health(Rc::clone(&self.0), request))
     }
 
@@ -96,18 +96,18 @@ impl Source for Member {
         self.0.published.auth().enabled
     }
 
-    fn check(&self, check: Check) -> Later<Result<(), String>> {
-        let gate = Rc::clone(&self.0);
+    fn check(&self, check: Check) -> SourceFuture<Result<(), String>> {
+        let handle = Rc::clone(&self.0);
         Box::pin(async move {
             match check {
-                Check::SerializableRead => read(&gate, true).await.map_err(error_text),
-                Check::LinearizableRead => read(&gate, false).await.map_err(error_text),
-                Check::DataCorruption => match alarm::table(&gate).await {
+                Check::SerializableRead => read(&handle, true).await.map_err(error_text),
+                Check::LinearizableRead => read(&handle, false).await.map_err(error_text),
+                Check::DataCorruption => match alarm::table(&handle).await {
                     Ok(alarms) if alarms.is_corrupt() => Err("alarm activated: CORRUPT".to_owned()),
                     Ok(_) => Ok(()),
                     Err(failure) => Err(error_text(failure)),
                 },
-                Check::NonLearner if gate.published.is_learner() => {
+                Check::NonLearner if handle.published.is_learner() => {
                     Err("not supported for learner".to_owned())
                 }
                 Check::NonLearner => Ok(()),
@@ -115,14 +115,14 @@ impl Source for Member {
         })
     }
 
-    fn readings(&self) -> Later<String> {
-        let gate = Rc::clone(&self.0);
-        Box::pin(async move { readings::take(&gate).await })
+    fn readings(&self) -> SourceFuture<String> {
+        let handle = Rc::clone(&self.0);
+        Box::pin(async move { readings::take(&handle).await })
     }
 
     fn raft_status(&self) -> String {
-        let (gate, published) = (&self.0, &self.0.published);
-        let (own, leader) = (gate.identity.member, published.leader());
+        let (handle, published) = (&self.0, &self.0.published);
+        let (own, leader) = (handle.identity.member, published.leader());
         let state = match leader {
             _ if leader == own => "StateLeader",
             _ => "StateFollower",
@@ -152,17 +152,17 @@ pub(crate) fn versions(is_settled: bool) -> Versions {
     }
 }
 
-async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
+async fn health(handle: Rc<SequencerHandle>, request: HealthRequest) -> Health {
     let unhealthy = |reason: String| Health {
         healthy: false,
         reason,
     };
     let counts = |alarm: &str| !request.exclude.iter().any(|excluded| excluded == alarm);
-    let alarms = match alarm::table(&gate).await {
+    let alarms = match alarm::table(&handle).await {
         Ok(alarms) => alarms,
         Err(failure) => return unhealthy(format!("RANGE ERROR:{}", error_text(failure))),
     };
-    let is_full = gate.published.is_alarmed_about_space() || alarms.is_out_of_space();
+    let is_full = handle.published.is_space_alarm_raised() || alarms.is_out_of_space();
     if is_full && counts("NOSPACE") {
         return unhealthy("ALARM NOSPACE".to_owned());
     }
@@ -170,10 +170,10 @@ async fn health(gate: Rc<Gate>, request: HealthRequest) -> Health {
     if alarms.is_corrupt() && counts("CORRUPT") {
         return unhealthy("ALARM CORRUPT".to_owned());
     }
-    if gate.published.leader() == 0 && !request.serializable {
+    if handle.published.leader() == 0 && !request.serializable {
         return unhealthy("RAFT NO LEADER".to_owned());
     }
-    match read(&gate, request.serializable).await {
+    match read(&handle, request.serializable).await {
         Ok(()) => Health {
             healthy: true,
             reason: String::new(),
@@ -187,13 +187,14 @@ fn error_text(failure: Failure) -> String {
     Status::from(failure).message.into_owned()
 }
 
-async fn read(gate: &Gate, serializable: bool) -> Result<(), Failure> {
+async fn read(handle: &SequencerHandle, serializable: bool) -> Result<(), Failure> {
     if serializable {
-        gate.published.check_serving()?;
+        handle.published.check_serving()?;
     } else {
-        gate.linearizable().await?;
+        handle.linearizable().await?;
     }
-    gate.read(|reader| State::load(&reader.view()))
+    handle
+        .read(|reader| State::load(&reader.view()))
         .await
         .map(|_| ())
 }

@@ -8,12 +8,12 @@ use super::kv::check_leader;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode_streamed};
 use crate::metrics::{Count, count};
 use crate::reactor::{self, Task, yield_if_needed};
-use crate::sequencer::{Failure, Gate, LeaseQuery, Reply};
+use crate::sequencer::{Failure, LeaseQuery, Reply, SequencerHandle};
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::auth::Need;
 use reeve_engine::mvcc::State;
-use reeve_node::{LeaseAnswer, LeaseQuestion};
+use reeve_node::{LeaseRequest, LeaseResponse};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -37,7 +37,7 @@ struct Renewed {
 }
 
 struct Stream {
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
@@ -48,14 +48,14 @@ struct Stream {
 
 /// Serves one stream.
 pub(super) async fn keep_alive(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     let mut stream = Stream {
-        gate,
+        handle,
         context,
         requests,
         sink,
@@ -87,7 +87,7 @@ impl Stream {
             if ids.is_empty() {
                 break;
             }
-            let batch = renew(Rc::clone(&self.gate), self.context.clone(), ids);
+            let batch = renew(Rc::clone(&self.handle), self.context.clone(), ids);
             self.in_flight.push_back(reactor::spawn(batch));
         }
         match self.in_flight.front_mut() {
@@ -125,8 +125,8 @@ impl Stream {
     }
 }
 
-async fn renew(gate: Rc<Gate>, context: RequestContext, ids: Vec<i64>) -> Renewed {
-    let outcome = try_renew(&gate, &context, ids).await;
+async fn renew(handle: Rc<SequencerHandle>, context: RequestContext, ids: Vec<i64>) -> Renewed {
+    let outcome = try_renew(&handle, &context, ids).await;
     outcome.unwrap_or_else(|status| Renewed {
         failure: Some(status),
         ..Renewed::default()
@@ -134,27 +134,27 @@ async fn renew(gate: Rc<Gate>, context: RequestContext, ids: Vec<i64>) -> Renewe
 }
 
 async fn try_renew(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     mut ids: Vec<i64>,
 ) -> Result<Renewed, Status> {
-    gate.confirm_for_leases().await.map_err(leader_error)?;
-    gate.require_user(context)?;
+    handle.confirm_for_leases().await.map_err(leader_error)?;
+    handle.require_user(context)?;
     let mut renewed = Renewed {
         // The header is built before the renewal, as in etcd.
-        header: Some(header(gate).await?),
+        header: Some(header(handle).await?),
         ..Renewed::default()
     };
-    if let Some((index, status)) = first_refused(gate, context, &ids).await {
+    if let Some((index, status)) = first_refused(handle, context, &ids).await {
         ids.truncate(index);
         renewed.failure = Some(status);
     }
     if ids.is_empty() {
         return Ok(renewed);
     }
-    let requests = ids.iter().copied().map(LeaseQuestion::KeepAlive).collect();
-    for (id, response) in ids.into_iter().zip(ask_leader(gate, requests).await?) {
-        let LeaseAnswer::KeptAlive(ttl) = response else {
+    let requests = ids.iter().copied().map(LeaseRequest::KeepAlive).collect();
+    for (id, response) in ids.into_iter().zip(ask_leader(handle, requests).await?) {
+        let LeaseResponse::KeptAlive(ttl) = response else {
             let text = format!("unexpected response to a keepalive: {response:?}");
             return Err(Status::internal(text));
         };
@@ -166,15 +166,15 @@ async fn try_renew(
 
 /// The position of the first lease that the caller may not renew, and the reason.
 async fn first_refused(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     ids: &[i64],
 ) -> Option<(usize, Status)> {
-    if !gate.published.auth().enabled {
+    if !handle.published.auth().enabled {
         return None;
     }
     for (index, id) in ids.iter().enumerate() {
-        if let Err(status) = gate.require(context, &[Need::WriteLease(*id)]).await {
+        if let Err(status) = handle.require(context, &[Need::WriteLease(*id)]).await {
             return Some((index, status));
         }
         yield_if_needed().await;
@@ -183,17 +183,17 @@ async fn first_refused(
 }
 
 /// The header of a response that concerns only leases.
-pub(super) async fn header(gate: &Gate) -> Result<pb::ResponseHeader, Status> {
-    let state = gate.read(|reader| State::load(&reader.view())).await?;
-    Ok(gate.header(state.revision))
+pub(super) async fn header(handle: &SequencerHandle) -> Result<pb::ResponseHeader, Status> {
+    let state = handle.read(|reader| State::load(&reader.view())).await?;
+    Ok(handle.header(state.revision))
 }
 
 /// Sends at least one request to the leader. The responses are in request order.
 pub(super) async fn ask_leader(
-    gate: &Gate,
-    requests: Vec<LeaseQuestion>,
-) -> Result<Vec<LeaseAnswer>, Status> {
-    let reply = gate.ask_about_leases(LeaseQuery::Leader(requests)).await;
+    handle: &SequencerHandle,
+    requests: Vec<LeaseRequest>,
+) -> Result<Vec<LeaseResponse>, Status> {
+    let reply = handle.query_leases(LeaseQuery::Leader(requests)).await;
     match reply.map_err(leader_error)? {
         Reply::Lease(responses) => Ok(responses),
         other => Err(Status::internal(format!(

@@ -7,7 +7,7 @@ use crate::auth::Proposer;
 use crate::grpc::{self, RequestContext, Responder, Router, Status};
 use crate::metrics::{begin_put, end_put};
 use crate::reactor::Priority;
-use crate::sequencer::{Gate, Outcome};
+use crate::sequencer::{Outcome, SequencerHandle};
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
@@ -20,34 +20,37 @@ use std::rc::Rc;
 const APPLYING: &str = "apply the request";
 
 /// Registers the service.
-pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    let on = |gate: &Rc<Gate>| Rc::clone(gate);
-    let gate_put = on(gate);
+pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let on = |handle: &Rc<SequencerHandle>| Rc::clone(handle);
+    let gate_put = on(handle);
     router.unary_deferred(kv_methods::PUT, move |context, message, responder| {
         put(&gate_put, &context, message, responder);
     });
-    let gate_delete = on(gate);
+    let gate_delete = on(handle);
     router.unary_deferred(
         kv_methods::DELETE_RANGE,
         move |context, message, responder| {
             delete_range(&gate_delete, &context, message, responder);
         },
     );
-    let gate_txn = on(gate);
+    let gate_txn = on(handle);
     router.unary_deferred(kv_methods::TXN, move |context, message, responder| {
         txn(&gate_txn, &context, message, responder);
     });
-    let gate_compact = on(gate);
+    let gate_compact = on(handle);
     router.unary(kv_methods::COMPACT, move |context, message| {
         compact(Rc::clone(&gate_compact), context, message)
     });
-    range::register(router, gate);
+    range::register(router, handle);
 }
 
 /// Rejects a call that requires a leader (`hasleader` metadata) while there is none.
-pub(crate) fn check_leader(gate: &Gate, context: &RequestContext) -> Result<(), Status> {
+pub(crate) fn check_leader(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+) -> Result<(), Status> {
     let wants_leader = context.metadata().get("hasleader") == Some("true");
-    if wants_leader && gate.published.leader() == 0 {
+    if wants_leader && handle.published.leader() == 0 {
         Err(errors::no_leader())
     } else {
         Ok(())
@@ -56,7 +59,7 @@ pub(crate) fn check_leader(gate: &Gate, context: &RequestContext) -> Result<(), 
 
 /// Serves a stream. If it requires a leader, it fails once there has been none for some time.
 pub(crate) async fn with_leader(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     stream: impl Future<Output = Result<(), Status>>,
 ) -> Result<(), Status> {
@@ -64,7 +67,7 @@ pub(crate) async fn with_leader(
         return stream.await;
     }
     let leaderless = async {
-        gate.leaderless().await;
+        handle.leaderless().await;
         Err(errors::no_leader())
     };
     futures_lite::future::or(stream, leaderless).await
@@ -72,22 +75,22 @@ pub(crate) async fn with_leader(
 
 /// Decodes the request of a call with a [`Responder`]. On failure, sends the error and returns `None`.
 fn decode<M: Message + Default>(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     message: Bytes,
     responder: Responder,
 ) -> Option<(M, Responder)> {
-    decode_by(grpc::decode::<M>, gate, context, message, responder)
+    decode_by(grpc::decode::<M>, handle, context, message, responder)
 }
 
 fn decode_by<M>(
     decode: impl FnOnce(Bytes) -> Result<M, Status>,
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     message: Bytes,
     responder: Responder,
 ) -> Option<(M, Responder)> {
-    let decoded = check_leader(gate, context).and_then(|()| decode(message));
+    let decoded = check_leader(handle, context).and_then(|()| decode(message));
     match decoded {
         Ok(request) => Some((request, responder)),
         Err(status) => {
@@ -97,9 +100,14 @@ fn decode_by<M>(
     }
 }
 
-fn put(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Responder) {
+fn put(
+    handle: &Rc<SequencerHandle>,
+    context: &RequestContext,
+    message: Bytes,
+    responder: Responder,
+) {
     let Some((request, mut responder)) =
-        decode::<pb::PutRequest>(gate, context, message, responder)
+        decode::<pb::PutRequest>(handle, context, message, responder)
     else {
         return;
     };
@@ -109,7 +117,7 @@ fn put(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Res
         ..Operations::default()
     };
     begin_put();
-    let answering = Rc::clone(gate);
+    let answering = Rc::clone(handle);
     let waiter = move |outcome: Outcome| {
         responder.record_stage(APPLYING, answering.applying());
         responder.finish(match outcome {
@@ -122,12 +130,17 @@ fn put(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Res
         end_put();
     };
     let body = Body::Put(convert::put(&request));
-    gate.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
+    handle.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
 }
 
-fn delete_range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Responder) {
+fn delete_range(
+    handle: &Rc<SequencerHandle>,
+    context: &RequestContext,
+    message: Bytes,
+    responder: Responder,
+) {
     let Some((request, mut responder)) =
-        decode::<pb::DeleteRangeRequest>(gate, context, message, responder)
+        decode::<pb::DeleteRangeRequest>(handle, context, message, responder)
     else {
         return;
     };
@@ -136,7 +149,7 @@ fn delete_range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, respo
         ranges: u64::from(request.prev_kv),
         ..Operations::default()
     };
-    let answering = Rc::clone(gate);
+    let answering = Rc::clone(handle);
     let waiter = move |outcome: Outcome| {
         responder.record_stage(APPLYING, answering.applying());
         responder.finish(match outcome {
@@ -153,22 +166,27 @@ fn delete_range(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, respo
         });
     };
     let body = Body::DeleteRange(convert::delete_range(&request));
-    gate.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
+    handle.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
 }
 
-fn txn(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Responder) {
-    let decode = |message| decode_txn(message, gate.settings.txn_operations);
-    let Some((request, mut responder)) = decode_by(decode, gate, context, message, responder)
+fn txn(
+    handle: &Rc<SequencerHandle>,
+    context: &RequestContext,
+    message: Bytes,
+    responder: Responder,
+) {
+    let decode = |message| decode_txn(message, handle.settings.txn_operations);
+    let Some((request, mut responder)) = decode_by(decode, handle, context, message, responder)
     else {
         return;
     };
     let command = convert::txn(&request);
     if command.is_read_only() {
         responder.mark_read_only();
-        range::read_only_txn(gate, context, request, responder);
+        range::read_only_txn(handle, context, request, responder);
         return;
     }
-    let answering = Rc::clone(gate);
+    let answering = Rc::clone(handle);
     let compares = command.compares.len();
     let waiter = move |outcome: Outcome| {
         responder.record_stage(APPLYING, answering.applying());
@@ -181,25 +199,29 @@ fn txn(gate: &Rc<Gate>, context: &RequestContext, message: Bytes, responder: Res
         });
     };
     let body = Body::Txn(command);
-    gate.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
+    handle.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
 }
 
-async fn compact(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Result<Bytes, Status> {
-    check_leader(&gate, &context)?;
+async fn compact(
+    handle: Rc<SequencerHandle>,
+    context: RequestContext,
+    message: Bytes,
+) -> Result<Bytes, Status> {
+    check_leader(&handle, &context)?;
     let request: pb::CompactionRequest = grpc::decode(message)?;
     let body = Body::Compact(Compact {
         revision: request.revision,
         physical: request.physical,
     });
     let proposer = Proposer::Client(&context);
-    match gate.propose(proposer, &body, Priority::System).await {
+    match handle.propose(proposer, &body, Priority::System).await {
         Ok(Applied::Compacted {
             revision,
             compacted,
             ..
         }) => {
             if request.physical {
-                gate.await_compaction(compacted).await?;
+                handle.await_compaction(compacted).await?;
             }
             // etcd counts reading the response's revision as a range.
             let operations = Operations {
@@ -207,7 +229,7 @@ async fn compact(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Res
                 ..Operations::default()
             };
             operations.count();
-            Ok(encode::header_only(&gate.header(revision)))
+            Ok(encode::header_only(&handle.header(revision)))
         }
         other => Err(unexpected(other)),
     }

@@ -7,7 +7,7 @@ use crate::auth::Proposer;
 use crate::grpc::{RequestContext, Router, Status, decode};
 use crate::metrics::{Count, Time, count, observe};
 use crate::reactor::{Priority, yield_if_needed};
-use crate::sequencer::{Gate, LeaseQuery, Reply};
+use crate::sequencer::{LeaseQuery, Reply, SequencerHandle};
 use bytes::Bytes;
 use prost::Message;
 use reeve_api::etcdserverpb as pb;
@@ -17,7 +17,7 @@ use reeve_engine::auth::Need;
 use reeve_engine::command::{Body, LeaseGrant, LeaseRevoke};
 use reeve_engine::lease::{LeaseKeysTask, MAX_TTL, clamp_ttl};
 use reeve_engine::mvcc::{Budget, Step};
-use reeve_node::{LeaseAnswer, LeaseQuestion};
+use reeve_node::{LeaseRequest, LeaseResponse};
 use reeve_random::SplitMix64;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -27,38 +27,38 @@ use std::time::Duration;
 const SLICE: u32 = 512;
 
 /// Registers the service.
-pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>, ids: &Rc<LeaseIds>) {
+pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &Rc<LeaseIds>) {
     let ids = Rc::clone(ids);
-    let gate_grant = Rc::clone(gate);
+    let gate_grant = Rc::clone(handle);
     router.unary(lease_methods::LEASE_GRANT, move |context, message| {
         grant(Rc::clone(&gate_grant), Rc::clone(&ids), context, message)
     });
-    let gate_revoke = Rc::clone(gate);
+    let gate_revoke = Rc::clone(handle);
     router.unary(lease_methods::LEASE_REVOKE, move |context, message| {
         revoke(Rc::clone(&gate_revoke), context, message)
     });
-    let gate_keep = Rc::clone(gate);
+    let gate_keep = Rc::clone(handle);
     router.streaming(
         lease_methods::LEASE_KEEP_ALIVE,
         move |context, requests, sink| {
-            let gate = Rc::clone(&gate_keep);
+            let handle = Rc::clone(&gate_keep);
             async move {
-                let (guard_gate, guard_context) = (Rc::clone(&gate), context.clone());
+                let (guard_gate, guard_context) = (Rc::clone(&handle), context.clone());
                 with_leader(
                     &guard_gate,
                     &guard_context,
-                    keep_alive(gate, context, requests, sink),
+                    keep_alive(handle, context, requests, sink),
                 )
                 .await
             }
         },
     );
-    let gate_left = Rc::clone(gate);
+    let gate_left = Rc::clone(handle);
     router.unary_message(
         lease_methods::LEASE_TIME_TO_LIVE,
         move |context, request| time_to_live(Rc::clone(&gate_left), context, request),
     );
-    let gate_list = Rc::clone(gate);
+    let gate_list = Rc::clone(handle);
     router.unary_message(
         lease_methods::LEASE_LEASES,
         move |context, _: pb::LeaseLeasesRequest| leases(Rc::clone(&gate_list), context),
@@ -90,12 +90,12 @@ impl LeaseIds {
 }
 
 async fn grant(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     ids: Rc<LeaseIds>,
     context: RequestContext,
     message: Bytes,
 ) -> Result<Bytes, Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     let request: pb::LeaseGrantRequest = decode(message)?;
     if request.ttl > MAX_TTL {
         return Err(errors::lease_ttl_too_large());
@@ -105,31 +105,31 @@ async fn grant(
     } else {
         request.id
     };
-    let response = grant_lease(&gate, &context, id, request.ttl).await?;
+    let response = grant_lease(&handle, &context, id, request.ttl).await?;
     Ok(response.encode_to_vec().into())
 }
 
 /// Grants a lease with this id.
 pub(super) async fn grant_lease(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     id: i64,
     ttl: i64,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     // A grant is not authorized when it is applied, and locks and elections call this without going through the router's check.
-    gate.confirm_for_leases().await?;
-    gate.require_user(context)?;
-    let ttl = clamp_ttl(ttl, gate.settings.minimum_lease_ttl);
+    handle.confirm_for_leases().await?;
+    handle.require_user(context)?;
+    let ttl = clamp_ttl(ttl, handle.settings.minimum_lease_ttl);
     let body = Body::LeaseGrant(LeaseGrant { id, ttl });
     let proposer = Proposer::Client(context);
-    match gate.propose(proposer, &body, Priority::Client).await {
+    match handle.propose(proposer, &body, Priority::Client).await {
         Ok(Applied::LeaseGranted { revision, id, ttl }) => {
             count(Count::LeasesGranted, 1);
             // Cap the TTL so that a few very long leases cannot overflow the histogram's sum.
             let ttl_seen = ttl.unsigned_abs().min(1 << 30);
             observe(Time::LeaseTtl, Duration::from_secs(ttl_seen));
             Ok(pb::LeaseGrantResponse {
-                header: Some(gate.header(revision)),
+                header: Some(handle.header(revision)),
                 id,
                 ttl,
                 ..pb::LeaseGrantResponse::default()
@@ -139,39 +139,43 @@ pub(super) async fn grant_lease(
     }
 }
 
-async fn revoke(gate: Rc<Gate>, context: RequestContext, message: Bytes) -> Result<Bytes, Status> {
-    check_leader(&gate, &context)?;
+async fn revoke(
+    handle: Rc<SequencerHandle>,
+    context: RequestContext,
+    message: Bytes,
+) -> Result<Bytes, Status> {
+    check_leader(&handle, &context)?;
     let request: pb::LeaseRevokeRequest = decode(message)?;
-    gate.confirm_for_leases().await?;
-    gate.require_user(&context)?;
+    handle.confirm_for_leases().await?;
+    handle.require_user(&context)?;
     let body = Body::LeaseRevoke(LeaseRevoke {
         id: request.id,
         expired_in_term: 0,
     });
     let proposer = Proposer::Client(&context);
-    match gate.propose(proposer, &body, Priority::Client).await {
+    match handle.propose(proposer, &body, Priority::Client).await {
         Ok(Applied::LeaseRevoked { revision, .. }) => {
-            Ok(encode::header_only(&gate.header(revision)))
+            Ok(encode::header_only(&handle.header(revision)))
         }
         other => Err(unexpected(other)),
     }
 }
 
 async fn time_to_live(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-    check_leader(&gate, &context)?;
-    gate.confirm_for_leases().await.map_err(leader_error)?;
-    gate.require_user(&context)?;
-    let responses = ask_leader(&gate, vec![LeaseQuestion::TimeToLive(request.id)]).await?;
-    let [LeaseAnswer::TimeToLive(times)] = responses[..] else {
+    check_leader(&handle, &context)?;
+    handle.confirm_for_leases().await.map_err(leader_error)?;
+    handle.require_user(&context)?;
+    let responses = ask_leader(&handle, vec![LeaseRequest::TimeToLive(request.id)]).await?;
+    let [LeaseResponse::TimeToLive(times)] = responses[..] else {
         return Err(Status::internal(format!(
             "unexpected response to a TTL request: {responses:?}"
         )));
     };
-    let header = Some(header(&gate).await?);
+    let header = Some(header(&handle).await?);
     let mut response = pb::LeaseTimeToLiveResponse {
         header,
         id: request.id,
@@ -184,27 +188,29 @@ async fn time_to_live(
     (response.granted_ttl, response.ttl) = (granted, remaining);
     if request.keys {
         // The keys are read locally, so first catch up with the leader.
-        gate.linearizable().await?;
-        response.keys = attached_keys(&gate, &context, request.id).await?;
+        handle.linearizable().await?;
+        response.keys = attached_keys(&handle, &context, request.id).await?;
     }
     Ok(response)
 }
 
 async fn attached_keys(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     id: i64,
 ) -> Result<Vec<Bytes>, Status> {
     let mut keys = Vec::new();
     let mut task = LeaseKeysTask::new(id);
     loop {
-        let store = gate.store();
+        let store = handle.store();
         let needs = [Need::ReadLease(id)];
-        let step = gate.access.judged(&store.view(), context, &needs, |view| {
-            task.step(view, &mut Budget::new(SLICE), &mut |key| {
-                keys.push(Bytes::copy_from_slice(key));
-            })
-        });
+        let step = handle
+            .access
+            .with_permission(&store.view(), context, &needs, |view| {
+                task.step(view, &mut Budget::new(SLICE), &mut |key| {
+                    keys.push(Bytes::copy_from_slice(key));
+                })
+            });
         match step {
             Ok(Step::Done(_)) => return Ok(keys),
             Ok(Step::Refused(refusal)) => return Err(refusal.into()),
@@ -215,11 +221,11 @@ async fn attached_keys(
 }
 
 async fn leases(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
 ) -> Result<pb::LeaseLeasesResponse, Status> {
-    check_leader(&gate, &context)?;
-    let ids = match gate.ask_about_leases(LeaseQuery::List).await? {
+    check_leader(&handle, &context)?;
+    let ids = match handle.query_leases(LeaseQuery::List).await? {
         Reply::Leases(ids) => ids,
         other => {
             return Err(Status::internal(format!(
@@ -228,10 +234,10 @@ async fn leases(
         }
     };
     let needs: Vec<Need<'_>> = ids.iter().map(|id| Need::ReadLease(*id)).collect();
-    gate.require(&context, &needs).await?;
+    handle.require(&context, &needs).await?;
     let leases = ids.into_iter().map(|id| pb::LeaseStatus { id }).collect();
     Ok(pb::LeaseLeasesResponse {
-        header: Some(header(&gate).await?),
+        header: Some(header(&handle).await?),
         leases,
     })
 }

@@ -64,7 +64,11 @@ async fn unlock(
     };
     let body = Body::DeleteRange(delete);
     let proposer = Proposer::Client(context);
-    match queues.gate.propose(proposer, &body, Priority::Client).await {
+    match queues
+        .handle
+        .propose(proposer, &body, Priority::Client)
+        .await
+    {
         Ok(Applied::DeleteRange { revision, .. }) => Ok(UnlockResponse {
             header: queues.header(revision),
         }),

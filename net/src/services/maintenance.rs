@@ -10,7 +10,7 @@ use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::metrics::{Time, observe};
 use crate::reactor::{self, yield_if_needed};
-use crate::sequencer::{Gate, StoreSide};
+use crate::sequencer::{SequencerHandle, StoreReader};
 use permit::Permit;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_engine::mvcc::{Budget, HashKvTask, HashTask, KvHash, State, Step};
@@ -22,32 +22,32 @@ use std::time::{Duration, Instant};
 const SLICE: u32 = 512;
 
 /// Registers the service.
-pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    defragment::register(router, gate);
-    snapshot::register(router, gate);
-    let gate_status = Rc::clone(gate);
+pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    defragment::register(router, handle);
+    snapshot::register(router, handle);
+    let gate_status = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::STATUS,
         move |context, _: pb::StatusRequest| status(Rc::clone(&gate_status), context),
     );
-    let gate_alarm = Rc::clone(gate);
+    let gate_alarm = Rc::clone(handle);
     router.unary_message(maintenance_methods::ALARM, move |context, request| {
         alarm::alarm(Rc::clone(&gate_alarm), context, request)
     });
-    let gate_hash = Rc::clone(gate);
+    let gate_hash = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::HASH,
         move |context, _: pb::HashRequest| hash(Rc::clone(&gate_hash), context),
     );
-    let gate_kv = Rc::clone(gate);
+    let gate_kv = Rc::clone(handle);
     router.unary_message(maintenance_methods::HASH_KV, move |context, request| {
         hash_kv(Rc::clone(&gate_kv), context, request)
     });
-    let gate_downgrade = Rc::clone(gate);
+    let gate_downgrade = Rc::clone(handle);
     router.unary_message(maintenance_methods::DOWNGRADE, move |context, request| {
         downgrade::downgrade(Rc::clone(&gate_downgrade), context, request)
     });
-    let gate_move = Rc::clone(gate);
+    let gate_move = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::MOVE_LEADER,
         move |context, request: pb::MoveLeaderRequest| {
@@ -56,27 +56,30 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-async fn status(gate: Rc<Gate>, context: RequestContext) -> Result<pb::StatusResponse, Status> {
-    check_leader(&gate, &context)?;
-    own_status(&gate).await
+async fn status(
+    handle: Rc<SequencerHandle>,
+    context: RequestContext,
+) -> Result<pb::StatusResponse, Status> {
+    check_leader(&handle, &context)?;
+    own_status(&handle).await
 }
 
-pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status> {
-    let revision = gate
+pub(super) async fn own_status(handle: &SequencerHandle) -> Result<pb::StatusResponse, Status> {
+    let revision = handle
         .read(|reader| State::load(&reader.view()))
         .await?
         .revision;
-    let published = &gate.published;
+    let published = &handle.published;
     let size = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     let mut errors = Vec::new();
     if published.leader() == 0 {
         errors.push("etcdserver: no leader".to_owned());
     }
-    let alarms = alarm::raised(gate).await?;
+    let alarms = alarm::raised(handle).await?;
     errors.extend(alarms.into_iter().map(alarm::describe));
-    let target = downgrade::target(gate).await?;
+    let target = downgrade::target(handle).await?;
     Ok(pb::StatusResponse {
-        header: Some(gate.header(revision)),
+        header: Some(handle.header(revision)),
         version: ETCD_VERSION.to_owned(),
         db_size: size(published.file_bytes()),
         leader: published.leader(),
@@ -87,7 +90,7 @@ pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status
         db_size_in_use: size(published.used_bytes()),
         is_learner: published.is_learner(),
         storage_version: CLUSTER_VERSION.to_owned(),
-        db_size_quota: published.shown_quota(),
+        db_size_quota: published.reported_quota(),
         downgrade_info: Some(pb::DowngradeInfo {
             enabled: target.is_some(),
             target_version: target.unwrap_or_default(),
@@ -97,34 +100,43 @@ pub(super) async fn own_status(gate: &Gate) -> Result<pb::StatusResponse, Status
 
 /// Transfers leadership and waits until the target is the leader. The response has no header.
 async fn move_leader(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     to: u64,
 ) -> Result<pb::MoveLeaderResponse, Status> {
-    check_leader(&gate, &context)?;
-    gate.transfer_leadership(to).await?;
-    let deadline = Instant::now() + gate.settings.patience;
-    while gate.published.leader() != to {
+    check_leader(&handle, &context)?;
+    handle.transfer_leadership(to).await?;
+    let deadline = Instant::now() + handle.settings.timeout;
+    while handle.published.leader() != to {
         if Instant::now() >= deadline {
             return Err(errors::transfer_timed_out());
         }
-        gate.published.check_serving()?;
+        handle.published.check_serving()?;
         reactor::sleep(Duration::from_millis(2)).await;
     }
     Ok(pb::MoveLeaderResponse::default())
 }
 
 /// Waits for the permit to compute a hash. Only one hash is computed at a time.
-async fn permit_to_hash(gate: &Gate) -> Result<Permit, Status> {
-    Permit::take(&gate.published, |published| &published.hashes, 1, || false).await
+async fn permit_to_hash(handle: &SequencerHandle) -> Result<Permit, Status> {
+    Permit::take(
+        &handle.published,
+        |published| &published.hashes,
+        1,
+        || false,
+    )
+    .await
 }
 
-async fn hash(gate: Rc<Gate>, context: RequestContext) -> Result<pb::HashResponse, Status> {
-    check_leader(&gate, &context)?;
-    let _permit = permit_to_hash(&gate).await?;
+async fn hash(
+    handle: Rc<SequencerHandle>,
+    context: RequestContext,
+) -> Result<pb::HashResponse, Status> {
+    check_leader(&handle, &context)?;
+    let _permit = permit_to_hash(&handle).await?;
     let begun = Instant::now();
     let mut task = HashTask::new();
-    let store = gate.store();
+    let store = handle.store();
     let pin = store.pin();
     let (hash, revision) = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
@@ -133,25 +145,25 @@ async fn hash(gate: Rc<Gate>, context: RequestContext) -> Result<pb::HashRespons
     .await?;
     observe(Time::Hash, begun.elapsed());
     Ok(pb::HashResponse {
-        header: Some(gate.header(revision)),
+        header: Some(handle.header(revision)),
         hash,
     })
 }
 
 /// The hash of the history up to `revision`, or up to the current revision if that is 0.
-pub(super) async fn hash_up_to(gate: &Gate, revision: i64) -> Result<KvHash, Status> {
-    let _permit = permit_to_hash(gate).await?;
-    let state = gate.read(|reader| State::load(&reader.view())).await?;
-    let told_hashes = &gate.published.told_hashes;
+pub(super) async fn hash_up_to(handle: &SequencerHandle, revision: i64) -> Result<KvHash, Status> {
+    let _permit = permit_to_hash(handle).await?;
+    let state = handle.read(|reader| State::load(&reader.view())).await?;
+    let hash_cache = &handle.published.hash_cache;
     if revision == state.compacted
-        && let Some(cached) = told_hashes.at(revision)
+        && let Some(cached) = hash_cache.at(revision)
     {
         let revision = state.revision;
         return Ok(KvHash { revision, ..cached });
     }
     let begun = Instant::now();
     let mut task = HashKvTask::new(revision);
-    let store = gate.store();
+    let store = handle.store();
     let pin = store.pin();
     let hash = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
@@ -159,23 +171,23 @@ pub(super) async fn hash_up_to(gate: &Gate, revision: i64) -> Result<KvHash, Sta
     })
     .await?;
     observe(Time::HashKv, begun.elapsed());
-    told_hashes.keep(hash);
+    hash_cache.keep(hash);
     Ok(hash)
 }
 
 async fn hash_kv(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::HashKvRequest,
 ) -> Result<pb::HashKvResponse, Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     let KvHash {
         hash,
         compact_revision,
         hash_revision,
         revision,
-    } = hash_up_to(&gate, request.revision).await?;
-    let header = Some(gate.header(revision));
+    } = hash_up_to(&handle, request.revision).await?;
+    let header = Some(handle.header(revision));
     Ok(pb::HashKvResponse {
         header,
         hash,
@@ -186,7 +198,7 @@ async fn hash_kv(
 
 /// Runs a task to completion. `step` returns `None` if the pin on its root was revoked.
 async fn finish<T>(
-    store: &StoreSide,
+    store: &StoreReader,
     step: &mut dyn FnMut() -> Option<Outcome<Step<T>>>,
 ) -> Result<T, Status> {
     loop {

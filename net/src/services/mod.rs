@@ -38,7 +38,7 @@ pub(crate) use watch::{Hub, run as run_watches};
 
 use crate::endpoints::Endpoints;
 use crate::grpc::Router;
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use authorization::protect;
 use queues::Queues;
 use reeve_api::etcdserverpb::{kv_methods, maintenance_methods};
@@ -47,42 +47,42 @@ use std::rc::Rc;
 
 /// Builds the router and the HTTP endpoints of one reactor.
 pub(crate) fn serve(
-    gate: &Rc<Gate>,
+    handle: &Rc<SequencerHandle>,
     hub: &Rc<Hub>,
     cluster: &Rc<Cluster>,
     lease_ids: LeaseIds,
 ) -> (Router, Endpoints) {
     let mut router = Router::new();
-    guard(&mut router, gate);
-    router.report_slow_calls(slow::calls(&gate.settings));
-    kv::register(&mut router, gate);
+    guard(&mut router, handle);
+    router.report_slow_calls(slow::calls(&handle.settings));
+    kv::register(&mut router, handle);
     watch::register(&mut router, hub);
     let lease_ids = Rc::new(lease_ids);
-    lease::register(&mut router, gate, &lease_ids);
+    lease::register(&mut router, handle, &lease_ids);
     let queues = Rc::new(Queues {
-        gate: Rc::clone(gate),
+        handle: Rc::clone(handle),
         hub: Rc::clone(hub),
         lease_ids,
     });
     lock::register(&mut router, &queues);
     election::register(&mut router, &queues);
     cluster::register(&mut router, cluster);
-    maintenance::register(&mut router, gate);
-    auth::register(&mut router, gate);
-    health::register(&mut router, gate);
-    protect(&mut router, gate);
-    (router, health::endpoints(gate))
+    maintenance::register(&mut router, handle);
+    auth::register(&mut router, handle);
+    health::register(&mut router, handle);
+    protect(&mut router, handle);
+    (router, health::endpoints(handle))
 }
 
 /// Restricts a learner to the methods that need no quorum: Status, Snapshot and serializable reads. `range` rejects linearizable
 /// ones.
-fn guard(router: &mut Router, gate: &Rc<Gate>) {
+fn guard(router: &mut Router, handle: &Rc<SequencerHandle>) {
     const SERVED: [&str; 3] = [
         maintenance_methods::STATUS,
         maintenance_methods::SNAPSHOT,
         kv_methods::RANGE,
     ];
-    let published = std::sync::Arc::clone(&gate.published);
+    let published = std::sync::Arc::clone(&handle.published);
     router.guard(move |path| {
         if published.is_learner() && !SERVED.contains(&path) {
             return Err(errors::learner());

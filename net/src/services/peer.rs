@@ -6,7 +6,7 @@ use super::{downgrade, health, maintenance};
 use crate::endpoints::Versions;
 use crate::grpc::Status;
 use crate::peer::http::{PeerHash, PeerOutcome, PeerRefusal, PeerSource};
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use reeve_node::MemberRecord;
 use std::rc::Rc;
 
@@ -27,11 +27,11 @@ impl PeerService {
 
 impl PeerSource for PeerService {
     fn cluster(&self) -> u64 {
-        self.cluster.gate().identity.cluster
+        self.cluster.handle().identity.cluster
     }
 
     fn versions(&self) -> Versions {
-        health::versions(self.cluster.gate().published.is_version_settled())
+        health::versions(self.cluster.handle().published.is_version_settled())
     }
 
     fn report(&self) -> PeerOutcome<String> {
@@ -65,7 +65,7 @@ impl PeerSource for PeerService {
     ) -> PeerOutcome<Vec<MemberRecord>> {
         let cluster = Rc::clone(&self.cluster);
         Box::pin(async move {
-            require_root(cluster.gate(), token.as_deref(), is_forwarded).await?;
+            require_root(cluster.handle(), token.as_deref(), is_forwarded).await?;
             // Never forward twice: two members that each think the other is the leader would loop.
             let promoted = if is_forwarded {
                 cluster.promote_here(id).await
@@ -83,7 +83,7 @@ impl PeerSource for PeerService {
     fn hash(&self, revision: i64) -> PeerOutcome<PeerHash> {
         let cluster = Rc::clone(&self.cluster);
         Box::pin(async move {
-            match maintenance::hash_up_to(cluster.gate(), revision).await {
+            match maintenance::hash_up_to(cluster.handle(), revision).await {
                 Ok(hash) => Ok(PeerHash {
                     hash: hash.hash,
                     compact_revision: hash.compact_revision,
@@ -101,9 +101,9 @@ impl PeerSource for PeerService {
     fn downgrade_enabled(&self) -> PeerOutcome<bool> {
         let cluster = Rc::clone(&self.cluster);
         Box::pin(async move {
-            let gate = cluster.gate();
-            let target = match gate.linearizable().await {
-                Ok(()) => downgrade::target(gate).await,
+            let handle = cluster.handle();
+            let target = match handle.linearizable().await {
+                Ok(()) => downgrade::target(handle).await,
                 Err(failure) => Err(failure),
             };
             target
@@ -115,15 +115,16 @@ impl PeerSource for PeerService {
 
 /// Fails unless auth is disabled or `token` is an administrator's, according to the cluster's current state.
 async fn require_root(
-    gate: &Gate,
+    handle: &SequencerHandle,
     token: Option<&str>,
     is_forwarded: bool,
 ) -> Result<(), PeerRefusal> {
     let token = token.map(str::as_bytes);
     let check = async {
         // A full read barrier, because another member may have just issued the simple token.
-        gate.linearizable().await?;
-        gate.read(|reader| gate.access.root_refusal(&reader.view(), token))
+        handle.linearizable().await?;
+        handle
+            .read(|reader| handle.access.root_refusal(&reader.view(), token))
             .await
     };
     let Some(denied) = check.await.map_err(|failure| refusal(&failure.into()))? else {

@@ -2,7 +2,7 @@
 
 use crate::grpc::Status;
 use crate::reactor::{self, yield_to_requests};
-use crate::sequencer::{Gate, StoreSide};
+use crate::sequencer::{SequencerHandle, StoreReader};
 use futures_lite::future;
 use reeve_engine::btree::{Pinned, ReadView};
 use reeve_engine::mvcc::Step;
@@ -22,14 +22,14 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 /// If the client is too slow, the read continues on newer roots. It must therefore specify its revision, and then gives the same
 /// result unless that revision has been compacted.
 pub(super) struct PinnedRead {
-    store: Rc<StoreSide>,
+    store: Rc<StoreReader>,
     pin: RefCell<Option<Pinned>>,
     begun: Instant,
 }
 
 impl PinnedRead {
-    pub(super) fn new(gate: &Gate) -> Self {
-        let store = gate.store();
+    pub(super) fn new(handle: &SequencerHandle) -> Self {
+        let store = handle.store();
         PinnedRead {
             pin: RefCell::new(Some(store.pin())),
             store,
@@ -37,7 +37,7 @@ impl PinnedRead {
         }
     }
 
-    pub(super) fn store(&self) -> &Rc<StoreSide> {
+    pub(super) fn store(&self) -> &Rc<StoreReader> {
         &self.store
     }
 

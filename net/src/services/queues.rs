@@ -10,7 +10,7 @@ use super::watch::{Hub, InternalWatch, Watched};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
-use crate::sequencer::{Gate, Outcome, oneshot};
+use crate::sequencer::{Outcome, SequencerHandle, oneshot};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_api::mvccpb::event::EventType;
@@ -28,7 +28,7 @@ const OWN_LEASE_TTL: i64 = 60;
 
 /// The state shared by the Lock and Election services.
 pub(super) struct Queues {
-    pub(super) gate: Rc<Gate>,
+    pub(super) handle: Rc<SequencerHandle>,
     pub(super) hub: Rc<Hub>,
     pub(super) lease_ids: Rc<LeaseIds>,
 }
@@ -89,7 +89,7 @@ impl Queue {
 
 /// A client's key in a queue. If the client disconnects while it waits, dropping this deletes the key.
 pub(super) struct QueueEntry {
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     /// The call that created or found the key.
     context: RequestContext,
     pub(super) key: Bytes,
@@ -110,7 +110,7 @@ impl Queues {
         context: &RequestContext,
         answer: impl Future<Output = Result<A, Status>>,
     ) -> Result<A, Status> {
-        check_leader(&self.gate, context)?;
+        check_leader(&self.handle, context)?;
         answer.await.map_err(|status| match status.code {
             Code::Canceled | Code::DeadlineExceeded => status,
             _ => Status::new(Code::Unknown, status.message),
@@ -123,7 +123,7 @@ impl Queues {
             return Ok(named);
         }
         let id = self.lease_ids.next();
-        let granted = grant_lease(&self.gate, context, id, OWN_LEASE_TTL).await?;
+        let granted = grant_lease(&self.handle, context, id, OWN_LEASE_TTL).await?;
         Ok(granted.id)
     }
 
@@ -153,11 +153,11 @@ impl Queues {
         };
         // Create the entry in the callback, so that it is dropped and its key deleted if the client has disconnected by then.
         let (sender, receiver) = oneshot();
-        let (gate, caller, own) = (Rc::clone(&self.gate), context.clone(), key.clone());
+        let (handle, caller, own) = (Rc::clone(&self.handle), context.clone(), key.clone());
         let waiter =
-            move |outcome: Outcome| sender.send(QueueEntry::found(gate, caller, own, outcome));
+            move |outcome: Outcome| sender.send(QueueEntry::found(handle, caller, own, outcome));
         let proposer = Proposer::Client(context);
-        self.gate
+        self.handle
             .propose_with(proposer, &Body::Txn(txn), Priority::Client, waiter);
         receiver
             .await
@@ -172,9 +172,9 @@ impl Queues {
         entry: &mut QueueEntry,
     ) -> Result<Option<i64>, Status> {
         loop {
-            self.gate.linearizable().await?;
+            self.handle.linearizable().await?;
             let (revision, older) = read_pairs(
-                &self.gate,
+                &self.handle,
                 &entry.context,
                 queue.last_before(entry.revision),
             )
@@ -206,7 +206,7 @@ impl Queues {
             key: &entry.key,
             ..RangeRequest::default()
         };
-        let (_, pairs) = read_pairs(&self.gate, &entry.context, own).await?;
+        let (_, pairs) = read_pairs(&self.handle, &entry.context, own).await?;
         Ok(pairs
             .first()
             .is_some_and(|pair| pair.create_revision == entry.revision))
@@ -218,8 +218,8 @@ impl Queues {
         context: &RequestContext,
         queue: &Queue,
     ) -> Result<(i64, Option<KeyValue>), Status> {
-        self.gate.linearizable().await?;
-        let (revision, pairs) = read_pairs(&self.gate, context, queue.first()).await?;
+        self.handle.linearizable().await?;
+        let (revision, pairs) = read_pairs(&self.handle, context, queue.first()).await?;
         Ok((revision, pairs.into_iter().next()))
     }
 
@@ -236,7 +236,7 @@ impl Queues {
             failure: Vec::new(),
         };
         let (proposer, body) = (Proposer::Client(context), Body::Txn(txn));
-        match self.gate.propose(proposer, &body, Priority::Client).await {
+        match self.handle.propose(proposer, &body, Priority::Client).await {
             Ok(Applied::Txn { revision, result }) => Ok((revision, result.succeeded)),
             other => Err(unexpected(other)),
         }
@@ -244,7 +244,7 @@ impl Queues {
 
     /// A response header with `revision`.
     pub(super) fn header(&self, revision: i64) -> Option<ResponseHeader> {
-        Some(self.gate.header(revision))
+        Some(self.handle.header(revision))
     }
 }
 
@@ -265,7 +265,7 @@ fn created_at(key: &[u8], revision: i64) -> Compare<'_> {
 impl QueueEntry {
     /// The entry that the transaction in [`Queues::enter`] has created or found.
     fn found(
-        gate: Rc<Gate>,
+        handle: Rc<SequencerHandle>,
         context: RequestContext,
         key: Bytes,
         outcome: Outcome,
@@ -283,7 +283,7 @@ impl QueueEntry {
         };
         let (revision, value_before) = before.map_or((seen, None), |(at, value)| (at, Some(value)));
         Ok(QueueEntry {
-            gate,
+            handle,
             context,
             key,
             revision,
@@ -316,7 +316,7 @@ impl Drop for QueueEntry {
         };
         // If the deletion fails, the key expires with its lease.
         let proposer = Proposer::Client(&self.context);
-        self.gate
+        self.handle
             .propose_with(proposer, &Body::Txn(txn), Priority::Client, |_| {});
     }
 }

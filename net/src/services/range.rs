@@ -16,7 +16,7 @@ use super::{convert, encode, errors, kv, slow};
 use crate::grpc::{RequestContext, Responder, Router, Status, decode};
 use crate::metrics::{Count, count};
 use crate::reactor::{self, yield_to_requests};
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use bytes::Bytes;
 use measure::{Collected, SLICE, measure};
 use pieces::{Segment, respond};
@@ -34,20 +34,20 @@ const AGREEMENT: &str = "agreement among raft nodes before linearized reading";
 const READING: &str = "read the keys";
 
 /// Registers the methods.
-pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    let gate_range = Rc::clone(gate);
+pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let gate_range = Rc::clone(handle);
     let remaining = Rc::default();
     router.unary_deferred(kv_methods::RANGE, move |context, message, responder| {
         range(&gate_range, &remaining, &context, message, responder);
     });
-    let gate_stream = Rc::clone(gate);
+    let gate_stream = Rc::clone(handle);
     router.streaming(kv_methods::RANGE_STREAM, move |context, requests, sink| {
         stream::range_stream(Rc::clone(&gate_stream), context, requests, sink)
     });
 }
 
 fn range(
-    gate: &Rc<Gate>,
+    handle: &Rc<SequencerHandle>,
     remaining: &Rc<RemainingKeys>,
     context: &RequestContext,
     message: Bytes,
@@ -57,10 +57,10 @@ fn range(
         Ok(request) => request,
         Err(status) => return responder.finish(Err(status)),
     };
-    if !request.serializable && gate.published.is_learner() {
+    if !request.serializable && handle.published.is_learner() {
         return responder.finish(Err(errors::learner()));
     }
-    if let Err(status) = kv::check_leader(gate, context) {
+    if let Err(status) = kv::check_leader(handle, context) {
         return responder.finish(Err(status));
     }
     count(Count::Ranges, 1);
@@ -68,44 +68,49 @@ fn range(
         return responder.finish(Err(refusal.into()));
     }
     // Most reads are short and find their pages in memory, so they are served inline without a task.
-    let is_current = request.serializable || gate.published.reads_are_linearizable();
+    let is_current = request.serializable || handle.published.reads_are_linearizable();
     // Hundreds of clients may each start with a full slice, so an overdue reactor defers reads of more than one key.
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
-    if tries_now && let Some(outcome) = try_at_once(gate, remaining, context, &request) {
+    if tries_now && let Some(outcome) = try_at_once(handle, remaining, context, &request) {
         return responder.finish(outcome);
     }
-    let (gate, remaining, context) = (Rc::clone(gate), Rc::clone(remaining), context.clone());
+    let (handle, remaining, context) = (Rc::clone(handle), Rc::clone(remaining), context.clone());
     let respond = async move {
-        range_in_task(&gate, &remaining, &context, &request, tries_now, responder).await
+        range_in_task(
+            &handle, &remaining, &context, &request, tries_now, responder,
+        )
+        .await
     };
     reactor::spawn(respond).detach();
 }
 
 /// The response, if the read completes in one slice without missing pages.
 fn try_at_once(
-    gate: &Gate,
+    handle: &SequencerHandle,
     remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
 ) -> Option<Result<Bytes, Status>> {
-    if gate.published.check_serving().is_err() {
+    if handle.published.check_serving().is_err() {
         return Some(Err(errors::stopped()));
     }
-    let store = gate.store();
+    let store = handle.store();
     let view = store.view();
     let converted = convert::range(request);
     let mut collected = Collected::new(&converted, 512);
     let needs = [Need::Read(converted.interval())];
     let mut task = RangeTask::new(converted).with_total(remaining.count_of(&converted));
-    let step = gate.access.judged(&view, context, &needs, |view| {
-        task.step(view, &mut Budget::new(SLICE), &mut |pair| {
-            collected.add(&pair)
-        })
-    });
+    let step = handle
+        .access
+        .with_permission(&view, context, &needs, |view| {
+            task.step(view, &mut Budget::new(SLICE), &mut |pair| {
+                collected.add(&pair)
+            })
+        });
     match (step, collected.encoded) {
         (Ok(Step::Done(summary)), Some(mut message)) => {
             remaining.record(&converted, &summary, &collected.last_key);
-            encode::put_range_summary(&gate.header(summary.revision), &summary, &mut message);
+            encode::put_range_summary(&handle.header(summary.revision), &summary, &mut message);
             Some(Ok(message.into()))
         }
         (Ok(Step::Refused(refusal)), _) => Some(Err(refusal.into())),
@@ -115,7 +120,7 @@ fn try_at_once(
 
 /// Serves a range that has to wait. `was_tried` is set if one slice has already proved insufficient.
 async fn range_in_task(
-    gate: &Gate,
+    handle: &SequencerHandle,
     remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
@@ -124,21 +129,21 @@ async fn range_in_task(
 ) {
     let asked = Instant::now();
     if !request.serializable
-        && let Err(failure) = gate.linearizable().await
+        && let Err(failure) = handle.linearizable().await
     {
         return responder.finish(Err(failure.into()));
     }
     responder.record_stage(AGREEMENT, asked.elapsed());
     let slot = responder.response_slot().await;
     yield_to_requests().await;
-    if !was_tried && let Some(outcome) = try_at_once(gate, remaining, context, request) {
+    if !was_tried && let Some(outcome) = try_at_once(handle, remaining, context, request) {
         return responder.finish(outcome);
     }
     let begun = Instant::now();
-    let read = PinnedRead::new(gate);
+    let read = PinnedRead::new(handle);
     let converted = convert::range(request);
     let measured = async {
-        authorize(gate, context, &read, &[Need::Read(converted.interval())]).await?;
+        authorize(handle, context, &read, &[Need::Read(converted.interval())]).await?;
         measure(
             &read,
             (converted, remaining.count_of(&converted)),
@@ -154,7 +159,7 @@ async fn range_in_task(
         .map(|range| (range.count, range.bytes as u64));
     let took = begun.elapsed();
     responder.record_stage(READING, took);
-    slow::log_slow_range(&gate.settings, took, request, found);
+    slow::log_slow_range(&handle.settings, took, request, found);
     let range = match measured {
         Ok(range) => range,
         Err(status) => return responder.finish(Err(status)),
@@ -162,7 +167,7 @@ async fn range_in_task(
     remaining.record(&converted, &range.summary, &range.last_key);
     let mut tail = Vec::new();
     encode::put_range_summary(
-        &gate.header(range.summary.revision),
+        &handle.header(range.summary.revision),
         &range.summary,
         &mut tail,
     );
@@ -173,15 +178,16 @@ async fn range_in_task(
 
 /// Checks the caller's permissions against the root that will be read.
 async fn authorize(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     read: &PinnedRead,
     needs: &[Need<'_>],
 ) -> Result<(), Status> {
     loop {
         let step = read.view(|view| {
-            gate.access
-                .judged(view, context, needs, |_| Ok(Step::Done(())))
+            handle
+                .access
+                .with_permission(view, context, needs, |_| Ok(Step::Done(())))
         });
         if read.finish_slice(step).await?.is_some() {
             return Ok(());
@@ -191,12 +197,12 @@ async fn authorize(
 
 /// Reads a range locally, and returns the revision and the key-values. For internal services, which read only a few keys.
 pub(super) async fn read_pairs(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     request: RangeRequest<'_>,
 ) -> Result<(i64, Vec<mvccpb::KeyValue>), Status> {
-    let read = PinnedRead::new(gate);
-    authorize(gate, context, &read, &[Need::Read(request.interval())]).await?;
+    let read = PinnedRead::new(handle);
+    authorize(handle, context, &read, &[Need::Read(request.interval())]).await?;
     let mut task = RangeTask::new(request);
     let mut pairs = Vec::new();
     loop {

@@ -4,7 +4,7 @@ use super::alarm;
 use crate::budget::budget;
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION, REEVE_VERSION};
 use crate::metrics::{self, Exposition, Kind};
-use crate::sequencer::{Gate, Published};
+use crate::sequencer::{Published, SequencerHandle};
 use reeve_api::etcdserverpb::AlarmType;
 use reeve_engine::auth::AuthState;
 use reeve_engine::btree::{TreeId, View as _};
@@ -12,14 +12,14 @@ use reeve_engine::mvcc::State;
 use std::sync::atomic::Ordering;
 
 /// Computes the metrics, in the Prometheus text format.
-pub(super) async fn take(gate: &Gate) -> String {
+pub(super) async fn take(handle: &SequencerHandle) -> String {
     let mut to = Exposition::default();
-    let (published, own) = (&gate.published, gate.identity.member);
+    let (published, own) = (&handle.published, handle.identity.member);
     member(published, own, &mut to);
     peers(published, own, &mut to);
     client_memory(&mut to);
     // The store's metrics are omitted if it cannot be read.
-    let states = gate.read(|reader| {
+    let states = handle.read(|reader| {
         let view = reader.view();
         let keys = view.count_live(TreeId::Keys, &[], None)?;
         Ok((State::load(&view)?, AuthState::load(&view)?, keys))
@@ -27,7 +27,7 @@ pub(super) async fn take(gate: &Gate) -> String {
     if let Ok((state, auth, keys)) = states.await {
         store(&state, &auth, keys, &mut to);
     }
-    if let Ok(alarms) = alarm::raised(gate).await {
+    if let Ok(alarms) = alarm::raised(handle).await {
         let name = "etcd_debugging_server_alarms";
         to.family(Kind::Gauge, name, "Active alarms, by member.");
         for raised in alarms {
@@ -84,7 +84,7 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
         ("etcd_server_is_learner", "Whether this member is a learner.", gauge_of(published.is_learner())),
         ("etcd_server_proposals_committed_total", "Raft entries committed.", published.committed() as f64),
         ("etcd_server_proposals_applied_total", "Raft entries applied by this member.", published.applied() as f64),
-        ("etcd_server_quota_backend_bytes", "Storage quota, in bytes.", published.shown_quota() as f64),
+        ("etcd_server_quota_backend_bytes", "Storage quota, in bytes.", published.reported_quota() as f64),
         ("etcd_mvcc_db_open_read_transactions", "Snapshots and hashes in progress; the pages they pin cannot be reused.", f64::from(long_reads)),
         ("etcd_mvcc_db_total_size_in_bytes", "Size of the page file, in bytes.", published.file_bytes() as f64),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the page file that are in use.", published.used_bytes() as f64),

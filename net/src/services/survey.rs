@@ -16,7 +16,7 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::StatusResponse;
 use reeve_console::ApiError;
 use reeve_doctor::certificates::{self, Certificate};
-use reeve_doctor::{Member, Picture};
+use reeve_doctor::{ClusterState, Member};
 use reeve_node::MemberRecord;
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -48,7 +48,7 @@ pub(crate) struct Surveyor {
 enum State {
     Idle,
     Running,
-    Done(Instant, Result<Picture, ApiError>),
+    Done(Instant, Result<ClusterState, ApiError>),
 }
 
 impl Surveyor {
@@ -86,9 +86,9 @@ impl Surveyor {
 
     /// This member's report, as JSON.
     pub(super) async fn report(&self) -> Result<String, Status> {
-        let gate = self.cluster.gate();
-        let readings = readings::take(gate).await;
-        let status = maintenance::own_status(gate).await?;
+        let handle = self.cluster.handle();
+        let readings = readings::take(handle).await;
+        let status = maintenance::own_status(handle).await?;
         let files = self.certificate_files.clone();
         let encode = move || {
             let files = files.iter();
@@ -108,8 +108,8 @@ impl Surveyor {
         Ok(reactor::spawn_blocking(encode).await)
     }
 
-    async fn survey(&self) -> Result<Picture, Status> {
-        let identity = self.cluster.gate().identity;
+    async fn survey(&self) -> Result<ClusterState, Status> {
+        let identity = self.cluster.handle().identity;
         let records = self.cluster.records().await?;
         let own_report = self.report().await?;
         let client = self.client.clone();
@@ -132,9 +132,9 @@ impl Surveyor {
         let thread = std::thread::Builder::new().name("survey".to_owned());
         let spawned = thread.spawn(move || sender.give(query_all()));
         spawned.map_err(|error| Status::unavailable(format!("cannot start a thread: {error}")))?;
-        let mut picture = Picture {
+        let mut picture = ClusterState {
             members: reply.wait().await,
-            ..Picture::default()
+            ..ClusterState::default()
         };
         picture.alarms = picture.alarms_in_statuses();
         Ok(picture)
@@ -189,7 +189,7 @@ fn in_parallel(
 fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut Member) {
     let cluster = format!("{cluster:x}");
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
-        let error = match client.ask("GET", &url, REPORT) {
+        let error = match client.request("GET", &url, REPORT) {
             Ok(answer) if answer.status == 404 => {
                 member.lacks_report = true;
                 "its release does not report its status".to_owned()

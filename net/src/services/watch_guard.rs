@@ -8,7 +8,7 @@
 use super::errors;
 use crate::grpc::{RequestContext, Status};
 use crate::reactor::{self, Signal};
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use reeve_engine::auth::{AuthState, Need};
 use reeve_engine::command::{Interval, Refusal};
 use reeve_engine::pages::Outcome;
@@ -35,7 +35,7 @@ struct Ranges {
 
 /// The guard of one watch stream.
 pub(super) struct WatchGuard {
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     /// The auth state that allows all unconfirmed watchers; `None` if there are none.
     authorized_by: Cell<Option<AuthState>>,
@@ -49,9 +49,9 @@ pub(super) struct WatchGuard {
 }
 
 impl WatchGuard {
-    pub(super) fn new(gate: &Rc<Gate>, context: &RequestContext) -> Rc<Self> {
+    pub(super) fn new(handle: &Rc<SequencerHandle>, context: &RequestContext) -> Rc<Self> {
         Rc::new(WatchGuard {
-            gate: Rc::clone(gate),
+            handle: Rc::clone(handle),
             context: context.clone(),
             authorized_by: Cell::new(None),
             confirming: RefCell::default(),
@@ -64,11 +64,11 @@ impl WatchGuard {
 
     /// Authorizes a new watcher against this member's auth state. Returns the refusal, if any.
     pub(super) fn authorize(&self, key: &[u8], range_end: &[u8]) -> Outcome<Option<Refusal>> {
-        let is_current = self.gate.published.reads_are_linearizable();
-        let store = self.gate.store();
+        let is_current = self.handle.published.reads_are_linearizable();
+        let store = self.handle.store();
         let view = store.view();
         let needs = [Need::Read(Interval::new(key, range_end))];
-        let refusal = self.gate.access.refusal(&view, &self.context, &needs)?;
+        let refusal = self.handle.access.refusal(&view, &self.context, &needs)?;
         if refusal.is_some() || is_current {
             return Ok(refusal);
         }
@@ -97,7 +97,7 @@ impl WatchGuard {
     }
 
     fn authorize_again(&self, authorized_by: AuthState) -> Outcome<bool> {
-        let store = self.gate.store();
+        let store = self.handle.store();
         let view = store.view();
         let state = AuthState::load(&view)?;
         if state == authorized_by {
@@ -110,7 +110,7 @@ impl WatchGuard {
             let ranges = unconfirmed.ranges.iter();
             let needs = ranges.map(|(key, end)| Need::Read(Interval::new(key, end)));
             let needs: Vec<Need<'_>> = needs.collect();
-            let access = &self.gate.access;
+            let access = &self.handle.access;
             if !needs.is_empty() && access.refusal(&view, &self.context, &needs)?.is_some() {
                 return Ok(false);
             }
@@ -139,7 +139,7 @@ impl WatchGuard {
                 self.created.wait().await;
             }
             self.confirming.replace(self.waiting.take());
-            while self.gate.confirm_auth_state().await.is_err() {
+            while self.handle.confirm_auth_state().await.is_err() {
                 reactor::sleep(RETRY_DELAY).await;
             }
             if !self.allows_delivery() {

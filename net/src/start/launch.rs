@@ -3,7 +3,7 @@
 use super::binding::{bind_clients, bind_metrics};
 use super::memory::default_reactors;
 use super::notify;
-use crate::client_port::{MetricsPort, Reception, ReceptionPart, Server, ServerOptions};
+use crate::client_port::{ListenerSet, MetricsPort, ReactorListeners, Server, ServerOptions};
 use crate::config::Config;
 use crate::console::console_mode;
 use crate::endpoints::Endpoints;
@@ -112,7 +112,7 @@ where
         console: console_mode(config),
         metrics: Mutex::new(metrics),
         credentials: has_secure.then_some(credentials),
-        reception: Reception::new(listeners, count, descriptors),
+        reception: ListenerSet::new(listeners, count, descriptors),
         limits: limits(config),
         count,
         unready: AtomicUsize::new(count),
@@ -165,7 +165,7 @@ struct Shared {
     /// Taken by the first reactor that serves clients.
     metrics: Mutex<Option<MetricsPort>>,
     credentials: Option<Arc<Credentials>>,
-    reception: Reception,
+    reception: ListenerSet,
     limits: Limits,
     count: usize,
     /// The number of reactors whose setup has not finished.
@@ -251,7 +251,7 @@ async fn serve(
     index: usize,
     shared: &Shared,
     service: Service,
-    part: ReceptionPart,
+    part: ReactorListeners,
 ) -> Pin<Box<dyn Future<Output = ()>>> {
     let Service {
         router,

@@ -22,8 +22,8 @@ use crate::sequencer::{
     StoreReader, Submission, ToReactor,
 };
 use crate::services::{
-    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, hand_out_answers, run_watches,
-    serve,
+    Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, run_watches, serve,
+    spawn_delivery,
 };
 use crate::storage::{DataDirectory, FatalError, Locks, memory_limit};
 use crate::tls::Credentials;
@@ -349,7 +349,7 @@ impl Member {
         let receiver =
             receiver.and_then(|slot| slot.lock().unwrap_or_else(PoisonError::into_inner).take());
         let receiver = receiver.ok_or_else(|| format!("reactor {index} has started already"))?;
-        hand_out_answers(&handle, receiver, &hub);
+        spawn_delivery(&handle, receiver, &hub);
         reactor::spawn(run_watches(Rc::clone(&hub))).detach();
         let cluster = Cluster::new(
             &handle,

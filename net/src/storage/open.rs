@@ -9,8 +9,8 @@ use crate::metrics::TimedDisk;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk, DiskError, DiskUnavailable, FileDisk, OptionalFsync};
 use reeve_engine::pages::{
-    CheckpointSummary, Damage, MappedSource, OpenError, PAGE_BYTES, PageSource, create_page_file,
-    newest_applied,
+    CheckpointSummary, Corruption, MappedSource, OpenError, PAGE_BYTES, PageSource,
+    create_page_file, newest_applied,
 };
 use reeve_engine::wal::{Identity, Notice, Recovered, Wal, WalError, WalOptions};
 use reeve_node::{PageFiles, recover_page_files};
@@ -48,7 +48,7 @@ pub enum StorageError {
         /// The page file.
         path: PathBuf,
         /// The corruption that was found.
-        damage: Damage,
+        damage: Corruption,
     },
     /// An I/O operation on the page file failed.
     #[error("page file: {0}")]

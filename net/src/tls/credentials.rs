@@ -348,7 +348,7 @@ fn self_signed(side: Side, config: &Config) -> Result<TransportSecurity, String>
         crate::info!("created cert file", "path" => files.certificate.clone());
     }
     let configured = side.security(config);
-    if configured.judges_others() {
+    if configured.verifies_certificates() {
         crate::warn!(
             format!("ignoring certificate verification flags: {name} auto TLS accepts any certificate"),
             "tls-info" => configured.to_string(),

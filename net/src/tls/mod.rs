@@ -23,11 +23,6 @@ pub(crate) fn common_name(certificate: &[u8]) -> Option<String> {
 }
 
 #[cfg(test)]
-#[allow(
-    unreachable_pub,
-    missing_docs,
-    reason = "shared with the tests of the running server"
-)]
-pub(crate) mod test_certificates;
+pub(crate) use reeve_testing::certificates as test_certificates;
 #[cfg(test)]
 mod tls_test;

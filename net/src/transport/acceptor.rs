@@ -114,7 +114,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Logs that connections cannot be accepted, because clients only see a hang.
 fn warn_not_accepting(lines: &RepeatedLines<()>, why: &str) {
-    if lines.tell(()).is_some() {
+    if lines.should_log(()).is_some() {
         crate::warn!(
             "not accepting connections until others close; to allow more, raise the open file limit (ulimit -n, LimitNOFILE=)",
             "error" => why.to_owned(),

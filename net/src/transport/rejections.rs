@@ -30,6 +30,6 @@ impl Rejections {
 
     /// If this rejection should be logged now, returns the number of repetitions suppressed since it was last logged.
     pub(crate) fn tell(&self, rejection: String) -> Option<u64> {
-        self.0.tell(rejection)
+        self.0.should_log(rejection)
     }
 }

@@ -199,7 +199,7 @@ fn two_servers_cannot_share_a_wal() {
     run(write(&server, 0));
     let refusal = Launch::under_test().argument(&flag).refused();
     assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-    let says_why = refusal.stderr.contains("give this one another --wal-dir");
+    let says_why = refusal.stderr.contains("use a different --wal-dir");
     assert!(says_why, "{}", refusal.stderr);
     run(write(&server, KEYS));
     let mut server = server;

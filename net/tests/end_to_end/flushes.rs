@@ -23,8 +23,8 @@ fn each_put_of_one_client_flushes_the_disk() {
         let is_told = |lines: &[String]| {
             let mut reports = lines
                 .iter()
-                .filter(|line| line.contains("stages of lone puts"));
-            reports.any(|line| line.contains("'write and flush the log' (p50: "))
+                .filter(|line| line.contains("put latency by stage"));
+            reports.any(|line| line.contains("'write and fsync the WAL' (p50: "))
         };
         assert!(server.stderr.wait(LOG_TIMEOUT, is_told));
     }

@@ -126,8 +126,8 @@ fn an_exceeded_quota_is_reported_and_clears_after_compaction() {
     for told in [
         r#""percent":80"#,
         r#""percent":90"#,
-        "is used up",
-        "has room again",
+        "quota is exceeded",
+        "below the space quota again",
     ] {
         assert!(log.contains(told), "no {told} in {log}");
     }

@@ -15,7 +15,7 @@ use reeve_engine::command::{
     Txn, ValueEncoding,
 };
 use reeve_engine::mvcc::{KeyValues, OperationResult};
-use reeve_node::{Answered, LeaseAnswer, LeaseQuestion};
+use reeve_node::{CommandResult, LeaseRequest, LeaseResponse};
 use reeve_raft::MemberId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,8 +100,8 @@ impl World {
         };
         let question = match kind {
             Kind::Read { .. } => return Ok(running.node.read(number).is_ok()),
-            Kind::KeepAlive { lease } => LeaseQuestion::KeepAlive(*lease),
-            Kind::TimeToLive { lease } => LeaseQuestion::TimeToLive(*lease),
+            Kind::KeepAlive { lease } => LeaseRequest::KeepAlive(*lease),
+            Kind::TimeToLive { lease } => LeaseRequest::TimeToLive(*lease),
             _ => {
                 if kind.grows() && running.node.status().no_space {
                     self.summary.count("refused for lack of space");
@@ -128,7 +128,7 @@ impl World {
                 return Ok(running.node.propose(command).is_ok());
             }
         };
-        Ok(running.node.ask_lease(number, question).is_ok())
+        Ok(running.node.submit_lease_request(number, question).is_ok())
     }
 
     fn choose(&mut self) -> Kind {
@@ -298,19 +298,19 @@ impl World {
     }
 
     /// Delivers the response to a keep-alive or time-to-live request.
-    pub(crate) fn answer_lease(&mut self, number: u64, answer: LeaseAnswer) {
+    pub(crate) fn answer_lease(&mut self, number: u64, answer: LeaseResponse) {
         self.summary.count("lease responses");
         self.end(
             number,
             match answer {
-                LeaseAnswer::KeptAlive(ttl) => Response::KeptAlive { ttl },
-                LeaseAnswer::TimeToLive(times) => Response::Left { times },
+                LeaseResponse::KeptAlive(ttl) => Response::KeptAlive { ttl },
+                LeaseResponse::TimeToLive(times) => Response::Left { times },
             },
         );
     }
 
     /// Delivers the response to a command.
-    pub(crate) fn answer(&mut self, id: MemberId, answered: Answered) {
+    pub(crate) fn answer(&mut self, id: MemberId, answered: CommandResult) {
         let number = answered.request.sequence;
         let incarnation = self.members[&id].incarnation;
         let asked = self.clients.open.get(&number);

@@ -376,7 +376,7 @@ impl Member {
     /// Cuts the power. The seed decides whether each unsynced write is lost, kept or torn.
     pub(crate) fn lose_power(&mut self, now: u64, seed: u64) {
         self.medium.advance_to(now);
-        self.medium.lose_power_by_chance(seed);
+        self.medium.lose_power_randomly(seed);
         self.mark_stopped();
     }
 

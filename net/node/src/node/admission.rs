@@ -29,7 +29,7 @@ use super::{Node, ProposalRefusal, Turn};
 use crate::phrases::{APPLY_STALLED, DISK_FULL};
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::{Demand, Room, RoomFor};
+use reeve_engine::mvcc::{Demand, SpaceEstimate, SpacePurpose};
 use reeve_engine::pages::{PAGE_BYTES, Stop};
 use reeve_raft::{Body, MemberId, Message, StepError};
 use std::collections::VecDeque;
@@ -52,7 +52,7 @@ const WARNING_INTERVAL_MS: u64 = 10_000;
 fn quick_demand(commands: &[Bytes]) -> Option<Demand> {
     let mut sum = Demand::default();
     for command in commands {
-        let demand = Demand::at_a_glance(command)?;
+        let demand = Demand::from_lengths(command)?;
         sum.bytes += demand.bytes;
         sum.adjacent += demand.adjacent;
         // The pages that one command copies are freed before the next one starts.
@@ -189,7 +189,8 @@ impl<D: Disk> Node<D> {
                 .sum(),
             ..Demand::default()
         });
-        let room = match Room::of(&self.store, commands.iter().map(|command| &command[..])) {
+        let room = match SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..]))
+        {
             Ok(room) => room,
             Err(Stop::NeedPages(faults)) if is_full || self.may_be_large(commands) => {
                 self.prefetcher.add(faults);
@@ -199,9 +200,9 @@ impl<D: Disk> Node<D> {
             Err(_) => return Ok(least),
         };
         let left = match room.purpose {
-            RoomFor::Growth => left_by_growth,
-            RoomFor::Deletion => reserve / 4,
-            RoomFor::Upkeep => return Ok(least),
+            SpacePurpose::Growth => left_by_growth,
+            SpacePurpose::Deletion => reserve / 4,
+            SpacePurpose::Upkeep => return Ok(least),
         };
         let demand = Demand::from(&room);
         let left = left.max(demand.copies(&self.store));
@@ -238,7 +239,7 @@ impl<D: Disk> Node<D> {
             ..Demand::default()
         };
         self.shortfall(most, self.store.reserve_pages() / 4) > 0
-            && Room::may_be_large(&self.store, commands.iter().map(|command| &command[..]))
+            && SpaceEstimate::may_be_large(&self.store, commands.iter().map(|command| &command[..]))
     }
 
     /// Admits or rejects a forwarded group as a whole, by the same rules as local commands.
@@ -314,7 +315,11 @@ impl<D: Disk> Node<D> {
     }
 
     /// Admits commands from the free pages of a file that cannot grow.
-    fn admit_from_reserve(&mut self, room: &Room, left: u64) -> Result<Demand, ProposalRefusal> {
+    fn admit_from_reserve(
+        &mut self,
+        room: &SpaceEstimate,
+        left: u64,
+    ) -> Result<Demand, ProposalRefusal> {
         let demand = Demand::from(room);
         let wanted = self.wanted(demand.bytes, left);
         if wanted <= self.store.free_pages() {
@@ -333,7 +338,7 @@ impl<D: Disk> Node<D> {
             self.admission.has_reserved_runs = !room.runs.is_empty();
             return Ok(demand);
         }
-        if room.purpose != RoomFor::Deletion {
+        if room.purpose != SpacePurpose::Deletion {
             return Err(ProposalRefusal::NoSpace);
         }
         let used = self.store.used_bytes();

@@ -531,7 +531,7 @@ impl<D: Disk> Node<D> {
                 turn.work_left = true;
             }
             // Releasing the written pages blocks clients, so it is done in slices.
-            Progress::Finished if !self.store.take_back(job, IMAGES_PER_TURN) => {
+            Progress::Finished if !self.store.release_written(job, IMAGES_PER_TURN) => {
                 turn.work_left = true;
             }
             Progress::Finished => {

@@ -54,7 +54,7 @@ impl<D: Disk> Node<D> {
         if entries.is_empty() || !self.is_disk_full || has_segment {
             return true;
         }
-        let room = self.wal.segment_room();
+        let room = self.wal.segment_space();
         room.left >= space_needed(entries, room.segment)
     }
 

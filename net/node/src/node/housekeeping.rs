@@ -5,7 +5,7 @@ use crate::NodeError;
 use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::{Budget, CompactTask, SeparateTask, Step, Thoroughness};
+use reeve_engine::mvcc::{Budget, CompactTask, LayoutMigrationTask, Step, Thoroughness};
 use reeve_engine::pages::{PageFault, Stop};
 
 /// Rows that a sweep visits per turn.
@@ -17,7 +17,7 @@ pub(crate) struct Housekeeping {
     /// The compacted revision up to which cheaply removable dead rows have been swept.
     compacted: i64,
     /// Dead rows that are expensive to remove were left for a thorough sweep.
-    has_left_some: bool,
+    has_dead_rows: bool,
     /// A physical compaction or a defragmentation is waiting for a thorough sweep.
     is_awaited: bool,
     /// The target revision of the awaited sweep. It is fixed, so that later compactions do not restart the sweep.
@@ -33,7 +33,7 @@ pub(crate) struct Housekeeping {
     /// Space is short, so every sweep is thorough.
     pub(crate) saves_space: bool,
     /// The running migration to the large-store layout.
-    pub(crate) migration: Option<SeparateTask>,
+    pub(crate) migration: Option<LayoutMigrationTask>,
     /// When to check next whether that migration is due, in milliseconds.
     pub(crate) next_migration_check_ms: u64,
     /// Background work is waiting for pages to be loaded. Other work continues.
@@ -44,7 +44,7 @@ impl Housekeeping {
     pub(crate) fn new(store: &Store) -> Result<Self, NodeError> {
         let space = store.space();
         let due = with_pages(space, || CompactTask::is_due(store))?;
-        let has_left_some = with_pages(space, || CompactTask::has_left_some(store))?;
+        let has_dead_rows = with_pages(space, || CompactTask::has_dead_rows(store))?;
         let compacted = with_pages(space, || reeve_engine::mvcc::State::load(store))?.compacted;
         Ok(Housekeeping {
             compaction: due.then(CompactTask::new),
@@ -53,7 +53,7 @@ impl Housekeeping {
             } else {
                 compacted
             },
-            has_left_some,
+            has_dead_rows,
             is_awaited: false,
             awaited_revision: None,
             is_awaited_again: false,
@@ -89,9 +89,9 @@ impl Housekeeping {
         }
     }
 
-    fn finish(&mut self, target: i64, has_left_some: bool) {
+    fn finish(&mut self, target: i64, has_dead_rows: bool) {
         self.compaction = None;
-        (self.compacted, self.has_left_some) = (target, has_left_some);
+        (self.compacted, self.has_dead_rows) = (target, has_dead_rows);
         self.awaited_sweeps += u64::from(self.is_awaited);
         self.is_awaited = std::mem::take(&mut self.is_awaited_again);
         self.awaited_revision = None;
@@ -159,7 +159,7 @@ impl<D: Disk> Node<D> {
             Thoroughness::Worthwhile
         };
         let has_more = compacted > self.housekeeping.compacted
-            || (self.housekeeping.has_left_some && thoroughness == Thoroughness::Everything);
+            || (self.housekeeping.has_dead_rows && thoroughness == Thoroughness::Everything);
         if self.housekeeping.compaction.is_none() && has_more {
             self.housekeeping.compaction = Some(CompactTask::new());
         }
@@ -183,15 +183,16 @@ impl<D: Disk> Node<D> {
             &mut Budget::new(COMPACTION_SLICE),
         );
         if let Some(begun) = begun {
-            turn.measured.note_compacted(begun, task.take_let_go());
+            turn.measured
+                .note_compacted(begun, task.take_compacted_count());
         }
         if thoroughness == Thoroughness::Everything {
             self.housekeeping.swept_bytes += self.store.dirty_bytes().saturating_sub(dirty_bytes);
         }
         match step {
             Ok(Step::Yield) => turn.work_left = true,
-            Ok(Step::Done(has_left_some)) => {
-                self.housekeeping.finish(target, has_left_some);
+            Ok(Step::Done(has_dead_rows)) => {
+                self.housekeeping.finish(target, has_dead_rows);
                 turn.work_left |= target < compacted || self.housekeeping.is_awaited;
             }
             Ok(Step::Refused(_)) => unreachable!("a sweep is never rejected"),

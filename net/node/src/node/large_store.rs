@@ -3,7 +3,7 @@
 use crate::NodeError;
 use crate::node::{Node, Turn};
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::{Budget, SeparateTask, Step};
+use reeve_engine::mvcc::{Budget, LayoutMigrationTask, Step};
 use reeve_engine::pages::Stop;
 
 /// Keys migrated per turn.
@@ -32,10 +32,10 @@ impl<D: Disk> Node<D> {
         let (store, housekeeping) = (&mut self.store, &mut self.housekeeping);
         let outcome = match &mut housekeeping.migration {
             Some(task) => task.step(store, &mut Budget::new(SLICE)),
-            None => match SeparateTask::is_due(store, least) {
+            None => match LayoutMigrationTask::is_due(store, least) {
                 Ok(false) => Ok(Step::Done(())),
                 Ok(true) => {
-                    housekeeping.migration = Some(SeparateTask::new());
+                    housekeeping.migration = Some(LayoutMigrationTask::new());
                     Ok(Step::Yield)
                 }
                 Err(stop) => Err(stop),

@@ -291,7 +291,7 @@ impl<D: Disk> Node<D> {
         turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
         // The next turn may be far off. Unpin, so that retired pages can be reclaimed meanwhile.
-        self.store.rest();
+        self.store.unpin();
         Ok(())
     }
 

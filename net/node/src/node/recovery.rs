@@ -14,7 +14,7 @@ use reeve_engine::disk::{Disk, DiskError, FileHandle, Operation};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
 use reeve_engine::members::MemberTable;
 use reeve_engine::mvcc::{Budget, State};
-use reeve_engine::pages::drive;
+use reeve_engine::pages::blocking;
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Recovered as RecoveredLog, Replay, Wal};
 use reeve_raft::{
@@ -123,7 +123,7 @@ fn allocate_initial_space(
         offset,
         length,
     };
-    match drive::perform(disk, operation) {
+    match blocking::perform(disk, operation) {
         Ok(_) => store.space_granted(request),
         Err(DiskError::NoSpace { .. }) => {
             store.space_refused();

@@ -7,7 +7,7 @@ use super::full_disk::{ENTRY_OVERHEAD, reserved_log_bytes};
 use super::{Node, ProposalRefusal};
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::{Room, RoomFor};
+use reeve_engine::mvcc::{SpaceEstimate, SpacePurpose};
 use reeve_engine::wal::{Space, Wal};
 use std::collections::VecDeque;
 
@@ -108,7 +108,7 @@ impl<D: Disk> Node<D> {
             log_bytes(commands),
             self.wal_space.proposed.iter().sum::<u64>(),
         );
-        let room = self.wal.segment_room();
+        let room = self.wal.segment_space();
         let space = match self.wal.space() {
             // An allocation is being retried on a full disk.
             Space::Preparing if self.is_disk_full => Space::Full,
@@ -133,7 +133,7 @@ impl<D: Disk> Node<D> {
     }
 
     fn grows_the_store(&self, commands: &[Bytes]) -> bool {
-        let room = Room::of(&self.store, commands.iter().map(|command| &command[..]));
-        room.is_ok_and(|room| room.purpose == RoomFor::Growth)
+        let room = SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..]));
+        room.is_ok_and(|room| room.purpose == SpacePurpose::Growth)
     }
 }

@@ -434,7 +434,7 @@ impl Cluster {
         self.members.remove(&id);
         self.dead.remove(&id);
         self.mortal = None;
-        self.media[&id].lose_power_by_chance(id);
+        self.media[&id].lose_power_randomly(id);
         let member = start(self, id);
         self.members.insert(id, member);
     }

@@ -9,7 +9,7 @@ use reeve_engine::command::{
 };
 use reeve_engine::disk::simulated::{Fault, Request, Verdict};
 use reeve_engine::disk::{Action, Disk, OpenOptions, Operation, Outcome, SimulatedMedium};
-use reeve_engine::pages::{PAGE_BYTES, drive};
+use reeve_engine::pages::{PAGE_BYTES, blocking};
 use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
 use std::cell::Cell;
 use std::path::Path;
@@ -321,11 +321,11 @@ pub(super) fn leave_room(medium: &SimulatedMedium, pages: u64) {
         path: PAGES.into(),
         options: OpenOptions::read_write(),
     };
-    let (Outcome::Opened { file, .. }, _) = drive::perform(&mut disk, open).unwrap() else {
+    let (Outcome::Opened { file, .. }, _) = blocking::perform(&mut disk, open).unwrap() else {
         panic!("it is opened");
     };
-    drive::perform(&mut disk, Operation::Truncate { file, length }).unwrap();
-    drive::perform(&mut disk, Operation::Sync { file }).unwrap();
+    blocking::perform(&mut disk, Operation::Truncate { file, length }).unwrap();
+    blocking::perform(&mut disk, Operation::Sync { file }).unwrap();
     assert_eq!(disk.outstanding(), 0);
     medium.set_capacity(medium.used());
 }

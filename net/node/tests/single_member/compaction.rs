@@ -34,9 +34,9 @@ fn compact(member: &mut Member, physical: bool) {
 }
 
 /// Whether dead rows remain.
-fn has_left_some(member: &Member) -> bool {
+fn has_dead_rows(member: &Member) -> bool {
     let reader = member.node.reader();
-    let look = || CompactTask::has_left_some(&reader.view());
+    let look = || CompactTask::has_dead_rows(&reader.view());
     member.space.with_pages(look).unwrap()
 }
 
@@ -50,7 +50,7 @@ fn leave_some(mut member: Member) -> Member {
     put(&mut member, 0..KEYS);
     put(&mut member, (0..KEYS).step_by(5));
     compact(&mut member, false);
-    assert!(has_left_some(&member), "a fifth is dead everywhere");
+    assert!(has_dead_rows(&member), "a fifth is dead everywhere");
     member
 }
 
@@ -61,7 +61,7 @@ fn all_dead_rows_are_removed_when_idle() {
         member.now_ms += 100;
         member.settle();
     }
-    assert!(!has_left_some(&member));
+    assert!(!has_dead_rows(&member));
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn a_physical_compaction_removes_all_dead_rows() {
     let mut member = with_some_left();
     put(&mut member, 0..1);
     compact(&mut member, true);
-    assert!(!has_left_some(&member));
+    assert!(!has_dead_rows(&member));
     put(&mut member, (0..KEYS).step_by(5));
     compact(&mut member, false);
-    assert!(has_left_some(&member), "the next one need not");
+    assert!(has_dead_rows(&member), "the next one need not");
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn all_dead_rows_are_removed_when_space_is_short() {
     let mut member = with_some_left();
     member.node.save_space(true);
     member.settle();
-    assert!(!has_left_some(&member));
+    assert!(!has_dead_rows(&member));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn all_dead_rows_are_removed_before_defragmentation() {
     let before = member.node.status().used_bytes;
     member.node.defragment();
     member.settle();
-    assert!(!has_left_some(&member));
+    assert!(!has_dead_rows(&member));
     assert!(member.node.status().used_bytes < before);
 }
 
@@ -104,7 +104,7 @@ fn a_sweep_does_not_grow_the_file_by_the_whole_history() {
     put(&mut member, (0..KEYS).step_by(20));
     let before = member.node.status();
     compact(&mut member, true);
-    assert!(!has_left_some(&member));
+    assert!(!has_dead_rows(&member));
     let grown = member.node.status().file_bytes - before.file_bytes;
     assert!(grown < before.used_bytes / 4, "by {grown} from {before:?}");
 }
@@ -149,7 +149,7 @@ fn a_second_physical_compaction_during_a_sweep_removes_all_dead_rows() {
     }
     assert!(member.node.compaction_finished() < revision);
     compact(&mut member, true);
-    assert!(!has_left_some(&member));
+    assert!(!has_dead_rows(&member));
 }
 
 #[test]

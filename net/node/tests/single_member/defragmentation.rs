@@ -108,7 +108,7 @@ fn the_file_shrinks_to_its_contents() {
     }
     let all = member.all();
     drop(member);
-    medium.lose_power_by_chance(3);
+    medium.lose_power_randomly(3);
     let mut again = Member::start(&medium);
     again.settle();
     assert_eq!(again.all(), all);
@@ -340,7 +340,7 @@ fn writes_continue_and_survive_a_power_loss() {
         }
         let pairs = member.all();
         drop(member);
-        medium.lose_power_by_chance(seed);
+        medium.lose_power_randomly(seed);
         let mut again = Member::start(&medium);
         again.settle();
         assert_eq!(again.all(), pairs, "seed {seed}");

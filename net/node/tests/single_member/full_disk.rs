@@ -90,7 +90,7 @@ fn a_checkpoint_is_retried_after_enospc() {
         pass(&mut member, 5);
         assert!(!member.node.status().no_space, "space was freed");
         drop(member);
-        medium.lose_power_by_chance(1);
+        medium.lose_power_randomly(1);
         let mut again = Member::start_with(&medium, eager());
         assert_eq!(again.replayed, 0, "no checkpoint was made");
         again.settle();

@@ -1,14 +1,14 @@
 //! When a store migrates to the large-store layout.
 
 use super::{Member, fresh};
-use reeve_engine::mvcc::SeparateTask;
+use reeve_engine::mvcc::LayoutMigrationTask;
 
 /// More than the large-store threshold of these tests.
 const KEYS: u32 = 100;
 
 fn is_due(member: &Member) -> bool {
     let reader = member.node.reader();
-    let look = || SeparateTask::is_due(&reader.view(), 20);
+    let look = || LayoutMigrationTask::is_due(&reader.view(), 20);
     member.space.with_pages(look).unwrap()
 }
 

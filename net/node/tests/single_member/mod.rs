@@ -425,7 +425,7 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         }));
         member.node.turn(0, &mut member.turn).unwrap();
         drop(member);
-        medium.lose_power_by_chance(seed);
+        medium.lose_power_randomly(seed);
         let mut again = Member::start(&medium);
         again.settle();
         // The replayed commands have this test's request IDs. A real startup draws a new nonce.

@@ -58,7 +58,7 @@ fn a_checkpoint_shortens_the_replay() {
     write(&mut member, &mut expected, 0, 4000);
     assert!(member.faults > 0, "all pages stayed in memory");
     drop(member);
-    medium.lose_power_by_chance(1);
+    medium.lose_power_randomly(1);
     let mut again = Member::start(&medium);
     assert!(again.replayed < 4000, "all was applied again");
     again.settle();
@@ -119,7 +119,7 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
                 member.node.turn(member.now_ms, &mut member.turn).unwrap();
             }
             drop(member);
-            medium.lose_power_by_chance(seed * 100 + life);
+            medium.lose_power_randomly(seed * 100 + life);
             member = Member::start(&medium);
             member.settle();
             member.turn.answers.clear();
@@ -157,7 +157,7 @@ fn a_delete_larger_than_memory_spills_to_the_page_file() {
     assert_eq!(member.node.state().revision, revision + 1);
     assert!(member.all().is_empty());
     drop(member);
-    medium.lose_power_by_chance(5);
+    medium.lose_power_randomly(5);
     let mut again = Member::start(&medium);
     again.settle();
     assert!(again.all().is_empty());

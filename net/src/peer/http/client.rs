@@ -317,7 +317,7 @@ fn parse(bytes: &[u8]) -> Option<PeerResponse> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::Deaf;
+    use crate::transport::BlackHole;
     use std::net::TcpListener;
 
     #[test]
@@ -336,7 +336,7 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let there = listener.local_addr().unwrap();
         let gone = SocketAddr::from(([127, 0, 0, 2], there.port()));
-        let _deaf = Deaf::at(gone);
+        let _deaf = BlackHole::at(gone);
         let deadline = Instant::now() + Duration::from_secs(10);
         let stream = connect_to_any(&[gone, there], deadline).unwrap();
         assert_eq!(stream.peer_addr().unwrap(), there);

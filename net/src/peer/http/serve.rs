@@ -1,7 +1,7 @@
 //! Serving HTTP on the peer port.
 
 use super::{PeerSource, answer};
-use crate::http::{Answering, BodyStream, Connection, Handler, Request, Response, serve};
+use crate::http::{BodyStream, Connection, Handler, HandlerFuture, Request, Response, serve};
 use crate::peer::HttpHandler;
 use crate::reactor;
 use crate::transport::Connections;
@@ -42,11 +42,15 @@ pub(crate) fn handler(source: Rc<OnceCell<Rc<dyn PeerSource>>>) -> HttpHandler {
 struct Requests(Rc<dyn PeerSource>);
 
 impl Handler for Requests {
-    fn answer_header<'a>(&'a self, _: &'a Request) -> Answering<'a, Option<Response>> {
+    fn respond_to_head<'a>(&'a self, _: &'a Request) -> HandlerFuture<'a, Option<Response>> {
         Box::pin(ready(None))
     }
 
-    fn answer<'a>(&'a self, request: &'a Request, body: BodyStream) -> Answering<'a, Response> {
+    fn respond<'a>(
+        &'a self,
+        request: &'a Request,
+        body: BodyStream,
+    ) -> HandlerFuture<'a, Response> {
         Box::pin(async move {
             match request.read_body(body).await {
                 Some(body) => answer(&*self.0, request, &body).await,

@@ -278,7 +278,9 @@ pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Outp
         let (local, start) = (current(), Instant::now());
         let waited = preempted_at.map_or(slice, |at| start - at);
         let granted = waited.clamp(slice, slice * MAX_SLICE_FACTOR);
-        let begun = local.begun.replace(start + granted.saturating_sub(TIME_SLICE));
+        let begun = local
+            .begun
+            .replace(start + granted.saturating_sub(TIME_SLICE));
         let outcome = future.as_mut().poll(context);
         local.begun.set(begun);
         preempted_at = Some(Instant::now()).filter(|end| *end - start >= granted);

@@ -3,7 +3,7 @@
 use super::{errors, states};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::reactor::yield_if_needed;
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use crate::services::kv::check_leader;
 use reeve_api::authpb;
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
@@ -20,39 +20,39 @@ use std::rc::Rc;
 const SLICE: u32 = 512;
 
 /// Registers the methods.
-pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    let own = Rc::clone(gate);
+pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let own = Rc::clone(handle);
     router.unary_message(
         auth_methods::AUTH_STATUS,
         move |context, _: pb::AuthStatusRequest| status(Rc::clone(&own), context),
     );
-    let own = Rc::clone(gate);
+    let own = Rc::clone(handle);
     router.unary_message(auth_methods::USER_GET, move |context, request| {
         user(Rc::clone(&own), context, request)
     });
-    let own = Rc::clone(gate);
+    let own = Rc::clone(handle);
     router.unary_message(auth_methods::ROLE_GET, move |context, request| {
         role(Rc::clone(&own), context, request)
     });
-    let own = Rc::clone(gate);
+    let own = Rc::clone(handle);
     router.unary_message(
         auth_methods::USER_LIST,
         move |context, _: pb::AuthUserListRequest| {
-            let gate = Rc::clone(&own);
+            let handle = Rc::clone(&own);
             async move {
-                let (header, users) = names(&gate, &context, Names::OfUsers).await?;
+                let (header, users) = names(&handle, &context, Names::OfUsers).await?;
                 let header = Some(header);
                 Ok(pb::AuthUserListResponse { header, users })
             }
         },
     );
-    let own = Rc::clone(gate);
+    let own = Rc::clone(handle);
     router.unary_message(
         auth_methods::ROLE_LIST,
         move |context, _: pb::AuthRoleListRequest| {
-            let gate = Rc::clone(&own);
+            let handle = Rc::clone(&own);
             async move {
-                let (header, roles) = names(&gate, &context, Names::OfRoles).await?;
+                let (header, roles) = names(&handle, &context, Names::OfRoles).await?;
                 let header = Some(header);
                 Ok(pb::AuthRoleListResponse { header, roles })
             }
@@ -60,20 +60,23 @@ pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-async fn begin(gate: &Gate, context: &RequestContext) -> Result<(), Status> {
-    check_leader(gate, context)?;
-    Ok(gate.linearizable().await?)
+async fn begin(handle: &SequencerHandle, context: &RequestContext) -> Result<(), Status> {
+    check_leader(handle, context)?;
+    Ok(handle.linearizable().await?)
 }
 
-async fn status(gate: Rc<Gate>, context: RequestContext) -> Result<pb::AuthStatusResponse, Status> {
-    begin(&gate, &context).await?;
-    let (state, auth) = states(&gate).await?;
+async fn status(
+    handle: Rc<SequencerHandle>,
+    context: RequestContext,
+) -> Result<pb::AuthStatusResponse, Status> {
+    begin(&handle, &context).await?;
+    let (state, auth) = states(&handle).await?;
     if auth.enabled {
         // This needs no login, but a token that is presented must be valid.
-        gate.access.identify(&context, &auth)?;
+        handle.access.identify(&context, &auth)?;
     }
     Ok(pb::AuthStatusResponse {
-        header: Some(gate.header(state.revision)),
+        header: Some(handle.header(state.revision)),
         enabled: auth.enabled,
         auth_revision: auth.revision,
     })
@@ -92,32 +95,34 @@ enum Names {
 }
 
 async fn names(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     which: Names,
 ) -> Result<(pb::ResponseHeader, Vec<String>), Status> {
-    begin(gate, context).await?;
+    begin(handle, context).await?;
     let mut names = Vec::new();
     loop {
-        let store = gate.store();
+        let store = handle.store();
         let view = store.view();
         let budget = &mut Budget::new(SLICE);
-        let judged = gate.access.judged(&view, context, &[Need::Root], |view| {
-            let step = match which {
-                Names::OfUsers => user_names(view, &mut names, budget)?,
-                Names::OfRoles => role_names(view, &mut names, budget)?,
-            };
-            Ok(match step {
-                Step::Done(()) => Step::Done(State::load(view)?.revision),
-                Step::Refused(refusal) => Step::Refused(refusal),
-                Step::Yield => Step::Yield,
-            })
-        });
+        let judged = handle
+            .access
+            .with_permission(&view, context, &[Need::Root], |view| {
+                let step = match which {
+                    Names::OfUsers => user_names(view, &mut names, budget)?,
+                    Names::OfRoles => role_names(view, &mut names, budget)?,
+                };
+                Ok(match step {
+                    Step::Done(()) => Step::Done(State::load(view)?.revision),
+                    Step::Refused(refusal) => Step::Refused(refusal),
+                    Step::Yield => Step::Yield,
+                })
+            });
         drop(view);
         match judged {
             Ok(Step::Done(revision)) => {
                 let names = names.into_iter().map(text).collect();
-                return Ok((gate.header(revision), names));
+                return Ok((handle.header(revision), names));
             }
             Ok(Step::Refused(refusal)) => return Err(refusal.into()),
             Ok(Step::Yield) => yield_if_needed().await,
@@ -128,15 +133,15 @@ async fn names(
 
 /// Runs `read` if the caller is an administrator, or if `concerns` says that the data is the caller's own.
 async fn read<T>(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     concerns: impl Fn(&ReadView<'_>, &[u8]) -> Outcome<bool>,
     read: impl Fn(&ReadView<'_>) -> Outcome<T>,
 ) -> Result<(pb::ResponseHeader, T), Status> {
-    begin(gate, context).await?;
+    begin(handle, context).await?;
     let authorized_read = |view: &ReadView<'_>| -> Outcome<Result<(i64, T), Refusal>> {
-        if let Some(refusal) = gate.access.refusal(view, context, &[Need::Root])? {
-            let identity = gate.access.identify(context, &AuthState::load(view)?);
+        if let Some(refusal) = handle.access.refusal(view, context, &[Need::Root])? {
+            let identity = handle.access.identify(context, &AuthState::load(view)?);
             let is_concerned = match identity {
                 Ok(identity) => concerns(view, &identity.user)?,
                 Err(refusal) => return Ok(Err(refusal.into())),
@@ -147,20 +152,20 @@ async fn read<T>(
         }
         Ok(Ok((State::load(view)?.revision, read(view)?)))
     };
-    let (revision, found) = gate
+    let (revision, found) = handle
         .read(|reader| authorized_read(&reader.view()))
         .await??;
-    Ok((gate.header(revision), found))
+    Ok((handle.header(revision), found))
 }
 
 async fn user(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, Status> {
     let name = request.name.as_bytes();
     let is_self = |_: &ReadView<'_>, caller: &[u8]| Ok(caller == name);
-    let (header, user) = read(&gate, &context, is_self, |view| load_user(view, name)).await?;
+    let (header, user) = read(&handle, &context, is_self, |view| load_user(view, name)).await?;
     let user = user.ok_or(errors::user_not_found())?;
     Ok(pb::AuthUserGetResponse {
         header: Some(header),
@@ -169,7 +174,7 @@ async fn user(
 }
 
 async fn role(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, Status> {
@@ -178,7 +183,7 @@ async fn role(
         let user = load_user(view, caller)?;
         Ok(user.is_some_and(|user| user.has_role(name)))
     };
-    let (header, role) = read(&gate, &context, has_role, |view| load_role(view, name)).await?;
+    let (header, role) = read(&handle, &context, has_role, |view| load_role(view, name)).await?;
     let mut permissions = role.ok_or(errors::role_not_found())?.permissions;
     if name == ROOT {
         // The root role has all permissions, regardless of what was granted to it.

@@ -4,7 +4,7 @@ use super::{errors, no_password_user, states, wait_for_format};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
-use crate::sequencer::{Failure, Gate};
+use crate::sequencer::{Failure, SequencerHandle};
 use crate::services::kv::{check_leader, unexpected};
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::apply::Applied;
@@ -17,24 +17,24 @@ const ATTEMPTS: usize = 10;
 
 /// Checks a password and issues a token.
 pub(super) async fn authenticate(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
-    check_leader(&gate, &context)?;
-    gate.linearizable().await?;
+    check_leader(&handle, &context)?;
+    handle.linearizable().await?;
     let pb::AuthenticateRequest { name, password } = request;
     let password = Secret(password);
     for _ in 0..ATTEMPTS {
-        let revision = check_password(&gate, &name, &password).await?;
-        let issued = match gate.access.authentication.draw() {
+        let revision = check_password(&handle, &name, &password).await?;
+        let issued = match handle.access.authentication.draw() {
             Err(why) => return Err(Status::new(Code::Unknown, why)),
-            Ok(Some(letters)) => issue(&gate, &name, revision, &letters).await?,
-            Ok(None) => sign(&gate, &name, revision).await?,
+            Ok(Some(letters)) => issue(&handle, &name, revision, &letters).await?,
+            Ok(None) => sign(&handle, &name, revision).await?,
         };
         if let Some((revision, token)) = issued {
             return Ok(pb::AuthenticateResponse {
-                header: Some(gate.header(revision)),
+                header: Some(handle.header(revision)),
                 token: token.0,
             });
         }
@@ -43,8 +43,12 @@ pub(super) async fn authenticate(
 }
 
 /// Checks the password, and returns the auth revision at which it was valid.
-async fn check_password(gate: &Gate, name: &str, password: &Secret<String>) -> Result<u64, Status> {
-    let read = gate.read(|reader| {
+async fn check_password(
+    handle: &SequencerHandle,
+    name: &str,
+    password: &Secret<String>,
+) -> Result<u64, Status> {
+    let read = handle.read(|reader| {
         let view = reader.view();
         let state = AuthState::load(&view)?;
         let user = if state.enabled {
@@ -62,7 +66,7 @@ async fn check_password(gate: &Gate, name: &str, password: &Secret<String>) -> R
         return Err(no_password_user());
     }
     let known = user.map(|user| (name.as_bytes(), user.password));
-    let compared = gate
+    let compared = handle
         .access
         .authentication
         .is_password(known, Secret(password.0.clone()));
@@ -78,18 +82,18 @@ async fn check_password(gate: &Gate, name: &str, password: &Secret<String>) -> R
 
 /// Replicates a simple token to all members. Returns `None` if users or roles have changed since the password was checked.
 async fn issue(
-    gate: &Gate,
+    handle: &SequencerHandle,
     name: &str,
     revision: u64,
     letters: &Secret<String>,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
-    wait_for_format(gate, AUTH_FORMAT, "tokens can be issued").await?;
+    wait_for_format(handle, AUTH_FORMAT, "tokens can be issued").await?;
     let body = Body::Auth(AuthCommand::Authenticate {
         user: name.as_bytes(),
         token: Secret(letters.0.as_bytes()),
     });
     let proposer = Proposer::LoggingIn(revision);
-    match gate.propose(proposer, &body, Priority::System).await {
+    match handle.propose(proposer, &body, Priority::System).await {
         Ok(Applied::Auth {
             revision,
             tokens: Some(TokenChange::Issued { token, .. }),
@@ -101,12 +105,12 @@ async fn issue(
 
 /// Signs a JWT. Returns `None` if users or roles have changed since the password was checked.
 async fn sign(
-    gate: &Gate,
+    handle: &SequencerHandle,
     name: &str,
     revision: u64,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
-    let token = gate.access.authentication.sign(name, revision).await;
+    let token = handle.access.authentication.sign(name, revision).await;
     let token = token.map_err(|why| Status::new(Code::Unknown, why))?;
-    let (state, auth) = states(gate).await?;
+    let (state, auth) = states(handle).await?;
     Ok((auth.revision == revision).then_some((state.revision, token)))
 }

@@ -11,7 +11,7 @@ use super::kv::{check_leader, unexpected};
 use crate::auth::{PasswordError, Proposer};
 use crate::grpc::{Code, RequestContext, Router, Status};
 use crate::reactor::Priority;
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use reeve_api::etcdserverpb as pb;
@@ -23,20 +23,20 @@ use reeve_engine::mvcc::State;
 use std::rc::Rc;
 
 /// Registers the service.
-pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    register_changes(router, gate);
-    register_changes_of_roles(router, gate);
-    listing::register(router, gate);
-    let own = Rc::clone(gate);
+pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    register_changes(router, handle);
+    register_changes_of_roles(router, handle);
+    listing::register(router, handle);
+    let own = Rc::clone(handle);
     router.unary_message(auth_methods::AUTHENTICATE, move |context, request| {
         login::authenticate(Rc::clone(&own), context, request)
     });
-    let own = Rc::clone(gate);
+    let own = Rc::clone(handle);
     router.unary_message(
         auth_methods::USER_ADD,
         move |context, request: pb::AuthUserAddRequest| add_user(Rc::clone(&own), context, request),
     );
-    let own = Rc::clone(gate);
+    let own = Rc::clone(handle);
     router.unary_message(
         auth_methods::USER_CHANGE_PASSWORD,
         move |context, request: pb::AuthUserChangePasswordRequest| {
@@ -47,15 +47,15 @@ pub(crate) fn register(router: &mut Router, gate: &Rc<Gate>) {
 
 /// Registers a method that proposes one command and responds with only a header.
 macro_rules! change {
-    ($router:ident, $gate:ident, $path:ident, $request:ident, $response:ident, |$binding:ident| $command:expr) => {
-        let own = Rc::clone($gate);
+    ($router:ident, $handle:ident, $path:ident, $request:ident, $response:ident, |$binding:ident| $command:expr) => {
+        let own = Rc::clone($handle);
         $router.unary_message(
             auth_methods::$path,
             move |context: RequestContext, $binding: pb::$request| {
-                let gate = Rc::clone(&own);
+                let handle = Rc::clone(&own);
                 async move {
                     let command: Result<AuthCommand<'_>, Status> = $command;
-                    let header = Some(change(&gate, &context, command?).await?);
+                    let header = Some(change(&handle, &context, command?).await?);
                     Ok(pb::$response { header })
                 }
             },
@@ -63,10 +63,10 @@ macro_rules! change {
     };
 }
 
-fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
+fn register_changes(router: &mut Router, handle: &Rc<SequencerHandle>) {
     change!(
         router,
-        gate,
+        handle,
         AUTH_ENABLE,
         AuthEnableRequest,
         AuthEnableResponse,
@@ -74,7 +74,7 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         AUTH_DISABLE,
         AuthDisableRequest,
         AuthDisableResponse,
@@ -82,7 +82,7 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         USER_DELETE,
         AuthUserDeleteRequest,
         AuthUserDeleteResponse,
@@ -92,7 +92,7 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         USER_GRANT_ROLE,
         AuthUserGrantRoleRequest,
         AuthUserGrantRoleResponse,
@@ -103,7 +103,7 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         USER_REVOKE_ROLE,
         AuthUserRevokeRoleRequest,
         AuthUserRevokeRoleResponse,
@@ -114,10 +114,10 @@ fn register_changes(router: &mut Router, gate: &Rc<Gate>) {
     );
 }
 
-fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
+fn register_changes_of_roles(router: &mut Router, handle: &Rc<SequencerHandle>) {
     change!(
         router,
-        gate,
+        handle,
         ROLE_ADD,
         AuthRoleAddRequest,
         AuthRoleAddResponse,
@@ -127,7 +127,7 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         ROLE_DELETE,
         AuthRoleDeleteRequest,
         AuthRoleDeleteResponse,
@@ -137,7 +137,7 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         ROLE_GRANT_PERMISSION,
         AuthRoleGrantPermissionRequest,
         AuthRoleGrantPermissionResponse,
@@ -145,7 +145,7 @@ fn register_changes_of_roles(router: &mut Router, gate: &Rc<Gate>) {
     );
     change!(
         router,
-        gate,
+        handle,
         ROLE_REVOKE_PERMISSION,
         AuthRoleRevokePermissionRequest,
         AuthRoleRevokePermissionResponse,
@@ -176,23 +176,23 @@ fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Result<AuthCommand<'_>
 
 /// Proposes an auth command on behalf of a client.
 async fn change(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     command: AuthCommand<'_>,
 ) -> Result<pb::ResponseHeader, Status> {
-    check_leader(gate, context)?;
+    check_leader(handle, context)?;
     let what = "users and roles can be changed";
-    wait_for_format(gate, AUTH_FORMAT, what).await?;
+    wait_for_format(handle, AUTH_FORMAT, what).await?;
     let body = Body::Auth(command);
     let proposer = Proposer::Client(context);
-    match gate.propose(proposer, &body, Priority::System).await {
-        Ok(Applied::Auth { revision, .. }) => Ok(gate.header(revision)),
+    match handle.propose(proposer, &body, Priority::System).await {
+        Ok(Applied::Auth { revision, .. }) => Ok(handle.header(revision)),
         other => Err(unexpected(other)),
     }
 }
 
-async fn hash(gate: &Gate, password: String) -> Result<Secret<Vec<u8>>, Status> {
-    match gate.access.authentication.hash(Secret(password)).await {
+async fn hash(handle: &SequencerHandle, password: String) -> Result<Secret<Vec<u8>>, Status> {
+    match handle.access.authentication.hash(Secret(password)).await {
         Ok(hash) => Ok(Secret(hash.0.into_bytes())),
         Err(PasswordError::Busy(_)) => Err(errors::too_many_requests()),
         Err(error) => Err(Status::new(Code::Unknown, error.to_string())),
@@ -200,7 +200,7 @@ async fn hash(gate: &Gate, password: String) -> Result<Secret<Vec<u8>>, Status> 
 }
 
 async fn add_user(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::AuthUserAddRequest,
 ) -> Result<pb::AuthUserAddResponse, Status> {
@@ -208,19 +208,19 @@ async fn add_user(
     let password = if no_password {
         Secret(Vec::new())
     } else {
-        hash(&gate, request.password).await?
+        hash(&handle, request.password).await?
     };
     let command = AuthCommand::UserAdd {
         user: request.name.as_bytes(),
         password: Secret(&password.0),
         no_password,
     };
-    let header = Some(change(&gate, &context, command).await?);
+    let header = Some(change(&handle, &context, command).await?);
     Ok(pb::AuthUserAddResponse { header })
 }
 
 async fn change_password(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
@@ -232,13 +232,13 @@ async fn change_password(
                 .map_err(|_| no_password_user())?,
         )
     } else {
-        hash(&gate, request.password).await?
+        hash(&handle, request.password).await?
     };
     let command = AuthCommand::UserChangePassword {
         user: request.name.as_bytes(),
         password: Secret(&password.0),
     };
-    let header = Some(change(&gate, &context, command).await?);
+    let header = Some(change(&handle, &context, command).await?);
     Ok(pb::AuthUserChangePasswordResponse { header })
 }
 
@@ -251,8 +251,8 @@ fn no_password_user() -> Status {
 }
 
 /// Reads the store's state and the auth state from the same root.
-async fn states(gate: &Gate) -> Result<(State, AuthState), Status> {
-    let read = gate.read(|reader| {
+async fn states(handle: &SequencerHandle) -> Result<(State, AuthState), Status> {
+    let read = handle.read(|reader| {
         let view = reader.view();
         Ok((State::load(&view)?, AuthState::load(&view)?))
     });

@@ -14,10 +14,10 @@ use super::kv::check_leader;
 use crate::config::{Config, Url};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::log::RepeatedLines;
-use crate::metrics::{Count, count, note_failed_promotion};
+use crate::metrics::{Count, count, count_failed_promotion};
 use crate::peer::http::{PeerClient, forwarded_promotion};
 use crate::reactor;
-use crate::sequencer::{Failure, Gate};
+use crate::sequencer::{Failure, SequencerHandle};
 use crate::tls::Credentials;
 use promotion::{Forwarded, promote_at};
 use reconfiguration::ReconfigCheck;
@@ -62,7 +62,7 @@ impl ClusterOptions {
 
 /// The service on one reactor.
 pub(crate) struct Cluster {
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     options: ClusterOptions,
 }
 
@@ -97,9 +97,9 @@ pub(crate) fn register(router: &mut Router, cluster: &Rc<Cluster>) {
 }
 
 impl Cluster {
-    pub(crate) fn new(gate: &Rc<Gate>, options: ClusterOptions) -> Rc<Self> {
+    pub(crate) fn new(handle: &Rc<SequencerHandle>, options: ClusterOptions) -> Rc<Self> {
         Rc::new(Cluster {
-            gate: Rc::clone(gate),
+            handle: Rc::clone(handle),
             options,
         })
     }
@@ -109,9 +109,9 @@ impl Cluster {
         context: RequestContext,
         request: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
-        check_leader(&self.gate, &context)?;
+        check_leader(&self.handle, &context)?;
         let peer_urls = read_urls(&request.peer_ur_ls)?;
-        self.gate.require(&context, &[Need::Root]).await?;
+        self.handle.require(&context, &[Need::Root]).await?;
         let seconds = SystemTime::now().duration_since(UNIX_EPOCH);
         let seconds = seconds.map_or(0, |since| since.as_secs());
         let record = MemberRecord {
@@ -124,7 +124,7 @@ impl Cluster {
         };
         let table = self.table().await?;
         self.check(|safety| safety.check_addition(&table, request.is_learner))?;
-        self.gate.require_current_root(&context).await?;
+        self.handle.require_current_root(&context).await?;
         let member = to_message(&record);
         let action = MemberAction::Add {
             record,
@@ -132,7 +132,7 @@ impl Cluster {
         };
         self.change(member.id, action).await?;
         Ok(pb::MemberAddResponse {
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             member: Some(member),
             members: self.members().await?,
         })
@@ -143,13 +143,13 @@ impl Cluster {
         context: RequestContext,
         request: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, Status> {
-        check_leader(&self.gate, &context)?;
+        check_leader(&self.handle, &context)?;
         let table = self.table().await?;
         self.check(|safety| safety.check_removal(&table, request.id))?;
-        self.gate.require_current_root(&context).await?;
+        self.handle.require_current_root(&context).await?;
         self.change(request.id, MemberAction::Remove).await?;
         Ok(pb::MemberRemoveResponse {
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             members: self.members().await?,
         })
     }
@@ -159,14 +159,14 @@ impl Cluster {
         context: RequestContext,
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
-        check_leader(&self.gate, &context)?;
-        self.gate.require_current_root(&context).await?;
+        check_leader(&self.handle, &context)?;
+        self.handle.require_current_root(&context).await?;
         // As in etcd, the URLs are not validated.
         let peer_urls = request.peer_ur_ls;
         self.change(request.id, MemberAction::Update { peer_urls })
             .await?;
         Ok(pb::MemberUpdateResponse {
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             members: self.members().await?,
         })
     }
@@ -176,13 +176,13 @@ impl Cluster {
         context: RequestContext,
         request: pb::MemberListRequest,
     ) -> Result<pb::MemberListResponse, Status> {
-        check_leader(&self.gate, &context)?;
+        check_leader(&self.handle, &context)?;
         if request.linearizable {
-            self.gate.linearizable().await?;
-            self.gate.require_user(&context)?;
+            self.handle.linearizable().await?;
+            self.handle.require_user(&context)?;
         }
         Ok(pb::MemberListResponse {
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             members: self.members().await?,
         })
     }
@@ -192,11 +192,11 @@ impl Cluster {
         context: RequestContext,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        check_leader(&self.gate, &context)?;
-        self.gate.require_current_root(&context).await?;
+        check_leader(&self.handle, &context)?;
+        self.handle.require_current_root(&context).await?;
         self.promote_anywhere(request.id).await?;
         Ok(pb::MemberPromoteResponse {
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             members: self.members().await?,
         })
     }
@@ -207,7 +207,7 @@ impl Cluster {
     /// administrator's token, which a caller with a client certificate and a rebuilt member do not have. So the leader is only
     /// asked to check, and this member proposes the change.
     pub(crate) async fn promote_anywhere(&self, id: u64) -> Result<(), Status> {
-        let deadline = Instant::now() + self.gate.settings.patience;
+        let deadline = Instant::now() + self.handle.settings.timeout;
         // Log each error only once, however often the request is retried.
         let warnings = RepeatedLines::every(Duration::MAX);
         loop {
@@ -216,13 +216,13 @@ impl Cluster {
                 outcome => return outcome,
             }
             let table = self.table().await?;
-            if let Some(leader) = table.members.get(&self.gate.published.leader()) {
+            if let Some(leader) = table.members.get(&self.handle.published.leader()) {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let client = PeerClient {
                     timeout,
                     credentials: Arc::clone(&self.options.credentials),
                 };
-                let check_only = self.gate.published.auth().enabled;
+                let check_only = self.handle.published.auth().enabled;
                 let path = forwarded_promotion(id, check_only);
                 if let Some(outcome) = promote_at(client, leader, &path, &warnings).await {
                     return match outcome? {
@@ -268,7 +268,7 @@ impl Cluster {
 
     /// Fails unless this member is the leader and the learner may be promoted now.
     pub(crate) async fn check_promotion(&self, id: u64) -> Result<(), Status> {
-        let progress = self.gate.learner_progress(id).await?;
+        let progress = self.handle.learner_progress(id).await?;
         let Some(learner) = progress.member else {
             return Err(errors::member_not_found());
         };
@@ -282,9 +282,9 @@ impl Cluster {
     /// Proposes a change and waits until this member has applied it. Retries while another change is in progress or there is no
     /// leader.
     async fn change(&self, member: u64, action: MemberAction) -> Result<(), Status> {
-        let deadline = Instant::now() + self.gate.settings.patience;
+        let deadline = Instant::now() + self.handle.settings.timeout;
         loop {
-            match self.gate.change_member(member, action.clone()).await {
+            match self.handle.change_member(member, action.clone()).await {
                 Ok(()) => return Ok(()),
                 Err(Failure::Busy) if Instant::now() < deadline => {
                     reactor::sleep(RETRY_DELAY).await;
@@ -303,8 +303,8 @@ impl Cluster {
             return Ok(());
         }
         let judged = rule(&ReconfigCheck {
-            own: self.gate.identity.member,
-            active_since: &|peer| self.gate.published.activity.active_since(peer),
+            own: self.handle.identity.member,
+            active_since: &|peer| self.handle.published.activity.active_since(peer),
             now: Instant::now(),
         });
         if judged == Err(errors::unhealthy()) {
@@ -317,7 +317,7 @@ impl Cluster {
     }
 
     async fn table(&self) -> Result<MemberTable, Failure> {
-        self.gate
+        self.handle
             .read(|reader| MemberTable::load(&reader.view()))
             .await
     }
@@ -333,8 +333,8 @@ impl Cluster {
     }
 
     /// The reactor's handle to the sequencer.
-    pub(crate) fn gate(&self) -> &Gate {
-        &self.gate
+    pub(crate) fn handle(&self) -> &SequencerHandle {
+        &self.handle
     }
 }
 
@@ -344,7 +344,7 @@ fn count_promotion(outcome: Result<(), Status>) -> Result<(), Status> {
         Ok(()) => count(Count::LearnerPromotions, 1),
         // The request is forwarded to the leader.
         Err(status) if *status == errors::not_leader() => {}
-        Err(status) => note_failed_promotion(&status.message),
+        Err(status) => count_failed_promotion(&status.message),
     }
     outcome
 }

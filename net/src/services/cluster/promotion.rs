@@ -3,7 +3,7 @@
 use crate::config::Url;
 use crate::grpc::{Code, Status};
 use crate::log::RepeatedLines;
-use crate::peer::http::{PeerAnswer, PeerClient, PeerRefusal};
+use crate::peer::http::{PeerClient, PeerRefusal, PeerResponse};
 use crate::reactor;
 use crate::services::errors;
 use reeve_node::MemberRecord;
@@ -66,7 +66,7 @@ pub(super) async fn promote_at(
     for url in urls {
         let client = client.clone();
         let path = path.to_owned();
-        let asked = reactor::spawn_blocking(move || client.ask("POST", &url, &path));
+        let asked = reactor::spawn_blocking(move || client.request("POST", &url, &path));
         match asked.await {
             Ok(answer) => {
                 if let Some(outcome) = promoted(&answer) {
@@ -75,7 +75,7 @@ pub(super) async fn promote_at(
             }
             Err(error) => {
                 let error = error.to_string();
-                if warnings.tell(error.clone()).is_some() {
+                if warnings.should_log(error.clone()).is_some() {
                     crate::warn!(
                         "failed to forward the promotion of a member to the leader",
                         "leader" => format!("{:x}", leader.id),
@@ -89,7 +89,7 @@ pub(super) async fn promote_at(
 }
 
 /// Interprets the leader's response. Returns `None` for errors that are worth retrying, such as lost leadership.
-fn promoted(answer: &PeerAnswer) -> Option<Result<Forwarded, Status>> {
+fn promoted(answer: &PeerResponse) -> Option<Result<Forwarded, Status>> {
     let text = String::from_utf8_lossy(&answer.body);
     let text = text.trim_end();
     match answer.status {
@@ -131,12 +131,12 @@ mod tests {
         ];
         for status in statuses {
             let PeerRefusal { status: code, text } = refusal(&status);
-            let answer = PeerAnswer::new(code, format!("{text}\n").into_bytes());
+            let answer = PeerResponse::new(code, format!("{text}\n").into_bytes());
             assert_eq!(promoted(&answer), Some(Err(status)));
         }
         let elsewhere = refusal(&errors::not_leader());
         assert_eq!(
-            promoted(&PeerAnswer::new(elsewhere.status, Vec::new())),
+            promoted(&PeerResponse::new(elsewhere.status, Vec::new())),
             None
         );
     }

@@ -2,18 +2,18 @@
 
 use super::check_leader;
 use crate::grpc::{RequestContext, Router, Status};
-use crate::metrics::{Level, Time, observe, shift};
-use crate::sequencer::Gate;
+use crate::metrics::{Gauge, Time, observe, shift};
+use crate::sequencer::SequencerHandle;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use std::rc::Rc;
 use std::time::Instant;
 
 /// Registers the method.
-pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    let gate = Rc::clone(gate);
+pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let handle = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::DEFRAGMENT,
-        move |context, _: pb::DefragmentRequest| defragment(Rc::clone(&gate), context),
+        move |context, _: pb::DefragmentRequest| defragment(Rc::clone(&handle), context),
     );
 }
 
@@ -22,20 +22,20 @@ struct InProgress;
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        shift(Level::Defragmentations, -1);
+        shift(Gauge::Defragmentations, -1);
     }
 }
 
 /// Responds when the defragmentation is complete. The response has no header.
 async fn defragment(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
 ) -> Result<pb::DefragmentResponse, Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     let begun = Instant::now();
-    shift(Level::Defragmentations, 1);
+    shift(Gauge::Defragmentations, 1);
     let _in_progress = InProgress;
-    gate.defragment().await?;
+    handle.defragment().await?;
     observe(Time::Defragmentation, begun.elapsed());
     Ok(pb::DefragmentResponse::default())
 }

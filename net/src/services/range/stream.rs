@@ -6,7 +6,7 @@ use super::authorize;
 use super::measure::{SLICE, at_revision};
 use super::pieces::Pieces;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode};
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::{convert, encode, kv};
 use reeve_api::etcdserverpb as pb;
@@ -20,12 +20,12 @@ use std::rc::Rc;
 const FIRST_CHUNK: usize = 10;
 
 pub(super) async fn range_stream(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
-    kv::check_leader(&gate, &context)?;
+    kv::check_leader(&handle, &context)?;
     let request: pb::RangeRequest = decode(requests.single().await?)?;
     let converted = convert::range(&request);
     check::range(&converted)?;
@@ -40,15 +40,21 @@ pub(super) async fn range_stream(
         ));
     }
     if !request.serializable {
-        gate.linearizable().await.map_err(Status::from)?;
+        handle.linearizable().await.map_err(Status::from)?;
     }
-    let read = PinnedRead::new(&gate);
-    authorize(&gate, &context, &read, &[Need::Read(converted.interval())]).await?;
-    send(&gate, &read, converted, &sink).await
+    let read = PinnedRead::new(&handle);
+    authorize(
+        &handle,
+        &context,
+        &read,
+        &[Need::Read(converted.interval())],
+    )
+    .await?;
+    send(&handle, &read, converted, &sink).await
 }
 
 async fn send(
-    gate: &Gate,
+    handle: &SequencerHandle,
     read: &PinnedRead,
     request: RangeRequest<'_>,
     sink: &ResponseSink,
@@ -59,13 +65,13 @@ async fn send(
             break state.revision;
         }
     };
-    let mut chunks = Chunks::new(request, gate.settings.request_bytes / 2);
+    let mut chunks = Chunks::new(request, handle.settings.request_bytes / 2);
     let mut pieces = Pieces::new(at_revision(request, current));
     loop {
         let (mut missing, summary) = chunks.next(read).await?;
         let mut tail = Vec::new();
         if let Some(summary) = &summary {
-            encode::put_range_summary(&gate.header(summary.revision), summary, &mut tail);
+            encode::put_range_summary(&handle.header(summary.revision), summary, &mut tail);
         }
         let head = encode::range_stream_head(missing + tail.len());
         sink.begin(head.len() + missing + tail.len(), head)?;

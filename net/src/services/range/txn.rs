@@ -5,7 +5,7 @@ use super::measure::{SLICE, measure};
 use super::pieces::{Segment, respond};
 use crate::grpc::{RequestContext, Responder, Status};
 use crate::reactor::{self, yield_to_requests};
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use crate::services::operations::count_read_only_txn;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::{convert, encode};
@@ -16,15 +16,15 @@ use reeve_engine::mvcc::{Budget, ReadTxnTask};
 use std::rc::Rc;
 
 pub(in crate::services) fn read_only_txn(
-    gate: &Rc<Gate>,
+    handle: &Rc<SequencerHandle>,
     context: &RequestContext,
     request: pb::TxnRequest,
     responder: Responder,
 ) {
-    let (gate, context) = (Rc::clone(gate), context.clone());
+    let (handle, context) = (Rc::clone(handle), context.clone());
     reactor::spawn(async move {
         let txn = convert::txn(&request);
-        match measure_txn(&gate, &context, &txn, &responder).await {
+        match measure_txn(&handle, &context, &txn, &responder).await {
             Ok((read, segments)) => respond(&read, segments, responder).await,
             Err(status) => responder.finish(Err(status)),
         }
@@ -33,19 +33,19 @@ pub(in crate::services) fn read_only_txn(
 }
 
 async fn measure_txn<'r>(
-    gate: &Gate,
+    handle: &SequencerHandle,
     context: &RequestContext,
     txn: &'r Txn<'r>,
     responder: &Responder,
 ) -> Result<(PinnedRead, Vec<Segment<'r>>), Status> {
-    check::txn(txn, gate.settings.txn_operations)?;
+    check::txn(txn, handle.settings.txn_operations)?;
     if !txn.is_serializable() {
-        gate.linearizable().await.map_err(Status::from)?;
+        handle.linearizable().await.map_err(Status::from)?;
     }
     let _slot = responder.response_slot().await;
     yield_to_requests().await;
-    let read = PinnedRead::new(gate);
-    authorize(gate, context, &read, &Need::of_txn(txn)).await?;
+    let read = PinnedRead::new(handle);
+    authorize(handle, context, &read, &Need::of_txn(txn)).await?;
     let mut task = ReadTxnTask::new(txn);
     let (revision, succeeded) = loop {
         let step = read.view(|view| task.decide(view, &mut Budget::new(SLICE)));
@@ -59,7 +59,7 @@ async fn measure_txn<'r>(
         &txn.failure
     };
     let mut segments = vec![Segment::Encoded(encode::txn_head(
-        &gate.header(revision),
+        &handle.header(revision),
         succeeded,
     ))];
     let mut held = 0;

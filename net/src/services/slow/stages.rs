@@ -1,10 +1,10 @@
 //! Logs the duration of each stage of a slow request, in the format of etcd's traces.
 
 use super::Stats;
-use crate::duration::format_duration;
 use crate::grpc::SlowCall;
 use crate::log::Moment;
 use reeve_api::etcdserverpb::kv_methods;
+use reeve_duration::format_duration;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 

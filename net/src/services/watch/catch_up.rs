@@ -38,7 +38,7 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
     let Some(catch_up) = hub.lagging() else {
         return false;
     };
-    let read = Rc::new(PinnedRead::new(hub.gate()));
+    let read = Rc::new(PinnedRead::new(hub.handle()));
     let to = catch_up
         .to
         .min(catch_up.from.saturating_add(REVISIONS_PER_SCAN));
@@ -80,7 +80,7 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
         };
         match resolved {
             Ok(()) => yield_if_needed().await,
-            Err(Failure::Damaged(page)) => {
+            Err(Failure::Corrupt(page)) => {
                 crate::error!("past events cannot be read", "error" => page.to_string());
                 hub.end_unreadable(&catch_up, CORRUPT);
                 return true;

@@ -17,9 +17,9 @@ use super::numbered::Numbered;
 use super::outbox::Sink;
 use super::watcher::{WatchOptions, Watcher};
 use crate::budget::{Charge, budget};
-use crate::metrics::{Level, Time, observe, shift};
+use crate::metrics::{Gauge, Time, observe, shift};
 use crate::reactor::Signal;
-use crate::sequencer::Gate;
+use crate::sequencer::SequencerHandle;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
 use reeve_engine::mvcc::State;
 use reeve_engine::pages::Stop;
@@ -89,7 +89,7 @@ struct HubState {
 
 /// The watchers and watch streams of one reactor.
 pub(crate) struct Hub {
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     state: RefCell<HubState>,
     /// The memory of the watchers.
     charge: RefCell<Charge>,
@@ -101,10 +101,10 @@ pub(crate) struct Hub {
 
 impl Hub {
     /// A hub without watchers.
-    pub(crate) fn new(gate: Rc<Gate>, progress_interval: Duration) -> Rc<Self> {
-        let fragment_bytes = gate.settings.request_bytes + (512 << 10);
+    pub(crate) fn new(handle: Rc<SequencerHandle>, progress_interval: Duration) -> Rc<Self> {
+        let fragment_bytes = handle.settings.request_bytes + (512 << 10);
         Rc::new(Hub {
-            gate,
+            handle,
             state: RefCell::default(),
             charge: RefCell::new(budget().watchers.charge()),
             wakeup: Signal::default(),
@@ -113,15 +113,15 @@ impl Hub {
         })
     }
 
-    pub(super) fn gate(&self) -> &Rc<Gate> {
-        &self.gate
+    pub(super) fn handle(&self) -> &Rc<SequencerHandle> {
+        &self.handle
     }
 
     pub(super) fn open_stream(&self, sink: Sink) -> u64 {
         let mut state = self.state.borrow_mut();
         let number = state.next_stream;
         state.next_stream += 1;
-        shift(Level::WatchStreams, 1);
+        shift(Gauge::WatchStreams, 1);
         state.streams.insert(
             number,
             Stream {
@@ -138,7 +138,7 @@ impl Hub {
         let Some(stream) = state.streams.remove(&number) else {
             return;
         };
-        shift(Level::WatchStreams, -1);
+        shift(Gauge::WatchStreams, -1);
         state.closed.push(stream.watchers.into_values());
         drop(state);
         if self.remove_closed() {
@@ -203,13 +203,13 @@ impl Hub {
             self.wakeup.raise();
         }
         let response = pb::WatchResponse {
-            header: Some(self.gate.header(current)),
+            header: Some(self.handle.header(current)),
             watch_id: id,
             created: true,
             ..pb::WatchResponse::default()
         };
         send(&open.sink, &response);
-        shift(Level::Watchers, 1);
+        shift(Gauge::Watchers, 1);
         let watcher = Watcher {
             stream,
             id,
@@ -229,15 +229,15 @@ impl Hub {
     /// Registers a watcher with the event ring, and returns the current revision.
     fn register_watcher(&self, state: &mut HubState) -> Result<i64, Stop> {
         let begins = state.watchers.is_empty();
-        self.gate.events.add_watcher();
+        self.handle.events.add_watcher();
         if begins {
             // Reading the cursor after registering and before reading the revision ensures that no batch is missed. See
             // `EventRing`.
-            state.cursor = self.gate.events.next();
+            state.cursor = self.handle.events.next();
         }
         let current = self
             .current_revision()
-            .inspect_err(|_| self.gate.events.remove_watcher())?;
+            .inspect_err(|_| self.handle.events.remove_watcher())?;
         if begins {
             state.revision = current;
         }
@@ -256,7 +256,7 @@ impl Hub {
         };
         let revision = self.current_revision().unwrap_or(state.revision);
         let response = pb::WatchResponse {
-            header: Some(self.gate.header(revision)),
+            header: Some(self.handle.header(revision)),
             watch_id: id,
             canceled: true,
             ..pb::WatchResponse::default()
@@ -277,7 +277,7 @@ impl Hub {
             .progress_requests
             .push_back(ProgressRequest {
                 stream,
-                cursor: self.gate.events.next(),
+                cursor: self.handle.events.next(),
                 answered: Rc::clone(&answered),
             });
         self.wakeup.raise();
@@ -320,7 +320,7 @@ impl Hub {
     }
 
     fn progress(&self, id: i64, revision: i64) -> pb::WatchResponse {
-        let header = Some(self.gate.header(revision));
+        let header = Some(self.handle.header(revision));
         pb::WatchResponse {
             header,
             watch_id: id,
@@ -330,11 +330,11 @@ impl Hub {
 
     fn forget(&self, state: &mut HubState, number: WatcherNumber) {
         if let Some(watcher) = state.watchers.remove(&number) {
-            shift(Level::Watchers, -1);
+            shift(Gauge::Watchers, -1);
             state.index.remove(&watcher.group, number);
             state.notified.remove(&number);
             state.lagging.remove(watcher.stream, number);
-            self.gate.events.remove_watcher();
+            self.handle.events.remove_watcher();
             self.count_memory(state);
         }
     }
@@ -345,7 +345,7 @@ impl Hub {
     }
 
     fn current_revision(&self) -> Result<i64, Stop> {
-        let store = self.gate.store();
+        let store = self.handle.store();
         let view = store.view();
         State::load(&view).map(|state| state.revision)
     }
@@ -410,7 +410,7 @@ impl Hub {
     /// # Errors
     /// The page with the current revision is not in memory.
     pub(super) fn header(&self) -> Result<ResponseHeader, Stop> {
-        Ok(self.gate.header(self.current_revision()?))
+        Ok(self.handle.header(self.current_revision()?))
     }
 }
 

@@ -3,11 +3,11 @@
 use super::*;
 use crate::reactor::{Capacity, mailbox};
 use crate::sequencer::{
-    EventRing, Pager, Published, Replacements, RequestSettings, ServerIdentity, StoreSide,
+    EventRing, Pager, Published, Replacements, RequestSettings, ServerIdentity, StoreReader,
 };
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::disk::FileDisk;
-use reeve_engine::pages::{MappedSource, WritePlan, create_page_file, drive};
+use reeve_engine::pages::{MappedSource, WritePlan, blocking, create_page_file};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
         offset: request.offset,
         length: request.length,
     };
-    drive::perform(disk, allocate).unwrap();
+    blocking::perform(disk, allocate).unwrap();
     store.space_granted(request);
     let state = State {
         revision: REVISION,
@@ -43,7 +43,7 @@ fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
         sync_bytes: 1 << 20,
     };
     let mut job = store.begin_checkpoint((1, 1), plan).unwrap();
-    drive::run_job(disk, &mut job);
+    blocking::run_job(disk, &mut job);
     store.finish_write_out(job).unwrap();
     store
 }
@@ -58,7 +58,7 @@ fn hub(store: &Store) -> Rc<Hub> {
         txn_operations: 128,
         request_bytes: 1 << 20,
         compress_values: true,
-        patience: Duration::from_secs(7),
+        timeout: Duration::from_secs(7),
         election: Duration::from_secs(1),
         minimum_lease_ttl: 2,
         slow_request: Duration::from_secs(1),
@@ -68,18 +68,18 @@ fn hub(store: &Store) -> Rc<Hub> {
         system: 1,
         client: 1,
     };
-    let gate = Gate::new(
+    let handle = SequencerHandle::new(
         0,
         identity,
         settings,
         Arc::new(Published::new(0)),
         Arc::new(EventRing::default()),
-        StoreSide::new(store.reader(), Pager::start(store.space(), 1).unwrap()),
+        StoreReader::new(store.reader(), Pager::start(store.space(), 1).unwrap()),
         Arc::new(Replacements::default()),
         mailbox(capacity).0,
         crate::auth::Authentication::for_tests(),
     );
-    Hub::new(Rc::new(gate), Duration::from_secs(1))
+    Hub::new(Rc::new(handle), Duration::from_secs(1))
 }
 
 /// After a checkpoint, the page with the current revision may not be in memory. A watch for future events must then wait for it
@@ -95,11 +95,11 @@ fn a_new_watch_waits_for_the_page_with_the_current_revision() {
         panic!("the page must not be in memory");
     };
     assert!(
-        !hub.gate.events.is_watched(),
+        !hub.handle.events.is_watched(),
         "no watcher may be registered yet"
     );
     store.space().bring_in(&faults).unwrap();
     assert_eq!(hub.register_watcher(&mut state).unwrap(), REVISION);
     assert_eq!(state.revision, REVISION);
-    assert!(hub.gate.events.is_watched());
+    assert!(hub.handle.events.is_watched());
 }

@@ -68,7 +68,7 @@ impl InternalWatch {
         let options = WatchOptions::default();
         let OpenStream { hub, number } = &self.stream;
         while let Err(stop) = hub.create(*number, 0, &watched, options, from) {
-            hub.gate().resolve(stop).await?;
+            hub.handle().resolve(stop).await?;
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The watchers that lag, by stream. Metrics count them.
 
 use super::index::WatcherNumber;
-use crate::metrics::{Level, shift};
+use crate::metrics::{Gauge, shift};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
@@ -10,14 +10,14 @@ pub(super) struct Lagging(BTreeMap<u64, BTreeSet<WatcherNumber>>);
 impl Lagging {
     pub(super) fn insert(&mut self, stream: u64, number: WatcherNumber) {
         let is_new = self.0.entry(stream).or_default().insert(number);
-        shift(Level::SlowWatchers, i64::from(is_new));
+        shift(Gauge::SlowWatchers, i64::from(is_new));
     }
 
     pub(super) fn remove(&mut self, stream: u64, number: WatcherNumber) {
         let Some(watchers) = self.0.get_mut(&stream) else {
             return;
         };
-        shift(Level::SlowWatchers, -i64::from(watchers.remove(&number)));
+        shift(Gauge::SlowWatchers, -i64::from(watchers.remove(&number)));
         if watchers.is_empty() {
             self.0.remove(&stream);
         }

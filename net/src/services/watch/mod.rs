@@ -51,9 +51,9 @@ pub(crate) fn register(router: &mut Router, hub: &Rc<Hub>) {
         let hub = Rc::clone(&hub);
         async move {
             let (guard_hub, guard_context) = (Rc::clone(&hub), context.clone());
-            let guard = WatchGuard::new(hub.gate(), &context);
+            let guard = WatchGuard::new(hub.handle(), &context);
             let stream = guard.protect(serve(hub, context, &guard, requests, sink));
-            with_leader(guard_hub.gate(), &guard_context, stream).await
+            with_leader(guard_hub.handle(), &guard_context, stream).await
         }
     });
 }
@@ -108,7 +108,7 @@ async fn serve(
     mut requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
-    check_leader(hub.gate(), &context)?;
+    check_leader(hub.handle(), &context)?;
     let outbox = Outbox::new(sink, guard);
     let sink = Sink::Client(Rc::clone(&outbox));
     let stream = OpenStream {
@@ -139,14 +139,14 @@ async fn serve(
         };
         let next = future::or(request, attention).await;
         match next.transpose()? {
-            Some(Some(message)) => handle(&stream, &sink, guard, message).await?,
+            Some(Some(message)) => handle_message(&stream, &sink, guard, message).await?,
             Some(None) => has_requests = false,
             None => {}
         }
     }
 }
 
-async fn handle(
+async fn handle_message(
     stream: &OpenStream,
     sink: &Sink,
     guard: &WatchGuard,
@@ -155,7 +155,7 @@ async fn handle(
     match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
         Some(RequestUnion::CreateRequest(request)) => {
             while let Err(stop) = create(stream, sink, guard, &request) {
-                stream.hub.gate().resolve(stop).await?;
+                stream.hub.handle().resolve(stop).await?;
             }
         }
         Some(RequestUnion::CancelRequest(request)) => {

@@ -1,7 +1,7 @@
 //! Reading the `prev_kv` of events from the store.
 
 use crate::reactor;
-use crate::sequencer::{Failure, StoreSide};
+use crate::sequencer::{Failure, StoreReader};
 use futures_lite::future::poll_once;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::Interval;
@@ -39,7 +39,7 @@ impl Prefetcher {
     /// those for the next changes to `wanted` keys.
     pub(super) async fn resolve(
         &mut self,
-        store: &Rc<StoreSide>,
+        store: &Rc<StoreReader>,
         stop: Stop,
         revision: Revision,
         wanted: &dyn Fn(&[u8]) -> bool,
@@ -60,7 +60,7 @@ impl Prefetcher {
 }
 
 /// Prefetches the previous values of the changes that follow `after`. Returns the last change covered.
-fn prefetch(store: &Rc<StoreSide>, after: Revision, wanted: &dyn Fn(&[u8]) -> bool) -> Revision {
+fn prefetch(store: &Rc<StoreReader>, after: Revision, wanted: &dyn Fn(&[u8]) -> bool) -> Revision {
     let view = store.view();
     let mut ahead = LookAhead {
         store,
@@ -78,7 +78,7 @@ fn prefetch(store: &Rc<StoreSide>, after: Revision, wanted: &dyn Fn(&[u8]) -> bo
 }
 
 struct LookAhead<'a, 'v> {
-    store: &'a Rc<StoreSide>,
+    store: &'a Rc<StoreReader>,
     view: &'a ReadView<'v>,
     wanted: &'a dyn Fn(&[u8]) -> bool,
     last: Revision,

@@ -5,9 +5,9 @@ use crate::config::{Config, REEVE_VERSION};
 use crate::log::Shown;
 use crate::metrics::TimedDisk;
 use crate::peer::{HttpHandler, LinkOptions, Links, PeerPort};
-use crate::reactor::{self, Names, StopSignal};
+use crate::reactor::{self, NameResolver, StopSignal};
 use crate::sequencer::{Pager, Sequencer, Wiring, report_own_removal};
-use crate::services::tell_slow_entry;
+use crate::services::log_slow_entry;
 use crate::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
 use crate::storage::{FatalError, fence};
 use reeve_node::{Node, NodeError};
@@ -38,7 +38,7 @@ impl Member {
             frame_bytes: LINK_FRAME_BYTES.saturating_add(self.settings.request_bytes),
             seed: random(),
             credentials: Arc::clone(&self.credentials),
-            names: Names::default(),
+            names: NameResolver::default(),
             local_address: local_address(&self.config),
         };
         let links = Links::new(local, options, self.published.activity.clone());
@@ -85,7 +85,7 @@ impl Member {
             election: self.settings.election,
             on_slow_entry: {
                 let limit = self.settings.slow_apply;
-                Box::new(move |took, command| tell_slow_entry(limit, took, command))
+                Box::new(move |took, command| log_slow_entry(limit, took, command))
             },
             known_members: self.bootstrap.peers.clone(),
         };

@@ -49,7 +49,7 @@ pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
     let fitting = reader.space().scattered_pages() / PAGES_PER_COMMAND / (threads + 1);
     let window = fitting.clamp(1, WINDOW).min(commands.len());
     // Record the file's modification state now, or the first check would cause all pages to be verified again.
-    reader.space().look_for_writes();
+    reader.space().detect_external_writes();
     let mut first = 0;
     if started.node.is_alone() {
         prefetch_in_parallel(started, &sorted_keys(&commands[..window]), threads + 1);

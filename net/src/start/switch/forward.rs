@@ -80,7 +80,7 @@ pub(super) async fn forward(arrival: Arrival, addresses: Vec<SocketAddr>, open: 
     };
     let socket = open.add(Stream::Tcp(stream));
     // It fails only on a closed connection, which the first read reports.
-    let _ = socket.give_up_after(TCP_USER_TIMEOUT);
+    let _ = socket.set_user_timeout(TCP_USER_TIMEOUT);
     let server = TransportStream::plain(socket);
     let _ = futures_lite::future::try_zip(copy(&client, &server), copy(&server, &client)).await;
     drop(arrival.slot);

@@ -9,7 +9,7 @@ use crate::endpoints::{
     Check, Endpoints, Health, HealthRequest, HttpOptions, Source, SourceFuture, Versions,
 };
 use crate::grpc::{Router, Status};
-use crate::http::{self, Answering, BodyStream, Handler, Request, Response};
+use crate::http::{self, BodyStream, Handler, HandlerFuture, Request, Response};
 use crate::http2::Limits;
 use crate::reactor::{
     self, Capacity, MailboxReceiver, MailboxSender, Priority, Reactors, Task, mailbox,
@@ -354,7 +354,7 @@ async fn serve_peer(
 
 /// Every request gets status 503, which etcd treats as a peer that is down. With 403 or 410 it would stop as a removed member.
 impl Handler for Shared {
-    fn answer_header<'a>(&'a self, request: &'a Request) -> Answering<'a, Option<Response>> {
+    fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
         let response = if request.path == "/members" {
             Response::new(503, "application/json", self.get().report.clone())
                 .with(REPORT_HEADER, "1")
@@ -364,7 +364,7 @@ impl Handler for Shared {
         Box::pin(ready(Some(response)))
     }
 
-    fn answer<'a>(&'a self, _: &'a Request, _: BodyStream) -> Answering<'a, Response> {
+    fn respond<'a>(&'a self, _: &'a Request, _: BodyStream) -> HandlerFuture<'a, Response> {
         Box::pin(ready(Response::error(503, REASON)))
     }
 }

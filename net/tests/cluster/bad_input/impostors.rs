@@ -75,7 +75,7 @@ fn a_different_cluster_token_is_rejected() {
         .data_dir(folder.path().join("data"))
         .argument("--initial-cluster-token=another");
     let refused = impostor.refused().stderr;
-    assert!(refused.contains("serve already, as cluster"), "{refused}");
+    assert!(refused.contains("already serving as cluster"), "{refused}");
     // The real member can still rejoin.
     cluster.start_again(2);
     assert_eq!(LeaderView::of(&cluster, &[2]).0.len(), 1);

@@ -84,10 +84,7 @@ fn garbage_at_the_peer_port() {
             };
             raw_peer.send(&bytes);
         }
-        assert_logs(
-            &cluster.members[0],
-            &["rejected", "the greeting cannot be read"],
-        );
+        assert_logs(&cluster.members[0], &["rejected", "invalid handshake"]);
     });
 }
 
@@ -222,7 +219,10 @@ fn protocol_violations_close_the_peer_connection() {
         response.expect("the third member is welcome");
         misbehave(&mut link, &mut random);
         assert!(link.is_closed_within(super::LOG_TIMEOUT), "{text}");
-        assert_logs(&cluster.members[0], &["ended a link", text]);
+        assert_logs(
+            &cluster.members[0],
+            &["closed an inbound peer connection", text],
+        );
     }
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
     cluster.start_again(2);

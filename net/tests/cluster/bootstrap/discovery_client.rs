@@ -83,7 +83,7 @@ fn discovery_timeouts_follow_their_flags() {
             silent_server,
             &["--discovery-request-timeout=300ms"],
             300,
-            "no answer within 300ms",
+            "no response within 300ms",
         ),
         // The minimum keepalive interval is ten seconds.
         (

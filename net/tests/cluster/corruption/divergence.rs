@@ -10,7 +10,7 @@ use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{Body, Encoder, Header, Put};
 use reeve_engine::disk::{FileDisk, Operation};
 use reeve_engine::mvcc::{Answer, Budget, Events, State, Step};
-use reeve_engine::pages::{MappedSource, WritePlan, drive};
+use reeve_engine::pages::{MappedSource, WritePlan, blocking};
 
 use super::{await_listed, run};
 use crate::members::{Cluster, Plan, name};
@@ -38,7 +38,7 @@ fn inject_write(pages: &Path) {
             offset: request.offset,
             length: request.length,
         };
-        drive::perform(&mut disk, allocate).expect("there is free space");
+        blocking::perform(&mut disk, allocate).expect("there is free space");
         store.space_granted(request);
     }
     let applier = space.with_pages(|| Applier::open(&store));
@@ -78,7 +78,7 @@ fn inject_write(pages: &Path) {
     let mut job = store
         .begin_checkpoint((index, term), plan)
         .expect("a checkpoint");
-    drive::run_job(&mut disk, &mut job);
+    blocking::run_job(&mut disk, &mut job);
     store.finish_write_out(job).expect("it is written");
 }
 

@@ -87,12 +87,10 @@ fn default_container_profiles_fall_back_to_the_thread_pool() {
     let log = server.stderr.finished();
     let warnings: Vec<&str> = log
         .lines()
-        .filter(|line| line.contains("threads for its disk"))
+        .filter(|line| line.contains("falling back to a thread pool"))
         .collect();
     assert_eq!(warnings.len(), 1, "{log}");
-    assert!(
-        warnings[0].contains("io_uring is forbidden") && warnings[0].contains("may take longer")
-    );
+    assert!(warnings[0].contains("io_uring is forbidden") && warnings[0].contains("may be slower"));
     // Where io_uring is allowed, the server uses it with the same data.
     let server = server.launch().start();
     run(async {
@@ -105,7 +103,7 @@ fn default_container_profiles_fall_back_to_the_thread_pool() {
             .stderr
             .so_far()
             .concat()
-            .contains("threads for its disk")
+            .contains("falling back to a thread pool")
     );
 }
 
@@ -129,7 +127,10 @@ fn any_io_uring_setup_error_falls_back_to_the_thread_pool() {
         });
         server.terminate();
         let log = server.stderr.finished();
-        assert!(log.contains("threads for its disk"), "{errno}: {log}");
+        assert!(
+            log.contains("falling back to a thread pool"),
+            "{errno}: {log}"
+        );
     }
 }
 

@@ -32,7 +32,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     };
     disk.limit(NEARLY_DEAD);
     let since = Instant::now();
-    let hands_over = |line: &String| line.contains("leadership is handed over");
+    let hands_over = |line: &String| line.contains("transferring leadership to");
     let handed_over = cluster.members[leader]
         .stderr
         .wait(RECOVERY_TIMEOUT, |lines| lines.iter().any(hands_over));

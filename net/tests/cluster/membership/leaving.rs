@@ -70,7 +70,7 @@ fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
         stopped.terminate();
     });
     let printed = stopped.stderr.finished();
-    let wanted = "waiting for requests that run, before this server ends";
+    let wanted = "waiting for in-flight requests before shutting down";
     assert!(printed.contains(wanted), "{printed}");
 }
 

@@ -406,8 +406,8 @@ fn a_member_without_tls() {
             format!("--data-dir={}", folder.path().join("data").display()),
         ],
         &[
-            "it takes TLS alone, so its peer URL begins with https",
-            "the other side speaks TLS, and this port does not",
+            "it accepts only TLS, so its peer URL must start with https",
+            "the client uses TLS, but this port does not",
         ],
         &["first record does not look like a TLS handshake"],
     );

@@ -114,7 +114,7 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
             assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
         }
     };
-    refused("there is none any more");
+    refused("had a WAL, but it is missing");
     // If the bootstrap record is an old copy, the other members still know that the ID has been used.
     let note = member.join("reeve.entrance");
     let text = fs::read_to_string(&note).expect("a note");

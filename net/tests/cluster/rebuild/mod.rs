@@ -215,7 +215,10 @@ fn unsafe_rebuilds_are_refused() {
         cluster.kill(member);
     }
     let error = refused(&mut cluster, 0);
-    assert!(error.contains("no other member can be asked"), "{error}");
+    assert!(
+        error.contains("failed to get the member list from any other member"),
+        "{error}"
+    );
     // The data is untouched.
     for member in 0..3 {
         cluster.spawn_again(member);

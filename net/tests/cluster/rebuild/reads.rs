@@ -110,7 +110,7 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         let ended = end
             .stderr
             .lines()
-            .find(|line| line.contains("cannot go on"));
+            .find(|line| line.contains("has failed and is shutting down"));
         let ended = ended.unwrap_or_else(|| panic!("{}", end.stderr));
         for told in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
             assert!(ended.contains(told), "{ended}");

@@ -88,7 +88,7 @@ fn locked_corrupt_foreign_and_newer_directories_are_refused() {
     let wal = data.join("member/wal/0000000000000000-0000000000000000.wal");
     for (path, old, new, expected) in [
         (&wal, &b"needle"[..], &b"noodle"[..], "WAL is corrupt"),
-        (&database, b"\xed\xda\x0c\xed", b"ELSE", "no bbolt file"),
+        (&database, b"\xed\xda\x0c\xed", b"ELSE", "not a bbolt file"),
         (
             &database,
             b"storageVersion3.7",

@@ -71,8 +71,7 @@ fn running_out_of_file_descriptors_is_logged() {
     let connections: Vec<_> = (0..20)
         .map(|_| Connection::bare(&server.endpoint()))
         .collect();
-    let has_warning =
-        |line: &String| line.contains("connections are not accepted until others end");
+    let has_warning = |line: &String| line.contains("not accepting connections until others close");
     let has_warning = |lines: &[String]| lines.iter().any(has_warning);
     let is_logged = server.stderr.wait(LONGEST_WAIT, has_warning);
     assert!(is_logged, "{:?}", server.stderr.so_far());

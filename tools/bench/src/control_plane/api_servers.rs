@@ -12,7 +12,7 @@ use crate::clock::{Nanos, SECOND};
 use crate::error::{BenchError, BenchResult};
 use crate::http2::Status;
 use crate::links::{LinkId, Links};
-use crate::messages::{answers, requests};
+use crate::messages::{requests, responses};
 use crate::meter::Schedule;
 use crate::method::Method;
 use crate::options::RunOptions;
@@ -239,13 +239,13 @@ impl ApiServers {
         let Name {
             resource, number, ..
         } = write.name;
-        if !answers::txn_succeeded(response) {
+        if !responses::txn_succeeded(response) {
             return self.fail(format!(
                 "the guarded write of {:?} did not succeed",
                 write.name
             ));
         }
-        let revision = answers::revision(response);
+        let revision = responses::revision(response);
         self.revision = self.revision.max(revision);
         if let Some(known) = self.known[resource as usize].get_mut(number as usize) {
             *known = Known {
@@ -305,7 +305,7 @@ impl Driver for ApiServers {
     fn message(&mut self, _links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos) {
         self.last_response = now;
         if tag == LEASE_TAG {
-            self.lease = answers::lease(payload).0;
+            self.lease = responses::lease(payload).0;
         } else if let Some(write) = self.writes.get_mut(tag as usize).and_then(Option::take) {
             self.acknowledge(write, payload, now);
         } else if let Some(watches) = self.watches.as_mut().filter(|_| tag == WATCH_TAG) {

@@ -3,7 +3,7 @@
 use super::objects::{Objects, Resource};
 use super::options::ListMethod;
 use crate::error::{BenchError, BenchResult};
-use crate::messages::{answers, requests};
+use crate::messages::{requests, responses};
 use crate::method::Method;
 use crate::servers::Servers;
 
@@ -51,7 +51,7 @@ struct Reading<'a> {
 
 impl Reading<'_> {
     fn receive(&mut self, response: &[u8]) {
-        for found in answers::range_keys(response) {
+        for found in responses::range_keys(response) {
             if found.key <= self.last_key.as_slice() {
                 self.violation = Some(format!("{} is out of order", found.key.escape_ascii()));
             } else if self.listed.keys.is_multiple_of(self.checked_one_in)
@@ -63,9 +63,9 @@ impl Reading<'_> {
             self.listed.keys += 1;
             self.listed.bytes += (found.key.len() + found.value.len()) as u64;
         }
-        self.more = answers::range_more(response);
-        self.count = answers::range_count(response);
-        self.revision = answers::revision(response);
+        self.more = responses::range_more(response);
+        self.count = responses::range_count(response);
+        self.revision = responses::revision(response);
     }
 }
 
@@ -123,7 +123,7 @@ impl<'a> Lister<'a> {
                 |out| range.write(out),
                 |message| {
                     reading.receive(if streams {
-                        answers::bytes_of(message, 1)
+                        responses::bytes_of(message, 1)
                     } else {
                         message
                     });

@@ -22,7 +22,7 @@ use crate::clock::{Nanos, nanos, now};
 use crate::error::{BenchError, BenchResult};
 use crate::files::{check_writable, to_json, write};
 use crate::http2::Code;
-use crate::messages::{answers, requests};
+use crate::messages::{requests, responses};
 use crate::meter::Schedule;
 use crate::method::Method;
 use crate::options::RunOptions;
@@ -168,7 +168,7 @@ fn compact_repeatedly(
                 requests::compact(out, previous, false)
             })?;
         }
-        (next, previous) = (next + interval, answers::revision(&response));
+        (next, previous) = (next + interval, responses::revision(&response));
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 use std::io::Write;
 use std::ops::Range;
 
-use crate::messages::answers::KeyValue;
+use crate::messages::responses::KeyValue;
 
 /// Runs of hexadecimal digits and dashes from this length on are identifiers.
 const IDENTIFIER_BYTES: usize = 32;

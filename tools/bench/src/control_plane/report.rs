@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::api_servers::Tally;
 use super::lists::Listed;
-use crate::messages::answers;
+use crate::messages::responses;
 use crate::process::ProcessSample;
 use crate::report::number::number;
 use crate::servers::Servers;
@@ -86,7 +86,7 @@ impl Report {
 
     /// `status` is the server's response to a Status request.
     pub(super) fn add_sizes(&mut self, status: &[u8], anonymous_bytes: u64) {
-        let megabytes = |field| answers::number_of(status, field) as f64 / 1e6;
+        let megabytes = |field| responses::number_of(status, field) as f64 / 1e6;
         self.0.insert("database_mb", megabytes(3));
         self.0.insert("database_in_use_mb", megabytes(9));
         if anonymous_bytes > 0 {

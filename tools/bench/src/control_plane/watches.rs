@@ -5,7 +5,7 @@ use hdrhistogram::Histogram;
 use super::objects::{Objects, Resource};
 use crate::clock::Nanos;
 use crate::messages::Fields;
-use crate::messages::answers::{self, KeyValue};
+use crate::messages::responses::{self, KeyValue};
 
 /// Field `events` of a watch response.
 const EVENTS: u32 = 11;
@@ -64,9 +64,9 @@ impl Watches {
         (lag, now): (&mut Histogram<u64>, Nanos),
     ) -> Result<(), String> {
         let resource = Resource::ALL[watch % Resource::ALL.len()];
-        let head = answers::watch_head(response);
+        let head = responses::watch_head(response);
         if head.canceled {
-            let (reason, compacted) = (answers::watch_cancel_reason(response), head.compacted);
+            let (reason, compacted) = (responses::watch_cancel_reason(response), head.compacted);
             return Err(format!(
                 "a watch was cancelled (compacted at {compacted}): {reason}"
             ));
@@ -74,9 +74,9 @@ impl Watches {
         let watch = &mut self.watches[watch];
         for (_, event) in Fields(response).filter(|(field, _)| *field == EVENTS) {
             let event = event.bytes();
-            let is_put = answers::number_of(event, 1) == 0;
+            let is_put = responses::number_of(event, 1) == 0;
             let [current, previous] =
-                [2, 3].map(|field| KeyValue::read(answers::bytes_of(event, field)));
+                [2, 3].map(|field| KeyValue::read(responses::bytes_of(event, field)));
             let revision = current.mod_revision;
             if revision <= watch.revision {
                 return Err(format!("event {revision} came after {}", watch.revision));

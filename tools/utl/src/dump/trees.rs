@@ -4,9 +4,9 @@ use super::line::{Line, Lines};
 use crate::failure::Failure;
 use crate::member_files::{MEMBER, PAGES, disk, lock, sizes, source};
 use crate::options::MemberDirectory;
-use reeve_engine::btree::{Entry, InspectedPage, Store, TreeId, TreeInspector, patiently};
+use reeve_engine::btree::{Entry, InspectedPage, Store, TreeId, TreeInspector, blocking_read};
 use reeve_engine::mvcc::describe_row;
-use reeve_engine::pages::{Damage, PageSpace};
+use reeve_engine::pages::{Corruption, PageSpace};
 
 /// What to print for a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,12 +100,12 @@ fn page(tree: TreeId, page: &InspectedPage) -> Line {
         .number("generation", page.generation)
 }
 
-fn damaged(damage: &Damage) -> Line {
+fn damaged(damage: &Corruption) -> Line {
     Line::new("damage").text("what", damage)
 }
 
-fn record(tree: TreeId, entry: &Entry<'_>, space: &PageSpace) -> Result<Line, Damage> {
-    let key = &*patiently(space, || entry.key())?;
+fn record(tree: TreeId, entry: &Entry<'_>, space: &PageSpace) -> Result<Line, Corruption> {
+    let key = &*blocking_read(space, || entry.key())?;
     let (inline, blob) = (
         entry.record().inline(),
         entry.record().blob_length().unwrap_or(0),

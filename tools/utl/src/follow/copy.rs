@@ -9,7 +9,7 @@ use reeve_engine::auth::{AuthState, role_names, user_names};
 use reeve_engine::btree::TreeId;
 use reeve_engine::disk::FileDisk;
 use reeve_engine::lease::{LeaseRow, save_lease};
-use reeve_engine::mvcc::{Budget, EtcdRecord, KeyValue, KvHash, Revision, State, TakeOver};
+use reeve_engine::mvcc::{Budget, EtcdRecord, HistoryImport, KeyValue, KvHash, Revision, State};
 use reeve_import::contents::{take_over, take_over_auth};
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use std::path::Path;
 #[derive(Debug)]
 pub(super) struct CopiedStore<'a> {
     store: NewStore<'a>,
-    history: TakeOver,
+    history: HistoryImport,
     /// The last complete revision.
     revision: i64,
     compacted: i64,
@@ -65,7 +65,7 @@ impl<'a> CopiedStore<'a> {
         store.keep_checkpoints();
         Ok(CopiedStore {
             store,
-            history: TakeOver::from_state(&state),
+            history: HistoryImport::from_state(&state),
             revision: state.revision,
             compacted: state.compacted,
             open: None,

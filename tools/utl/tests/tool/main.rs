@@ -255,7 +255,7 @@ fn corrupt_snapshots_are_rejected_and_leave_nothing() {
         let refused = restore(more);
         assert_eq!(refused.code, Some(1));
         assert!(
-            refused.stderr.contains("no bbolt file"),
+            refused.stderr.contains("not a bbolt file"),
             "{}",
             refused.stderr
         );

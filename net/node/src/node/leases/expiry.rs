@@ -72,7 +72,7 @@ impl<D: Disk> Node<D> {
             let demand = match self.admit(std::slice::from_ref(&command), Origin::Expiry) {
                 Ok(demand) => demand,
                 Err(refusal) => {
-                    self.lessor.put_off(id, now_ms);
+                    self.lessor.retry_later(id, now_ms);
                     let is_brief = refusal == ProposalRefusal::AwaitsRoom && !self.is_disk_full;
                     delay_ms = if is_brief {
                         RETRY_MS
@@ -91,7 +91,7 @@ impl<D: Disk> Node<D> {
                     self.forwarding.add(command);
                 }
                 Err(_) => {
-                    self.lessor.put_off(id, now_ms);
+                    self.lessor.retry_later(id, now_ms);
                     delay_ms = CHECK_INTERVAL_MS;
                 }
             }

@@ -105,7 +105,7 @@ impl Receiving {
 
     /// Feeds the next parts to the builder, in order.
     fn feed(&mut self) {
-        while self.builder.is_hungry() {
+        while self.builder.needs_input() {
             let Some(content) = self.early.remove(&self.next) else {
                 return;
             };

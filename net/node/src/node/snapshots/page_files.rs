@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use reeve_engine::btree::StoreOptions;
 use reeve_engine::disk::{Disk, DiskError, Operation, Outcome, SimulatedMedium};
-use reeve_engine::pages::{PageSource, SimulatedSource, drive};
+use reeve_engine::pages::{PageSource, SimulatedSource, blocking};
 use reeve_engine::wal::Wal;
 use reeve_raft::LogPoint;
 use std::io;
@@ -77,9 +77,9 @@ pub fn recover_page_files(
     // The previous process may have been killed between a rename and the directory fsync. The rename must survive a power loss
     // before anything relies on it.
     let path = directory.clone();
-    drive::perform(disk, Operation::SyncDirectory { path })?;
+    blocking::perform(disk, Operation::SyncDirectory { path })?;
     let path = directory.clone();
-    let (Outcome::Listed(entries), _) = drive::perform(disk, Operation::List { path })? else {
+    let (Outcome::Listed(entries), _) = blocking::perform(disk, Operation::List { path })? else {
         unreachable!("a List operation returns a listing")
     };
     let installed = wal.snapshot_point().data;
@@ -91,11 +91,11 @@ pub fn recover_page_files(
         let path = directory.join(&entry.name);
         if record_of(&path) == installed {
             for operation in rename_steps(pages, path) {
-                drive::perform(disk, operation)?;
+                blocking::perform(disk, operation)?;
             }
             notices.push("resuming an interrupted snapshot installation".to_owned());
         } else {
-            drive::perform(disk, Operation::Remove { path })?;
+            blocking::perform(disk, Operation::Remove { path })?;
             notices.push(format!("removed the incomplete snapshot {}", entry.name));
         }
     }
@@ -145,7 +145,7 @@ mod tests {
         medium.write_file(&installed, b"new");
         let mut disk = medium.attach();
         let [rename, _flush] = rename_steps(pages, installed);
-        drive::perform(&mut disk, rename).unwrap();
+        blocking::perform(&mut disk, rename).unwrap();
         drop(disk);
         let mut disk = medium.attach();
         let identity = Identity {

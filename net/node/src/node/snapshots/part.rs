@@ -90,7 +90,7 @@ impl Part {
             }
             Content::Last(summary) => {
                 body.put_u8(LAST);
-                body.put_u8(TreeId::TRAVELLING as u8);
+                body.put_u8(TreeId::SNAPSHOT_COUNT as u8);
                 summary
                     .records
                     .iter()
@@ -151,7 +151,7 @@ impl Part {
 fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
     let short = |_| ParcelError::Malformed("truncated snapshot checksum");
     let mut summary = StreamSummary::default();
-    if usize::from(body.try_get_u8().map_err(short)?) != TreeId::TRAVELLING {
+    if usize::from(body.try_get_u8().map_err(short)?) != TreeId::SNAPSHOT_COUNT {
         return Err(ParcelError::Malformed(
             "unexpected number of trees in the snapshot",
         ));
@@ -301,7 +301,7 @@ mod tests {
     /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
-        let mut records = [0; TreeId::TRAVELLING];
+        let mut records = [0; TreeId::SNAPSHOT_COUNT];
         records[..7].copy_from_slice(&[1, 2, 3, 4, 5, 6, 7]);
         let contents = [
             (

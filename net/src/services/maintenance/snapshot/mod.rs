@@ -8,7 +8,7 @@ use super::permit::Permit;
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
 use crate::metrics::{Time, observe};
 use crate::reactor::{self, yield_if_needed};
-use crate::sequencer::{Gate, StoreSide};
+use crate::sequencer::{SequencerHandle, StoreReader};
 use crate::services::downgrade;
 use bytes::{Bytes, BytesMut};
 use futures_lite::FutureExt as _;
@@ -36,24 +36,24 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_CONCURRENT: u32 = 3;
 
 /// Registers the method.
-pub(super) fn register(router: &mut Router, gate: &Rc<Gate>) {
-    let gate = Rc::clone(gate);
+pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
+    let handle = Rc::clone(handle);
     router.streaming(
         maintenance_methods::SNAPSHOT,
-        move |context, requests, sink| snapshot(Rc::clone(&gate), context, requests, sink),
+        move |context, requests, sink| snapshot(Rc::clone(&handle), context, requests, sink),
     );
 }
 
 async fn snapshot(
-    gate: Rc<Gate>,
+    handle: Rc<SequencerHandle>,
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
-    check_leader(&gate, &context)?;
+    check_leader(&handle, &context)?;
     let _: pb::SnapshotRequest = decode(requests.single().await?)?;
     let _permit = Permit::take(
-        &gate.published,
+        &handle.published,
         |published| &published.snapshots,
         MAX_CONCURRENT,
         || sink.is_closed(),
@@ -61,10 +61,10 @@ async fn snapshot(
     .await?;
     let begun = Instant::now();
     // During a downgrade the file is written for the target version, which would reject a newer storage version.
-    let target = downgrade::target(&gate).await?;
+    let target = downgrade::target(&handle).await?;
     let version = target.and_then(|target| Version::parse(&target));
     let version = version.unwrap_or(Version::NEWEST);
-    let mut source = Source::new(gate.store());
+    let mut source = Source::new(handle.store());
     let layout = source.measure(&sink, version).await?;
     let mut sender = Sender::new(sink, layout.bytes(), version);
     let (mut writer, mut contents) = (FileWriter::writing(layout), Contents::new(true, version));
@@ -90,12 +90,12 @@ fn internal_error(error: reeve_bbolt::WriteError) -> Status {
 
 /// The pinned root that the file is generated from.
 struct Source {
-    store: Rc<StoreSide>,
+    store: Rc<StoreReader>,
     pin: Pinned,
 }
 
 impl Source {
-    fn new(store: Rc<StoreSide>) -> Self {
+    fn new(store: Rc<StoreReader>) -> Self {
         let pin = store.pin();
         Source { store, pin }
     }

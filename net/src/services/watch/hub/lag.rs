@@ -91,7 +91,7 @@ impl Hub {
     pub(in super::super) async fn caught_up(&self, catch_up: &CatchUp, mut scanned: Scanned) {
         let mut batches = scanned.deliveries.finish();
         let revision = self.state.borrow().revision.max(scanned.next - 1);
-        let head = Rc::new(Head::new(self.gate.header(revision)));
+        let head = Rc::new(Head::new(self.handle.header(revision)));
         for members in catch_up.members.chunks(WATCHERS_PER_SLICE) {
             let mut send_timer = SendTimer::begin();
             for member in members {
@@ -108,7 +108,7 @@ impl Hub {
     pub(in super::super) fn end_compacted(&self, catch_up: &CatchUp, compacted: i64) {
         let response = pb::WatchResponse {
             // The revision is left out, as etcd does.
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             canceled: true,
             compact_revision: compacted,
             ..pb::WatchResponse::default()
@@ -123,7 +123,7 @@ impl Hub {
     /// Cancels all watchers of a scan because their events cannot be read.
     pub(in super::super) fn end_unreadable(&self, catch_up: &CatchUp, reason: &str) {
         let response = pb::WatchResponse {
-            header: Some(self.gate.header(0)),
+            header: Some(self.handle.header(0)),
             canceled: true,
             cancel_reason: reason.to_owned(),
             ..pb::WatchResponse::default()

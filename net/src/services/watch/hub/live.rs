@@ -41,7 +41,7 @@ impl Hub {
             (state.cursor, !state.watchers.is_empty())
         };
         let limit = if is_watched { BATCHES_AT_ONCE } else { 0 };
-        let (first, batches) = self.gate.events.read(cursor, limit);
+        let (first, batches) = self.handle.events.read(cursor, limit);
         let is_full = batches.len() == BATCHES_AT_ONCE;
         for (batch, number) in batches.into_iter().zip(first..) {
             self.deliver_batch(&batch, number == first && first > cursor, scratch)
@@ -132,7 +132,7 @@ impl Hub {
     async fn read_previous(&self, event: &Event<'_>, scratch: &mut Scratch) -> Result<(), Failure> {
         let wanted = |key: &[u8]| self.state.borrow().index.is_watched(key);
         loop {
-            let store = self.gate.store();
+            let store = self.handle.store();
             let outcome = read_previous(&store.view(), event, &mut scratch.previous);
             let Err(stop) = outcome else {
                 return Ok(());
@@ -158,7 +158,7 @@ impl Hub {
         let fits =
             event_length(event.message, &scratch.previous) <= STRICT_BYTES || !pool.is_exhausted();
         let revision = event.revision.main;
-        let head = Head::new(self.gate.header(revision));
+        let head = Head::new(self.handle.header(revision));
         // Without and with `prev_kv`.
         let mut encoded = [None, None];
         for (slice, watchers) in scratch.matched.chunks(WATCHERS_PER_SLICE).enumerate() {
@@ -211,7 +211,7 @@ impl Hub {
                 return Err(Undeliverable);
             }
         }
-        let head = Head::new(self.gate.header(revision));
+        let head = Head::new(self.handle.header(revision));
         let mut batches = deliveries.finish().into_iter().peekable();
         while batches.peek().is_some() {
             let mut send_timer = SendTimer::begin();
