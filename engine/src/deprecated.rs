@@ -78,3 +78,138 @@ pub(crate) mod wal {
         }
     }
 }
+
+/// Re-exported by [`crate::auth`].
+pub(crate) mod auth {
+    use crate::auth::{AuthState, RoleRecord, UserRecord};
+    use crate::pages::Outcome;
+    use crate::rows::Writer;
+
+    /// The former name of [`PermissionCheck`](crate::auth::PermissionCheck).
+    #[deprecated(note = "use `PermissionCheck`")]
+    pub type Judgement = crate::auth::PermissionCheck;
+
+    /// The former name of [`PermissionCache`](crate::auth::PermissionCache).
+    #[deprecated(note = "use `PermissionCache`")]
+    pub type Permits = crate::auth::PermissionCache;
+
+    /// The former name of [`import_user`](crate::auth::import_user).
+    #[deprecated(note = "use `import_user`")]
+    #[allow(clippy::missing_errors_doc)]
+    pub fn take_over_user(store: &mut impl Writer, name: &[u8], user: &UserRecord) -> Outcome<()> {
+        crate::auth::import_user(store, name, user)
+    }
+
+    /// The former name of [`import_role`](crate::auth::import_role).
+    #[deprecated(note = "use `import_role`")]
+    #[allow(clippy::missing_errors_doc)]
+    pub fn take_over_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -> Outcome<()> {
+        crate::auth::import_role(store, name, role)
+    }
+
+    /// The former name of [`import_state`](crate::auth::import_state).
+    #[deprecated(note = "use `import_state`")]
+    #[allow(clippy::missing_errors_doc)]
+    pub fn take_over_state(store: &mut impl Writer, state: AuthState) -> Outcome<()> {
+        crate::auth::import_state(store, state)
+    }
+}
+
+/// Re-exported by [`crate::btree`].
+pub(crate) mod btree {
+    use crate::btree::Store;
+    use crate::pages::{CheckpointJob, Corruption, Outcome, PageSpace};
+
+    /// The former name of [`TreeStats`](crate::btree::TreeStats).
+    #[deprecated(note = "use `TreeStats`")]
+    pub type Census = crate::btree::TreeStats;
+
+    /// The former name of [`blocking_read`](crate::btree::blocking_read).
+    #[deprecated(note = "use `blocking_read`")]
+    #[allow(clippy::missing_errors_doc)]
+    pub fn patiently<T>(space: &PageSpace, look: impl Fn() -> Outcome<T>) -> Result<T, Corruption> {
+        crate::btree::blocking_read(space, look)
+    }
+
+    impl Store {
+        /// The former name of [`Store::unpin`].
+        #[deprecated(note = "use `unpin`")]
+        pub fn rest(&mut self) {
+            self.unpin();
+        }
+
+        /// The former name of [`Store::release_written`].
+        #[deprecated(note = "use `release_written`")]
+        pub fn take_back(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
+            self.release_written(job, images)
+        }
+    }
+}
+
+/// Re-exported by [`crate::mvcc`].
+pub(crate) mod mvcc {
+    use crate::btree::View;
+    use crate::mvcc::{CompactTask, Demand};
+    use crate::pages::Outcome;
+
+    /// The former name of [`SpaceEstimate`](crate::mvcc::SpaceEstimate).
+    #[deprecated(note = "use `SpaceEstimate`")]
+    pub type Room = crate::mvcc::SpaceEstimate;
+
+    /// The former name of [`SpacePurpose`](crate::mvcc::SpacePurpose).
+    #[deprecated(note = "use `SpacePurpose`")]
+    pub type RoomFor = crate::mvcc::SpacePurpose;
+
+    /// The former name of [`LayoutMigrationTask`](crate::mvcc::LayoutMigrationTask).
+    #[deprecated(note = "use `LayoutMigrationTask`")]
+    pub type SeparateTask = crate::mvcc::LayoutMigrationTask;
+
+    /// The former name of [`HistoryImport`](crate::mvcc::HistoryImport).
+    #[deprecated(note = "use `HistoryImport`")]
+    pub type TakeOver = crate::mvcc::HistoryImport;
+
+    /// The former name of [`ImportedState`](crate::mvcc::ImportedState).
+    #[deprecated(note = "use `ImportedState`")]
+    pub type TakenOverState = crate::mvcc::ImportedState;
+
+    impl CompactTask {
+        /// The former name of [`CompactTask::has_dead_rows`].
+        #[deprecated(note = "use `has_dead_rows`")]
+        #[allow(clippy::missing_errors_doc)]
+        pub fn has_left_some(view: &impl View) -> Outcome<bool> {
+            Self::has_dead_rows(view)
+        }
+
+        /// The former name of [`CompactTask::take_compacted_count`].
+        #[deprecated(note = "use `take_compacted_count`")]
+        pub fn take_let_go(&mut self) -> u64 {
+            self.take_compacted_count()
+        }
+    }
+
+    impl Demand {
+        /// The former name of [`Demand::from_lengths`].
+        #[deprecated(note = "use `from_lengths`")]
+        #[must_use]
+        pub fn at_a_glance(command: &[u8]) -> Option<Demand> {
+            Self::from_lengths(command)
+        }
+    }
+}
+
+impl crate::lease::Lessor {
+    /// The former name of [`Self::retry_later`].
+    #[deprecated(note = "use `retry_later`")]
+    pub fn put_off(&mut self, id: i64, now_ms: u64) {
+        self.retry_later(id, now_ms);
+    }
+}
+
+impl crate::snapshot::SnapshotBuilder {
+    /// The former name of [`Self::needs_input`].
+    #[deprecated(note = "use `needs_input`")]
+    #[must_use]
+    pub fn is_hungry(&self) -> bool {
+        self.needs_input()
+    }
+}

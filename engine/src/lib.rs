@@ -6,7 +6,6 @@ pub mod auth;
 pub mod btree;
 pub mod command;
 mod deprecated;
-mod deprecated_store;
 pub mod disk;
 pub mod lease;
 pub mod members;

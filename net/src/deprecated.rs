@@ -1,6 +1,7 @@
 //! Deprecated names and entry points, kept for programs that use this crate as a library.
 
 use crate::bootstrap::{Bootstrap, RecordError};
+use crate::client_port::{ListenerSet, ListenerTasks, ReactorListeners};
 use crate::config::{Config, TransportSecurity};
 use crate::endpoints::SourceFuture;
 use crate::tls::Credentials;
@@ -100,3 +101,15 @@ pub const STOP_DAMAGED: i32 = crate::start::STOP_CORRUPT;
 pub fn asks_for_repair(reason: &str) -> bool {
     reason.contains("reeve rebuild")
 }
+
+/// The former name of [`ListenerSet`].
+#[deprecated(note = "renamed to `ListenerSet`")]
+pub type Reception = ListenerSet;
+
+/// The former name of [`ReactorListeners`].
+#[deprecated(note = "renamed to `ReactorListeners`")]
+pub type ReceptionPart = ReactorListeners;
+
+/// The former name of [`ListenerTasks`].
+#[deprecated(note = "renamed to `ListenerTasks`")]
+pub type Receiving = ListenerTasks;

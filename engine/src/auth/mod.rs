@@ -30,7 +30,7 @@ pub use records::{RoleRecord, UserRecord};
 pub use rows::{AuthState, load_role, load_user, role_names, user_names};
 
 #[allow(deprecated)]
-pub use crate::deprecated_store::auth::{
+pub use crate::deprecated::auth::{
     Judgement, Permits, take_over_role, take_over_state, take_over_user,
 };
 

@@ -46,7 +46,7 @@ pub use verify::TreeStats;
 pub use view::View;
 
 #[allow(deprecated)]
-pub use crate::deprecated_store::btree::{Census, patiently};
+pub use crate::deprecated::btree::{Census, patiently};
 
 pub(crate) use crate::pages::key_prefix::KEY_PREFIX_LIMIT;
 pub(crate) use run::{RUN_LIMIT, blob_pages};

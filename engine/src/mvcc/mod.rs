@@ -70,7 +70,7 @@ pub use txn::{OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 
 #[allow(deprecated)]
-pub use crate::deprecated_store::mvcc::{Room, RoomFor, SeparateTask, TakeOver, TakenOverState};
+pub use crate::deprecated::mvcc::{Room, RoomFor, SeparateTask, TakeOver, TakenOverState};
 
 pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;

@@ -6,7 +6,6 @@
 //! operational endpoints or to the JSON gateway (`requests`).
 
 mod connection;
-mod deprecated;
 mod encryption;
 mod listener_set;
 mod metrics_port;
@@ -14,7 +13,7 @@ mod requests;
 mod server;
 
 #[allow(deprecated, reason = "keeps the former names available")]
-pub use deprecated::{Receiving, Reception, ReceptionPart};
+pub use crate::deprecated::{Receiving, Reception, ReceptionPart};
 pub use listener_set::{ListenerSet, ListenerTasks, ReactorListeners};
 pub use metrics_port::MetricsPort;
 pub use server::{Server, ServerOptions};
