@@ -10,7 +10,7 @@ use crate::export::write_database;
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
 use crate::layout::{FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ROLLBACK, is_reeve_segment};
-use crate::member_files::{LOG, MemberFiles, disk};
+use crate::member_files::{FENCED, LOG, MEMBER_LOCK, MemberFiles, disk};
 use crate::new_store::NewStore;
 use crate::switch::Switch;
 use crate::version::Version;
@@ -63,7 +63,7 @@ pub fn roll_back(
 
 /// Writes etcd's database, snapshot file and WAL segment to a new directory. Returns the revision.
 fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, Failure> {
-    if exists(&member.pages.with_file_name("reeve.fenced")) {
+    if exists(&member.pages.with_file_name(FENCED)) {
         return Err(Failure::at(
             &member.pages,
             "this member failed a corruption check: restore a snapshot instead",
@@ -138,7 +138,7 @@ fn install(layout: &Layout) -> Result<String, Failure> {
         // The link would dangle, and etcd would create a database through it.
         layout.fence()?;
         let is_data = |name: &str| {
-            name == LOG || (name.starts_with("reeve.") && ![ROLLBACK, "reeve.lock"].contains(&name))
+            name == LOG || (name.starts_with("reeve.") && ![ROLLBACK, MEMBER_LOCK].contains(&name))
         };
         files::move_entries(&layout.member, &staging, is_data)?;
         files::remove(&layout.member.join("wal").join(FIRST_ETCD_SEGMENT))?;

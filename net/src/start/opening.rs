@@ -7,6 +7,7 @@ use crate::reactor;
 use crate::storage::{DataDirectory, FatalError, fence};
 use crate::tls::Credentials;
 use reeve_import::layout::Layout;
+use reeve_import::member_files::MEMBER;
 use std::sync::Arc;
 
 /// Everything that a member needs to start.
@@ -68,7 +69,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     }
     let mut config = config.clone();
     let recorded = if fresh {
-        Bootstrap::from_record(&config, &data.join("member"))?
+        Bootstrap::from_record(&config, &data.join(MEMBER))?
     } else {
         None
     };

@@ -18,6 +18,7 @@
 use super::durable::sync_directory;
 use super::lock::{LockKind, Locks, await_release};
 use reeve_import::layout::{self, Kind, Layout};
+use reeve_import::member_files::{LOG, MEMBER, PAGES};
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -171,7 +172,7 @@ impl DataDirectory {
     /// The path of the page file.
     #[must_use]
     pub fn pages(&self) -> PathBuf {
-        self.member.join("reeve.pages")
+        self.member.join(PAGES)
     }
 
     /// The WAL directory.
@@ -186,11 +187,8 @@ impl DataDirectory {
     }
 }
 
-/// The name of the member's subdirectory.
-const MEMBER: &str = "member";
-
 fn wal_directory(data_dir: &Path, wal_dir: Option<&Path>) -> PathBuf {
-    let own = || data_dir.join(MEMBER).join("reeve-wal");
+    let own = || data_dir.join(MEMBER).join(LOG);
     wal_dir.map_or_else(own, Path::to_path_buf)
 }
 

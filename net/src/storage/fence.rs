@@ -2,18 +2,16 @@
 
 use super::durable::write_durably;
 use super::fatal_error::FatalError;
+use reeve_import::member_files::FENCED;
 use std::io;
 use std::path::Path;
-
-/// The marker's file name in the `member` directory.
-const NAME: &str = "reeve.fenced";
 
 /// Writes the marker, with the reason for the operator.
 ///
 /// # Errors
 /// The file cannot be written.
 pub(crate) fn mark(member: &Path, reason: &str) -> io::Result<()> {
-    write_durably(&member.join(NAME), format!("{reason}\n").as_bytes())
+    write_durably(&member.join(FENCED), format!("{reason}\n").as_bytes())
 }
 
 /// Rejects a directory that contains the marker.
@@ -21,7 +19,7 @@ pub(crate) fn mark(member: &Path, reason: &str) -> io::Result<()> {
 /// # Errors
 /// The recorded reason, and what to do.
 pub(crate) fn check(member: &Path) -> Result<(), FatalError> {
-    let path = member.join(NAME);
+    let path = member.join(FENCED);
     match std::fs::read_to_string(&path) {
         Ok(reason) => Err(FatalError::NeedsRepair(format!(
             "{}: {}. This member cannot serve this data again: run `reeve rebuild` with the same flags to rebuild it from its \

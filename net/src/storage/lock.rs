@@ -5,6 +5,7 @@
 //! startup waits briefly for it.
 
 use super::data_directory::DataDirectoryError;
+use reeve_import::member_files::{MEMBER_LOCK, WAL_LOCK};
 use std::fs::{File, OpenOptions, TryLockError};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
@@ -36,8 +37,8 @@ impl LockKind {
     /// The name of the lock file.
     pub(crate) fn file(self) -> &'static str {
         match self {
-            LockKind::Member => "reeve.lock",
-            LockKind::Log => "reeve-wal.lock",
+            LockKind::Member => MEMBER_LOCK,
+            LockKind::Log => WAL_LOCK,
         }
     }
 

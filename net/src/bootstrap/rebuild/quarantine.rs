@@ -7,6 +7,7 @@
 
 use crate::bootstrap::Bootstrap;
 use crate::storage::{FatalError, LockKind, make_directory, sync_parent};
+use reeve_import::member_files::MEMBER;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -14,8 +15,6 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The member's subdirectory of the data directory, and its prepared replacement.
-const MEMBER: &str = "member";
 const NEXT: &str = "member.new";
 
 /// Where a rebuild moves the old data.

@@ -3,7 +3,7 @@
 use super::command;
 use super::line::{Line, Lines};
 use crate::failure::Failure;
-use crate::member_files::{LOG, MEMBER, lock};
+use crate::member_files::{LOG, MEMBER, WAL_LOCK, lock};
 use crate::options::MemberDirectory;
 use reeve_engine::disk::BLOCK_BYTES;
 use reeve_engine::mvcc::Field;
@@ -20,7 +20,7 @@ pub(super) fn dump(files: &MemberDirectory, from: u64, lines: &mut Lines) -> Res
     let directory = files.wal_dir.clone().unwrap_or_else(default_directory);
     let segments = segments(&directory)?;
     let in_use = "a server is running on these files: stop it first";
-    let _lock = lock(&directory, "reeve-wal.lock", in_use)?;
+    let _lock = lock(&directory, WAL_LOCK, in_use)?;
     for path in segments {
         segment(&path, from, lines)?;
     }

@@ -2,7 +2,7 @@
 
 use super::line::{Line, Lines};
 use crate::failure::Failure;
-use crate::member_files::{MEMBER, PAGES, disk, lock, sizes, source};
+use crate::member_files::{MEMBER, MEMBER_LOCK, PAGES, disk, lock, sizes, source};
 use crate::options::MemberDirectory;
 use reeve_engine::btree::{Entry, InspectedPage, Store, TreeId, TreeInspector, blocking_read};
 use reeve_engine::mvcc::describe_row;
@@ -48,7 +48,7 @@ fn with_store(
         return Err(Failure::at(&files.data_dir, what));
     }
     let in_use = "a server is running on these files: stop it first";
-    let _lock = lock(&member, "reeve.lock", in_use)?;
+    let _lock = lock(&member, MEMBER_LOCK, in_use)?;
     let mut disk = disk()?;
     let opened = Store::open(&mut disk, &path, source(&path)?, &sizes(), |_| true);
     let mut opened = opened.map_err(|error| Failure::at(&path, error))?;

@@ -23,7 +23,7 @@ mod source;
 
 use crate::failure::Failure;
 use crate::initial_cluster::InitialCluster;
-use crate::member_files::{disk, lock};
+use crate::member_files::{MEMBER_LOCK, disk, lock};
 use crate::new_directory::{NewDirectory, sync};
 use crate::options::{Membership, Migrate};
 use crate::snapshot_file::SnapshotFile;
@@ -195,7 +195,7 @@ impl Staging {
         }
         directory.make()?;
         let in_use = "another migration into this directory is in progress";
-        let lock = lock(directory.staging(), "reeve.lock", in_use)?;
+        let lock = lock(directory.staging(), MEMBER_LOCK, in_use)?;
         if MigrationRecord::read(directory.staging())? != earlier {
             // Another migration ran between the first read and taking the lock.
             return Err(Failure::at(directory.staging(), in_use));
