@@ -88,9 +88,13 @@ pub fn write(level: Level, caller: &str, message: &str, fields: &[(&str, &dyn Lo
     let Some(logger) = LOGGER.get() else {
         if level >= Level::Info || SYNCHRONOUS_DEBUG.load(Ordering::Relaxed) {
             let now = SystemTime::now();
-            write_to_stderr(
-                line::format(Format::Json, level, now, caller, message, fields).as_bytes(),
-            );
+            let line = line::format(Format::Json, level, now, caller, message, fields);
+            #[allow(clippy::print_stderr)]
+            if cfg!(feature = "capture") {
+                eprint!("{line}");
+            } else {
+                write_to_stderr(line.as_bytes());
+            }
         }
         return;
     };
