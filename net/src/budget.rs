@@ -5,6 +5,7 @@
 //! fails. Code that is about to allocate checks its pool first, and waits or works in smaller pieces while it is exhausted.
 
 use bytes::Bytes;
+use reeve_engine::mvcc::ANSWER_BYTES;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A [`Charge`] is updated in steps of this many bytes, so small requests never write to a shared cache line.
@@ -59,6 +60,11 @@ impl MemoryBudget {
         for ((_, pool), (_, wanted)) in self.pools().into_iter().zip(wanted.pools()) {
             pool.limit.store(wanted.limit(), Ordering::Relaxed);
         }
+    }
+
+    /// Bytes of key-values that the response of a write may have. Unlike that of a range, it is built whole.
+    pub(crate) fn write_response_limit(&self) -> u64 {
+        ANSWER_BYTES.min(self.responses.limit() as u64)
     }
 
     /// All pools, with their names in metrics.

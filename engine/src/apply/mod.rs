@@ -316,6 +316,11 @@ impl ApplyTask {
         self.name
     }
 
+    /// Lowers the limit of the response from [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES) to `bytes`. Call it before the first step.
+    pub fn limit_response(&mut self, bytes: u64) {
+        self.response.limit(bytes);
+    }
+
     /// Stops collecting a response, because no client waits for one on this member.
     pub fn leave_unanswered(&mut self) {
         self.response = ResponseBudget::new(Answer::Unwanted);

@@ -30,6 +30,10 @@ impl ResponseBudget {
         }
     }
 
+    pub(crate) fn limit(&mut self, bytes: u64) {
+        self.left = self.left.map(|left| left.min(bytes));
+    }
+
     /// Whether key-values are still being collected.
     pub(crate) fn is_wanted(&self) -> bool {
         self.response == Answer::Wanted && self.left.is_some()

@@ -120,6 +120,8 @@ pub(crate) struct Pipeline {
     follows_short_expiry: bool,
     /// The member part of this process's request IDs.
     nonce: u64,
+    /// Bytes of key-values that the response of a write may have.
+    pub(crate) response_limit: u64,
     /// The members as of the entries applied so far.
     members: MemberTable,
     /// The highest command format that this member supports.
@@ -162,6 +164,7 @@ impl Pipeline {
             dirty: false,
             follows_short_expiry: false,
             nonce,
+            response_limit: u64::MAX,
         })
     }
 
@@ -337,6 +340,7 @@ impl Pipeline {
         let index = entry.index;
         let task = ApplyTask::new(index, entry.term, &entry.data, Answer::Wanted);
         let mut task = task.map_err(|source| NodeError::Entry { index, source })?;
+        task.limit_response(self.response_limit);
         // Only the proposing process needs the response, not other members or an earlier process of this one.
         if task.request().member != self.nonce {
             task.leave_unanswered();

@@ -134,10 +134,20 @@ failures! {
     invalid_auth_management = InvalidArgument, "invalid auth management";
     /// The ranges of a transaction exceed the response size limit.
     response_too_large = ResourceExhausted, "the transaction reads more than 256 MiB";
-    /// A write was applied, but the key-values in its response exceed the size limit.
-    applied_but_too_large = ResourceExhausted, "the request was applied, but its response exceeds 256 MiB";
     /// The client ended the watch.
     watch_canceled = Canceled, "watch canceled";
+}
+
+/// A write was applied, but the key-values in its response exceed the size limit.
+pub(crate) fn applied_but_too_large() -> Status {
+    let limit = crate::budget::budget().write_response_limit() >> 20;
+    Status {
+        code: Code::ResourceExhausted,
+        message: format!(
+            "etcdserver: the request was applied, but its response exceeds {limit} MiB"
+        )
+        .into(),
+    }
 }
 
 impl From<Refusal> for Status {

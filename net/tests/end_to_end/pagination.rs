@@ -5,16 +5,16 @@ use reeve_api::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, RangeRequest, RangeResponse, kv_methods,
 };
 
-use crate::support::grpc::Client;
-use crate::support::server::Launch;
-use crate::support::{run, turn};
+use reeve_testing::grpc::Client;
+use reeve_testing::server::Launch;
+use reeve_testing::{run, scheduler};
 
 const KEYS: i64 = 95;
 
 /// Small values are served in one slice, large ones in pieces.
 #[test]
 fn every_page_counts_the_keys_that_were_left_at_the_pinned_revision() {
-    let _turn = turn::shared();
+    let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

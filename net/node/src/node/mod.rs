@@ -202,6 +202,11 @@ impl<D: Disk> Node<D> {
         self.events.want(keep);
     }
 
+    /// Limits the key-values in the response of a write, which is built in memory. A write beyond it is still applied.
+    pub fn limit_responses(&mut self, bytes: u64) {
+        self.pipeline.response_limit = bytes;
+    }
+
     /// Proposes an encoded command. A later turn returns its result under its request ID, once this member has applied it, or
     /// reports its rejection. A follower forwards the command to the leader in the next turn.
     ///

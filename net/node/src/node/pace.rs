@@ -142,7 +142,7 @@ impl<D: Disk> Node<D> {
             let backlog = self.store.settled_bytes().saturating_sub(written / 2);
             // On a full disk the job may never finish, and deletes have to go on.
             backlog / 2 >= self.options.checkpoints.settled_bytes
-                && !self.checkpoints.is_out_of_room()
+                && !self.checkpoints.is_out_of_space()
         })
     }
 

@@ -71,13 +71,7 @@ impl Member {
             Ok(()) => {}
         }
         storage.log.notices.iter().for_each(log_notice);
-        if let Some(error) = &storage.store.passed_over {
-            crate::warn!(
-                "one meta page of the page file is unreadable, which is expected after a crash; using the other one",
-                "path" => self.pages.display().to_string(),
-                "error" => error.to_string(),
-            );
-        }
+        self.warn_of_unreadable_meta_page(&storage.store);
         self.decide_force_new_cluster(&mut storage)?;
         let store = &storage.store.store;
         let stored = self.hash_stored(&storage.store)?;
@@ -108,6 +102,8 @@ impl Member {
         })?;
         let (members, format) = (started.node.member_records(), started.node.agreed_format());
         mark_as_used(self.directory(), is_new, members.members.len() != 1, format);
+        let response_limit = crate::budget::budget().write_response_limit();
+        started.node.limit_responses(response_limit);
         warm_up(&mut started);
         if let Some(stored) = stored {
             self.check_with_peers(&started.node, &stored)
@@ -117,6 +113,16 @@ impl Member {
             started.node.defragment();
         }
         Ok((started, Shared { readers }))
+    }
+
+    fn warn_of_unreadable_meta_page(&self, store: &reeve_engine::btree::OpenedStore) {
+        if let Some(error) = &store.passed_over {
+            crate::warn!(
+                "one meta page of the page file is unreadable, which is expected after a crash; using the other one",
+                "path" => self.pages.display().to_string(),
+                "error" => error.to_string(),
+            );
+        }
     }
 
     /// Whether the free space in the page file reaches `--bootstrap-defrag-threshold-megabytes`.

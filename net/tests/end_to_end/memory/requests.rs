@@ -8,7 +8,7 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::*;
 use tokio::task::JoinSet;
 
-use super::fixture::{END, FIRST, Fixture, key, scaled, value};
+use super::fixture::{END, FIRST, Fixture, key, load, scaled, value};
 use reeve_testing::grpc::Client;
 use reeve_testing::http2::*;
 use reeve_testing::run;
@@ -145,6 +145,26 @@ fn compressed_requests_count_at_their_full_size() {
     }
     fixture.wait_for_metric("etcd_network_client_grpc_received_bytes_total", |bytes| {
         bytes >= 6e6
+    });
+    fixture.finish();
+}
+
+#[test]
+fn a_write_whose_response_would_not_fit_in_memory_is_applied_without_it() {
+    let fixture = Fixture::new("delete with 150 MB of prev_kv");
+    run(async {
+        let mut client = fixture.client().await;
+        load(&mut client, 150, 1_000_000).await;
+        let delete = DeleteRangeRequest {
+            key: FIRST,
+            range_end: END,
+            prev_kv: true,
+        };
+        let deleted = client.call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete);
+        let error = deleted.await.expect_err("too large");
+        let expected = "etcdserver: the request was applied, but its response exceeds 32 MiB";
+        assert_eq!(error.message(), expected);
+        assert_eq!(client.count(&FIRST, &END).await.expect("a count"), 0);
     });
     fixture.finish();
 }

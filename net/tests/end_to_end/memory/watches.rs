@@ -93,7 +93,6 @@ fn an_event_is_shared_by_its_watchers() {
 fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u64) {
     let mut fixture = Fixture::new(name);
     run(async { load(&mut fixture.client().await, keys, bytes).await });
-    fixture.start_bystander(None);
     run(async {
         let mut watches = Vec::new();
         for number in 0..streams {
@@ -121,6 +120,8 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
             .await
             .expect("a delete");
+        // Writes are applied in order, so any put waits for the delete itself. It must not wait for the delivery of the events.
+        fixture.start_bystander(None);
         client.put(&key(0), b"after").await.expect("a put");
         for (accepts_fragments, mut responses) in watches {
             let (mut number, mut is_fragment) = (0, true);

@@ -142,7 +142,9 @@ impl<D: Disk> Node<D> {
         self.housekeeping = Housekeeping::new(&store)?;
         let state = applier.state();
         let members = with_pages(&space, || MemberTable::load(&store))?;
+        let response_limit = self.pipeline.response_limit;
         self.pipeline = Pipeline::new(applier, members, &self.options)?;
+        self.pipeline.response_limit = response_limit;
         self.corruption_checks.forget();
         self.lessor = *lessor;
         self.lease_requests.changed();
