@@ -13,6 +13,7 @@
 //! is set.
 
 mod apply;
+mod checkpoint_reason;
 mod deprecated;
 mod error;
 mod forwarding;
@@ -30,15 +31,16 @@ mod restored;
 mod writes;
 
 pub use apply::{CommandResult, LongEntry};
+pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
 pub use deprecated::{Answered, LeaseAnswer, LeaseQuestion, TooManyQuestions};
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measured, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
 pub use node::{
-    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, CheckpointReason, LeaseRequest,
-    LeaseResponse, Node, PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles,
-    SnapshotOptions, Started, Status, StepRefusal, TooManyLeaseRequests, Turn, recover_page_files,
+    AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,
+    PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles, SnapshotOptions, Started,
+    Status, StepRefusal, TooManyLeaseRequests, Turn, recover_page_files,
 };
 pub use parcel::{Parcel, ParcelError};
 pub use planted::Planted;

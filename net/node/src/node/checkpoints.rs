@@ -6,7 +6,7 @@
 mod policy;
 mod schedule;
 
-pub use policy::CheckpointReason;
+use crate::CheckpointReason;
 
 use super::pace::Slice;
 use crate::NodeError;

@@ -25,7 +25,6 @@ mod wal_space;
 
 pub use auto_compaction::AutoCompaction;
 pub use checkpoint_options::CheckpointOptions;
-pub use checkpoints::CheckpointReason;
 pub use entry_size::ProposalRefusal;
 pub use leases::{LeaseRequest, LeaseResponse, TooManyLeaseRequests};
 pub use recovery::Started;

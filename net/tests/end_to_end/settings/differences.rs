@@ -3,7 +3,7 @@
 /// The name of the case, the reason, and the result.
 #[rustfmt::skip]
 pub const ALL: &[(&str, &str, &str)] = &[
-    ("large requests", "the log takes requests of up to 31 MiB", r#"{"max-request-bytes": 32505856}"#),
+    ("large requests", "the WAL accepts requests of up to 31 MiB", r#"{"max-request-bytes": 32505856}"#),
     ("log rotation that is no JSON", "a different JSON parser words the error", r#"{"exit": 1, "text": "improperly formatted log rotation config: EOF while parsing an object at line 1 column 1"}"#),
     ("compaction by revisions of a time", "etcd would never compact", r#"{"exit": 1, "text": "error parsing CompactionRetention: mode 'revision' takes a number of revisions"}"#),
     ("all names by an empty list", "etcd's help says that this allows all, and it allows none", r#"{"host-whitelist": []}"#),

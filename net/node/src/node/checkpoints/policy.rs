@@ -2,7 +2,7 @@
 //!
 //! Everything here is a pure function of [`CheckpointOptions`] and [`Inputs`]. The `schedule` module collects the inputs.
 
-use crate::CheckpointOptions;
+use crate::{CheckpointOptions, CheckpointReason};
 
 /// The WAL interval is this fraction of the store's size, because a larger store has larger checkpoints.
 const WAL_INTERVAL_DIVISOR: u64 = 6;
@@ -27,56 +27,6 @@ const SWEPT_DIVISOR: u64 = 64;
 
 /// A checkpoint replaces an early write-back if it writes at most this many eighths more.
 const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
-
-/// Why a checkpoint started. If several reasons apply, the first in this order is reported.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CheckpointReason {
-    /// Dirty pages reached [`CheckpointOptions::dirty_bytes`].
-    DirtyPages,
-    /// The WAL grew by the interval that bounds the replay time.
-    WalGrowth,
-    /// The WAL cannot allocate another segment.
-    WalFull,
-    /// [`CheckpointOptions::entries`] or [`CheckpointOptions::entries_limit`] was reached.
-    Entries,
-    /// The disk is full, and a checkpoint frees pages or WAL segments.
-    DiskFull,
-    /// Defragmentation waits for the pages that it moved to be written.
-    Defragmentation,
-    /// A compaction sweep waits for the pages that it copied to be written.
-    Compaction,
-    /// An early write-back was due, and a checkpoint costs little more, as during a load in key order.
-    WriteBack,
-}
-
-impl CheckpointReason {
-    /// All reasons, in the order of their discriminants.
-    pub const ALL: [Self; 8] = [
-        Self::DirtyPages,
-        Self::WalGrowth,
-        Self::WalFull,
-        Self::Entries,
-        Self::DiskFull,
-        Self::Defragmentation,
-        Self::Compaction,
-        Self::WriteBack,
-    ];
-
-    /// The value of the `reason` label in metrics.
-    #[must_use]
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::DirtyPages => "dirty_pages",
-            Self::WalGrowth => "wal_growth",
-            Self::WalFull => "wal_full",
-            Self::Entries => "entries",
-            Self::DiskFull => "disk_full",
-            Self::Defragmentation => "defragmentation",
-            Self::Compaction => "compaction",
-            Self::WriteBack => "write_back",
-        }
-    }
-}
 
 /// The node's state, as far as the policy depends on it. WAL and page counters run from the start of the last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]

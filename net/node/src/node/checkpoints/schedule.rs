@@ -1,6 +1,7 @@
 //! Connects the node to the checkpoint [`policy`]: collects the inputs, and tracks whether a checkpoint is blocked or late.
 
-use super::policy::{self, CheckpointReason, Inputs};
+use super::policy::{self, Inputs};
+use crate::CheckpointReason;
 use crate::node::{Node, Turn};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::disk::{BLOCK_BYTES, Disk};
