@@ -48,6 +48,8 @@ pub(super) struct WritePace {
     moved_ms: u64,
     /// The counters of `deadlines` when the last write-out started.
     begun_at: [u64; 3],
+    /// The WAL's record bytes at that time.
+    wal_bytes_at_start: u64,
 }
 
 /// How much a turn may write to the page file.
@@ -130,16 +132,31 @@ impl<D: Disk> Node<D> {
         }
     }
 
+    /// Bytes of records that the WAL has written, without block padding.
+    fn wal_record_bytes(&self) -> u64 {
+        let statistics = self.wal.statistics();
+        (statistics.blocks * BLOCK_BYTES as u64).saturating_sub(statistics.padding_bytes)
+    }
+
+    /// Bytes of settled pages that clients have dirtied since the running job started. Defragmentation and compaction dirty such
+    /// pages too, but clients must not wait because of them, so the figure is capped by what the WAL has received.
+    fn write_back_backlog(&self) -> u64 {
+        let received = self
+            .wal_record_bytes()
+            .saturating_sub(self.pace.wal_bytes_at_start);
+        self.store.settled_bytes().min(received)
+    }
+
     /// Whether clients dirty pages faster than the running job writes them, so that two more write-backs are due already.
     fn has_write_back_backlog(&self) -> bool {
-        self.store.settled_bytes() / 2 >= self.options.checkpoints.settled_bytes
+        self.write_back_backlog() / 2 >= self.options.checkpoints.settled_bytes
     }
 
     /// Whether applying waits for the running job. With a backlog, clients may add one byte to it for every two that the job writes.
     /// Otherwise large values would fill memory up to the dirty-page limit, and the WAL would grow by as much.
     pub(super) fn awaits_write_back(&self) -> bool {
         self.checkpoints.progress().is_some_and(|(written, _)| {
-            let backlog = self.store.settled_bytes().saturating_sub(written / 2);
+            let backlog = self.write_back_backlog().saturating_sub(written / 2);
             // On a full disk the job may never finish, and deletes have to go on.
             backlog / 2 >= self.options.checkpoints.settled_bytes
                 && !self.checkpoints.is_out_of_space()
@@ -167,6 +184,7 @@ impl<D: Disk> Node<D> {
 
     /// Records the start of a write-out.
     pub(super) fn begin_pace(&mut self) {
+        self.pace.wal_bytes_at_start = self.wal_record_bytes();
         self.pace.begun_at = self.deadlines().map(|(amount, _)| amount);
     }
 
