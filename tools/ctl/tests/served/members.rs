@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 /// Reads lines until one contains `text`.
 fn line(lines: &mut std::io::Lines<BufReader<ChildStdout>>, text: &str) -> String {
     let found = lines.map(Result::unwrap).find(|line| line.contains(text));
-    found.unwrap_or_else(|| panic!("nobody says {text}"))
+    found.unwrap_or_else(|| panic!("no line contains {text}"))
 }
 
 fn check_replacement(program: &Program) {
@@ -36,7 +36,7 @@ fn check_replacement(program: &Program) {
         cluster,
         &["--initial-cluster-state=existing"],
     );
-    line(&mut lines, "votes");
+    line(&mut lines, "was promoted");
     line(&mut lines, "replacement complete");
     assert!(again.wait().unwrap().success());
     new.wait();
