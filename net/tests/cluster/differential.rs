@@ -42,7 +42,7 @@ impl ThreeMembers {
         // `Cluster::lead` starts a tokio runtime, and this thread may already be inside one.
         thread::scope(|scope| {
             let led = scope.spawn(|| self.cluster.lead(0));
-            led.join().expect("it leads");
+            led.join().expect("a leader transfer");
         });
     }
 }

@@ -8,7 +8,7 @@ use reeve_testing::{run, scheduler};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const HEARTBEAT: Duration = Duration::from_millis(100);
-/// Without a leader, a member starts an election after one to two times this timeout.
+/// A member without a leader starts an election after a random delay between this timeout and twice this timeout.
 const ELECTION: Duration = Duration::from_millis(1500);
 
 /// The member's current Raft term.
@@ -19,7 +19,7 @@ fn term(cluster: &Cluster, member: usize) -> u64 {
         if let [Some(status)] = &run(statuses(&[endpoint]))[..] {
             return status.raft_term;
         }
-        assert!(Instant::now() < end, "it does not answer");
+        assert!(Instant::now() < end, "the member does not respond");
     }
 }
 
@@ -38,14 +38,14 @@ fn elections_follow_the_election_flags() {
     });
     cluster.leader();
     let waited = begin.elapsed();
-    assert!(waited >= ELECTION - HEARTBEAT, "a leader after {waited:?}");
+    assert!(waited >= ELECTION - HEARTBEAT, "elected early: {waited:?}");
 
-    // When isolated, a member without pre-vote increments its term at every election. One with pre-vote does not.
+    // An isolated member without pre-vote increments its term at every election. With pre-vote, its term stays the same.
     cluster.kill(1);
     let before = term(&cluster, 0);
     let end = Instant::now() + WAIT_TIMEOUT;
     while term(&cluster, 0) == before {
-        assert!(Instant::now() < end, "it does not stand for election");
+        assert!(Instant::now() < end, "the term did not increase");
         sleep(HEARTBEAT);
     }
     cluster.start_again(1);

@@ -130,7 +130,7 @@ async fn lose_leader(client: &mut Client) {
     panic!("timed out: the member still knows a leader");
 }
 
-/// Sends requests without `hasleader`, limited to those that need no leader.
+/// Sends the requests that need no leader, without the `hasleader` metadata.
 async fn without_require_leader(client: &mut Client) -> Vec<String> {
     let serializable = RangeRequest {
         key: Bytes::from_static(b"key"),
@@ -186,7 +186,8 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
             response.await.expect("there is a leader");
         }
         cluster.kill(1);
-        // etcd's alerts interpret heartbeat send failures as a slow leader disk, so a member that is down must not count as one.
+        // etcd's alerts interpret heartbeat send failures as a slow leader disk, so heartbeats to a member that is down must not
+        // count as failures.
         sleep(Duration::from_secs(1)).await;
         let metrics = fetch(&cluster.members[0].endpoint(), "/metrics");
         let failed = "\netcd_server_heartbeat_send_failures_total 0\n";

@@ -57,7 +57,8 @@ impl Renewer {
                 }
                 for id in ids {
                     let message = responses.message().await.expect("a response");
-                    let response = pb::LeaseKeepAliveResponse::decode(message.expect("no end"));
+                    let response =
+                        pb::LeaseKeepAliveResponse::decode(message.expect("an open stream"));
                     let response = response.expect("a valid response");
                     assert_eq!((response.id, response.ttl), (id, ttl));
                 }
@@ -143,7 +144,7 @@ impl Proxy {
         command.args(["grpc-proxy", "start", "--endpoints", member]);
         command.args(["--listen-addr", &endpoint]);
         let mut proxy = Proxy(command.stderr(Stdio::piped()).spawn().expect("a proxy"));
-        let log = Log::read(proxy.0.stderr.take().expect("its log"));
+        let log = Log::read(proxy.0.stderr.take().expect("piped stderr"));
         let is_ready = |line: &String| line.contains("started gRPC proxy");
         assert!(log.wait(TIMEOUT, |lines| lines.iter().any(is_ready)));
         (proxy, endpoint)
@@ -198,7 +199,7 @@ fn one_stream_keeps_many_leases_alive_at_a_follower() {
     leases_survive(Route::Follower, 30, 1000);
 }
 
-/// More leases than a stream may have in flight.
+/// Uses more leases than the limit on in-flight renewals per stream.
 #[test]
 fn one_stream_keeps_many_leases_alive_with_low_latency() {
     leases_survive(Route::Follower, 1, 5000);
@@ -214,7 +215,8 @@ fn one_stream_keeps_many_leases_alive_through_the_gateway() {
     leases_survive(Route::GatewayAtFollower, 30, 1000);
 }
 
-/// Prints how long after the last deadline the last key was deleted, and the slowest put in the meantime.
+/// Prints the delay between the expiry of the last lease and the deletion of the last key, and the latency of the slowest
+/// concurrent put.
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn lease_expiry_benchmark() {

@@ -28,7 +28,7 @@ pub fn forms_clusters(test: &str) -> bool {
             .argument("--initial-advertise-peer-urls=http://127.0.0.1:1")
             .argument("--initial-cluster=default=http://127.0.0.1:1,other=http://127.0.0.1:2")
             .spawn();
-        // The server logs this line once it has accepted its flags. Otherwise it exits without it.
+        // The server logs this line once it has accepted its flags. If it rejects them, it exits without logging the line.
         let begins = |line: &String| line.contains("starting an etcd server");
         let begins = |lines: &[String]| lines.iter().any(begins);
         let goes_on = server.stderr.wait(Duration::from_secs(20), begins);
@@ -269,7 +269,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a member the leader.
+    /// Transfers leadership to this member.
     pub fn lead(&mut self, member: usize) {
         let end = Instant::now() + LEADER_TIMEOUT;
         loop {
@@ -279,7 +279,7 @@ impl Cluster {
             }
             assert!(
                 Instant::now() < end,
-                "the leader does not move:\n{}",
+                "leadership was not transferred:\n{}",
                 self.printed()
             );
             run(move_leader(&self.endpoints(), leader, member));
@@ -293,7 +293,7 @@ impl Cluster {
     }
 }
 
-/// The launch of a member that has been added to the cluster and is about to join.
+/// The launch settings of a member that has been added to the cluster and is about to join.
 pub fn new_member(cluster: &Cluster, name: &str, client_port: u16, peer_port: u16) -> Launch {
     let present = cluster.members.iter();
     let present = present.map(|server| format!("{}={}", server.name(), url(server.peer_port())));
@@ -347,7 +347,7 @@ async fn status(endpoint: &str) -> Option<StatusResponse> {
         .ok()
 }
 
-/// The member that a majority, including itself, reports as the leader of one term.
+/// The member that a majority, including that member, reports as the leader of the same term.
 fn agreed_leader(statuses: &[Option<StatusResponse>]) -> Option<usize> {
     let position = |leader: u64| {
         statuses.iter().position(|status| {

@@ -101,7 +101,8 @@ fn a_member_that_was_away_while_all_others_were_replaced() {
     back.assert_votes();
 }
 
-/// The others also write more than their Raft logs retain, so the member needs a snapshot from peers that it does not know.
+/// The other members also write more than their Raft logs retain, so the returning member needs a snapshot from peers that it does
+/// not know.
 #[test]
 fn a_member_far_behind_while_all_others_were_replaced() {
     let _permit = scheduler::shared();
@@ -131,7 +132,7 @@ fn a_member_far_behind_while_all_others_were_replaced() {
     back.assert_votes();
 }
 
-/// A member that has rejoined a cluster of replacements.
+/// A member that has rejoined its cluster after all other members were replaced.
 struct Rejoined {
     /// The original cluster. Only its third member is still running.
     cluster: Cluster,

@@ -22,7 +22,7 @@ struct Mounted(TempDir);
 impl Mounted {
     /// Mounts a file system. Prints a skip notice and returns `None` if that is not permitted.
     fn mount(test: &str, arguments: &[&str]) -> Option<Mounted> {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let output = Command::new("mount")
             .args(arguments)
             .arg(folder.path())
@@ -89,7 +89,7 @@ fn serves_in(folder: &Path) {
     server.terminate();
 }
 
-/// Such as NFS before 4.2, 9p and some FUSE file systems.
+/// Examples are NFS before 4.2, 9p and some FUSE file systems.
 #[test]
 fn a_file_system_without_fallocate() {
     let test = "a_file_system_without_fallocate";
@@ -122,7 +122,8 @@ fn xfs() {
     }
 }
 
-/// With copy-on-write, every write would need new space, so a full disk would reject even writes that free space.
+/// The server must disable copy-on-write. Otherwise every write would need new space, and a full disk would reject even the writes
+/// that free space.
 #[test]
 fn btrfs_overwrites_in_place() {
     let test = "btrfs_overwrites_in_place";
@@ -150,15 +151,15 @@ fn btrfs_overwrites_in_place() {
     }
 }
 
-/// As with data that is baked into a container image.
+/// This is the case when the data directory is part of a container image.
 #[test]
 fn data_in_the_lower_layer_of_an_overlay() {
     let test = "data_in_the_lower_layer_of_an_overlay";
     let _permit = scheduler::shared();
-    let layers = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let layers = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let layer = |name: &str| {
         let path = layers.path().join(name);
-        fs::create_dir(&path).expect("a folder");
+        fs::create_dir(&path).expect("a directory");
         path
     };
     let [lower, upper, work] = ["lower", "upper", "work"].map(layer);
@@ -193,7 +194,7 @@ fn two_servers_cannot_share_a_wal() {
     if !only_for_reeve("two_servers_cannot_share_a_wal") {
         return;
     }
-    let log = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let log = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let flag = format!("--wal-dir={}", log.path().display());
     let server = Launch::under_test().argument(&flag).start();
     run(write(&server, 0));
@@ -235,7 +236,7 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
     let begun = Instant::now();
     let at_first = lock.try_lock();
     if server.launch().has_disk_threads() {
-        // A thread performed the write, and a process exits only after all its threads have.
+        // Without io_uring, a thread performs the write, and the process exits only after all its threads have exited.
         assert!(at_first.is_ok(), "{at_first:?}");
     } else {
         assert!(

@@ -1,5 +1,5 @@
-//! Creates watches one at a time during writes, each as the server's only watch. No event may be lost between a watch's creation
-//! revision and its first event.
+//! Creates watches one at a time during writes, so that each is the server's only watch. No event may be lost between a watch's
+//! creation revision and its first event.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -18,7 +18,7 @@ const WRITERS: u64 = 8;
 const EVENTS: i64 = 5;
 
 #[test]
-fn a_watch_that_begins_between_writes_misses_none() {
+fn a_watch_created_during_writes_misses_no_event() {
     let _permit = scheduler::shared();
     let rounds = rounds("REEVE_FIRST_WATCHES", 60, 300);
     let server = Launch::under_test().start();
@@ -66,7 +66,7 @@ async fn watch_for_a_while(mut client: Client) {
         let created = response.header.expect("a header").revision;
         let expected = expected.get_or_insert(created + 1);
         for event in response.events {
-            let revision = event.kv.expect("a pair").mod_revision;
+            let revision = event.kv.expect("a key-value").mod_revision;
             assert_eq!(revision, *expected, "an event is missing");
             *expected += 1;
             seen += 1;

@@ -48,7 +48,7 @@ fn flushes_for_each_put(launch: Launch) -> Server {
     let flushed = after - before;
     assert!(
         flushed >= PUTS,
-        "{PUTS} puts were answered after {flushed} flushes"
+        "{PUTS} puts caused only {flushed} device flushes"
     );
     server
 }

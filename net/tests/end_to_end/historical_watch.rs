@@ -34,10 +34,10 @@ fn a_watch_catches_up_on_a_store_larger_than_memory() {
             client.put(key.as_bytes(), &value).await.expect("a put");
         }
         client.put(b"small", b"last").await.expect("a put");
-        let small = past(client.clone(), b"small", b"smalm", false, 2).await;
+        let small = first_events(client.clone(), b"small", b"smalm", false, 2).await;
         assert_eq!(small.len(), 2);
         assert_eq!(small[1].1, 4);
-        let large = past(client.clone(), b"large", b"largf", false, LARGE_VALUES).await;
+        let large = first_events(client.clone(), b"large", b"largf", false, LARGE_VALUES).await;
         for (number, (key, length, _)) in large.iter().enumerate() {
             assert_eq!(key, format!("large {number:04}").as_bytes());
             assert_eq!(*length, VALUE);
@@ -50,7 +50,7 @@ fn a_watch_catches_up_on_a_store_larger_than_memory() {
                 .await
                 .expect("a put");
         }
-        let again = past(client, b"large", b"largf", true, LARGE_VALUES + 3).await;
+        let again = first_events(client, b"large", b"largf", true, LARGE_VALUES + 3).await;
         let previous: Vec<usize> = again.iter().map(|event| event.2).collect();
         assert_eq!(previous[..LARGE_VALUES], vec![0; LARGE_VALUES]);
         assert_eq!(previous[LARGE_VALUES..], [VALUE; 3]);
@@ -58,7 +58,7 @@ fn a_watch_catches_up_on_a_store_larger_than_memory() {
 }
 
 /// The key, value length and previous value length of the first events in the history.
-async fn past(
+async fn first_events(
     mut client: Client,
     key: &'static [u8],
     range_end: &'static [u8],
@@ -85,11 +85,11 @@ async fn past(
     let mut events = Vec::new();
     while events.len() < wanted {
         let message = tokio::time::timeout(MESSAGE_TIMEOUT, responses.message()).await;
-        let message = message.unwrap_or_else(|_| panic!("{} events, and no more", events.len()));
+        let message = message.unwrap_or_else(|_| panic!("stalled after {} events", events.len()));
         let message = message.expect("the watch stays open").expect("a message");
         let response: WatchResponse = decode("Watch", message);
         for event in response.events {
-            let pair = event.kv.expect("a pair");
+            let pair = event.kv.expect("a key-value");
             let previous = event.prev_kv.map_or(0, |pair| pair.value.len());
             events.push((pair.key, pair.value.len(), previous));
         }

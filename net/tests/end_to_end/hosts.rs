@@ -46,7 +46,7 @@ fn a_volume_of_100_mb_is_enough() {
     let mut server = Launch::under_test()
         .data_dir(disk.path().join("data"))
         .start();
-    // More than the volume holds passes through the WAL, while about 10 MB stay in the store.
+    // The total written to the WAL exceeds the volume's size, while the store stays at about 10 MB.
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client
@@ -79,7 +79,7 @@ fn a_limited_address_space_is_enough() {
         return;
     }
     for gibibytes in [512, 8] {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let script = format!("ulimit -v {} && exec \"$SERVER\" \"$@\"", gibibytes << 20);
         let wrapper = folder.path().join("limited");
         std::fs::write(&wrapper, format!("#!/bin/sh\n{script}\n")).expect("a script");
@@ -111,7 +111,7 @@ fn unsafe_no_fsync_warns_and_survives_a_kill() {
 #[test]
 fn the_exit_code_does_not_depend_on_the_message() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = folder.path().join("reeve rebuild");
     std::fs::write(&file, "not a directory").expect("a file");
     let refusal = Launch::under_test().data_dir(file).refused();

@@ -26,7 +26,7 @@ fn programs(test: &str) -> Vec<PathBuf> {
 /// Asserts that all servers gave the same response, and returns it.
 fn assert_same<T: PartialEq + std::fmt::Debug>(what: &str, responses: Vec<T>) -> T {
     let mut responses = responses.into_iter().rev();
-    let own = responses.next().expect("an answer");
+    let own = responses.next().expect("a response");
     if let Some(etcd) = responses.next() {
         assert_eq!(own, etcd, "{what}: under test, and etcd");
     }
@@ -48,7 +48,7 @@ fn fetch(port: u16, method: &str, path: &str) -> HttpResponse {
 }
 
 /// Sends a request, and masks the parts of the response that vary over time or between builds.
-fn seen(port: u16, method: &str, path: &str) -> (u16, Vec<String>, String) {
+fn masked_response(port: u16, method: &str, path: &str) -> (u16, Vec<String>, String) {
     let response = fetch(port, method, path);
     let mut headers: Vec<String> = response
         .headers
@@ -81,7 +81,7 @@ const OBSERVED: [(&str, &str, u16); 13] = [
 ];
 
 #[test]
-fn metrics_have_a_port_of_their_own() {
+fn metrics_can_be_served_on_a_separate_port() {
     let _permit = scheduler::shared();
     let start = |program| {
         let port = ports::free();
@@ -93,7 +93,9 @@ fn metrics_have_a_port_of_their_own() {
         .map(start)
         .collect();
     for (method, path, status) in OBSERVED {
-        let responses = servers.iter().map(|(_, port)| seen(*port, method, path));
+        let responses = servers
+            .iter()
+            .map(|(_, port)| masked_response(*port, method, path));
         let own = assert_same(&format!("{method} {path}"), responses.collect());
         assert_eq!(own.0, status, "{method} {path}: {own:?}");
     }
@@ -104,7 +106,7 @@ fn metrics_have_a_port_of_their_own() {
         // The client port serves these paths too.
         assert_eq!(fetch(server.client_port(), "GET", "/metrics").status, 200);
         server.terminate();
-        assert!(TcpStream::connect(endpoint(*port)).is_err(), "it is closed");
+        assert!(TcpStream::connect(endpoint(*port)).is_err(), "still open");
     }
 }
 
@@ -147,14 +149,14 @@ fn fetch_over_tls(port: u16, authority: &Path, path: &str) -> Result<String, Str
     let certificate = rustls::pki_types::CertificateDer::from_pem_file(authority);
     roots
         .add(certificate.expect("a certificate"))
-        .expect("an authority");
+        .expect("a CA");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_root_certificates(roots)
         .with_no_client_auth();
-    // As Prometheus and curl do.
+    // Offer HTTP/1.1 through ALPN, as Prometheus and curl do.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let name = ServerName::try_from("127.0.0.1").expect("a name");
     let connection = ClientConnection::new(Arc::new(config), name).expect("a connection");
@@ -173,7 +175,7 @@ fn fetch_over_tls(port: u16, authority: &Path, path: &str) -> Result<String, Str
 #[test]
 fn ports_for_metrics_and_http_speak_tls() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let authority = Authority::new("ours");
     let believed = authority.write(folder.path());
     let files = authority.certify(folder.path(), "server", Subject::LOCAL);
@@ -205,7 +207,7 @@ fn ports_for_metrics_and_http_speak_tls() {
 
 /// Whether the port serves HTTP/1.
 fn speaks_http(port: u16) -> bool {
-    let mut socket = TcpStream::connect(endpoint(port)).expect("it listens");
+    let mut socket = TcpStream::connect(endpoint(port)).expect("a listening port");
     let max_wait = Some(Duration::from_secs(10));
     socket.set_read_timeout(max_wait).expect("a timeout");
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";

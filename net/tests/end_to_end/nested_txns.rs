@@ -33,7 +33,7 @@ fn containing(operation: Request) -> TxnRequest {
 }
 
 /// Reports whether the put was applied, or the error. The response is nested too deeply for this client to decode.
-async fn tried(client: &mut Client, levels: usize) -> String {
+async fn nested_put_result(client: &mut Client, levels: usize) -> String {
     let request = Bytes::from(nested(levels).encode_to_vec());
     if let Err(status) = client.call_raw(kv_methods::TXN, request).await {
         return format!("{:?} {}", status.code(), status.message());
@@ -53,7 +53,7 @@ fn the_nesting_limit_matches_etcd() {
             let mut client = Client::connect(&server.endpoint()).await;
             let mut responses = Vec::new();
             for levels in LEVELS {
-                responses.push(tried(&mut client, levels).await);
+                responses.push(nested_put_result(&mut client, levels).await);
             }
             responses
         })

@@ -1,4 +1,4 @@
-//! Lists in pages at a pinned revision, as the Kubernetes API server makes them.
+//! Paginated ranges at a fixed revision, as the Kubernetes API server sends them.
 
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{
@@ -11,9 +11,9 @@ use reeve_testing::{run, scheduler};
 
 const KEYS: i64 = 95;
 
-/// Small values are served in one slice, large ones in pieces.
+/// Covers both small values, whose page the server reads in one step, and large values, whose page it reads in several.
 #[test]
-fn every_page_counts_the_keys_that_were_left_at_the_pinned_revision() {
+fn each_page_counts_the_remaining_keys_at_the_pinned_revision() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {

@@ -19,9 +19,11 @@ pub fn fetch(endpoint: &str, method: &str, path: &str, body: &str) -> (String, V
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
-    socket.write_all(request.as_bytes()).expect("it is sent");
+    socket
+        .write_all(request.as_bytes())
+        .expect("a socket write");
     let mut response = Vec::new();
-    socket.read_to_end(&mut response).expect("an answer");
+    socket.read_to_end(&mut response).expect("a response");
     let end = response.windows(4).position(|four| four == b"\r\n\r\n");
     let body = response.split_off(end.expect("a header") + 4);
     let head = String::from_utf8_lossy(&response);
@@ -40,7 +42,7 @@ fn a_cpu_profile_names_the_servers_functions() {
     // A client that disconnects early must not block the next profile.
     let mut impatient = TcpStream::connect(&endpoint).expect("the server listens");
     let request = b"GET /debug/pprof/profile?seconds=600 HTTP/1.1\r\nHost: a\r\n\r\n";
-    impatient.write_all(request).expect("it is sent");
+    impatient.write_all(request).expect("a socket write");
     std::thread::sleep(Duration::from_millis(300));
     drop(impatient);
     let is_free = |_| {
@@ -48,7 +50,10 @@ fn a_cpu_profile_names_the_servers_functions() {
         let (status, _) = fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
         status == "HTTP/1.1 200 OK"
     };
-    assert!((0..60).any(is_free), "the profile of 600 seconds goes on");
+    assert!(
+        (0..60).any(is_free),
+        "the abandoned profile is still running"
+    );
     let is_done = AtomicBool::new(false);
     let (profile, other) = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -72,7 +77,7 @@ fn a_cpu_profile_names_the_servers_functions() {
     read.expect("a compressed profile");
     let text = String::from_utf8_lossy(&text);
     for name in ["nanoseconds", "net/node/src", "async_task"] {
-        assert!(text.contains(name), "{name} is not among the names");
+        assert!(text.contains(name), "the profile does not name {name}");
     }
     assert_eq!(other.0, "HTTP/1.1 409 Conflict");
     assert!(server.is_running());

@@ -38,7 +38,7 @@ fn the_binary_has_both_proxies() {
             .stderr(Stdio::piped())
             .spawn()
             .expect("a proxy");
-        let log = Log::read(proxy.stderr.take().expect("its log"));
+        let log = Log::read(proxy.stderr.take().expect("piped stderr"));
         let is_ready = log.wait(Duration::from_secs(60), |lines| {
             lines.iter().any(|line| line.contains(ready))
         });
@@ -50,6 +50,6 @@ fn the_binary_has_both_proxies() {
     assert_eq!(health.body, r#"{"health":"true","reason":""}"#);
     for mut proxy in proxies.into_iter().rev() {
         process::signal(proxy.0.id(), Signal::TERM);
-        assert!(proxy.0.wait().expect("its end").success());
+        assert!(proxy.0.wait().expect("an exit status").success());
     }
 }

@@ -27,7 +27,7 @@ fn health(endpoint: &str) -> String {
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("a request");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("an answer");
+    stream.read_to_string(&mut response).expect("a response");
     response
 }
 
@@ -114,10 +114,10 @@ fn an_exceeded_quota_is_reported_and_clears_after_compaction() {
             client
                 .put(b"after", b"1")
                 .await
-                .expect("there is room again");
+                .expect("there is free space");
             assert!(status(&mut client).await.errors.is_empty());
             assert!(health(&server.endpoint()).starts_with("HTTP/1.1 200"));
-            // Disarming the alarm now still returns it.
+            // The alarm has already cleared, but `alarm disarm` still returns it in its response.
             assert_eq!(disarm(&mut client, listed[0]).await, listed);
             assert!(alarms(&mut client).await.is_empty());
         }
@@ -156,12 +156,12 @@ fn a_quota_of_a_few_pages_fits_a_few_keys() {
         };
         let text = "etcdserver: mvcc: database space exceeded";
         assert_eq!(refused.message(), text);
-        // The alarm can be disarmed while the store is still full. It returns with the next rejected write.
+        // The alarm can be disarmed while the store is still full. The next rejected write raises it again.
         let alarm = alarms(&mut client).await;
         assert_eq!(alarm.len(), 1);
         assert_eq!(disarm(&mut client, alarm[0]).await, alarm);
         assert_eq!(alarms(&mut client).await, []);
-        let refused = client.put(b"second", b"1").await.expect_err("no room");
+        let refused = client.put(b"second", b"1").await.expect_err("over quota");
         assert_eq!(refused.message(), text);
         assert_eq!(alarms(&mut client).await, alarm);
         if only_for_reeve("room after a compaction") {
@@ -225,7 +225,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let defragment = async {
             let request = DefragmentRequest::default();
             let response = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-            let response: DefragmentResponse = response.expect("it is done");
+            let response: DefragmentResponse = response.expect("a defragmentation");
             assert_eq!(response.header, None, "as etcd");
         };
         let writes = async {
@@ -273,13 +273,13 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let mut client = Client::connect(&server.endpoint()).await;
         let end = Instant::now() + WAIT_TIMEOUT;
         while status(&mut client).await.db_size > full / 2 {
-            assert!(Instant::now() < end, "the file keeps its {full} bytes");
+            assert!(Instant::now() < end, "the file still has {full} bytes");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
 }
 
-/// The transaction with which Kubernetes' API server announces a compaction.
+/// The transaction with which the Kubernetes API server announces a compaction is exempt from the quota.
 #[test]
 fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
     use reeve_api::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};

@@ -21,7 +21,7 @@ async fn messages(client: &mut Client, limit: i64) -> Vec<RangeResponse> {
     let mut all = Vec::new();
     while let Some(response) = responses.message().await.expect("the stream stays open") {
         let response: RangeStreamResponse = decode(path, response);
-        all.push(response.range_response.expect("a piece"));
+        all.push(response.range_response.expect("a chunk"));
     }
     all
 }

@@ -14,14 +14,14 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
     if !only_for_reeve("systemd_is_notified") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("notify");
     let manager = UnixDatagram::bind(&path).expect("a socket");
     let timeout = Some(Duration::from_secs(60));
     manager.set_read_timeout(timeout).expect("a timeout");
     let heard = || {
         let mut state = [0; 256];
-        let length = manager.recv(&mut state).expect("the server tells");
+        let length = manager.recv(&mut state).expect("a notification");
         String::from_utf8_lossy(&state[..length]).into_owned()
     };
     let path = path.to_str().expect("a path");

@@ -26,7 +26,7 @@ fn etcdctl(oracle: &Oracle, server: &Server) -> Etcdctl {
     }
 }
 
-fn ran(etcdctl: &Etcdctl, command: &str) -> String {
+fn run_etcdctl(etcdctl: &Etcdctl, command: &str) -> String {
     let arguments: Vec<String> = command.split(' ').map(str::to_owned).collect();
     let CommandOutput {
         stdout,
@@ -90,19 +90,19 @@ fn populate(etcdctl: &Etcdctl) {
         "user add certified --no-password",
         "user grant-role app reader",
     ] {
-        ran(etcdctl, command);
+        run_etcdctl(etcdctl, command);
     }
-    let granted = ran(etcdctl, "lease grant 5000");
+    let granted = run_etcdctl(etcdctl, "lease grant 5000");
     let lease = granted.split(' ').nth(1).expect("an id").to_owned();
-    ran(etcdctl, &format!("put --lease={lease} leased 1"));
-    ran(etcdctl, "auth enable");
+    run_etcdctl(etcdctl, &format!("put --lease={lease} leased 1"));
+    run_etcdctl(etcdctl, "auth enable");
 }
 
 /// The server's data, without member-specific fields.
 fn contents(etcdctl: &Etcdctl) -> Vec<String> {
     let mut found = Vec::new();
     let json = |command: &str| -> Value {
-        let response = ran(etcdctl, &format!("--user=root:root -w json {command}"));
+        let response = run_etcdctl(etcdctl, &format!("--user=root:root -w json {command}"));
         serde_json::from_str(&response).expect("JSON")
     };
     let pairs = json("get a --from-key");
@@ -125,9 +125,9 @@ fn contents(etcdctl: &Etcdctl) -> Vec<String> {
         "role list",
         "auth status",
     ] {
-        found.push(ran(etcdctl, &format!("--user=root:root {command}")));
+        found.push(run_etcdctl(etcdctl, &format!("--user=root:root {command}")));
     }
-    found.push(ran(etcdctl, "--user=app:app get a"));
+    found.push(run_etcdctl(etcdctl, "--user=app:app get a"));
     found
 }
 
@@ -167,7 +167,7 @@ fn restored(oracle: &Oracle, snapshot: &Path) -> Server {
 
 fn saved(etcdctl: &Etcdctl, directory: &Path) -> PathBuf {
     let path = directory.join("snapshot.db");
-    let printed = ran(
+    let printed = run_etcdctl(
         etcdctl,
         &format!("--user=root:root snapshot save {}", path.display()),
     );
@@ -176,10 +176,10 @@ fn saved(etcdctl: &Etcdctl, directory: &Path) -> PathBuf {
 }
 
 /// The number of records in each bucket.
-fn counted(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
+fn records_per_bucket(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
     let database = Database::open(std::fs::read(path)?)?;
     let mut buckets = database.buckets();
-    let mut counted = Vec::new();
+    let mut records_per_bucket = Vec::new();
     while let Some(record) = buckets.next()? {
         let name = String::from_utf8_lossy(record.key).into_owned();
         let mut records = database.records(record.bucket().expect("a bucket"));
@@ -187,9 +187,9 @@ fn counted(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
         while records.next()?.is_some() {
             count += 1;
         }
-        counted.push((name, count));
+        records_per_bucket.push((name, count));
     }
-    Ok(counted)
+    Ok(records_per_bucket)
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn etcd_restores_a_reeve_snapshot() {
     let Some(oracle) = Oracle::find("snapshots") else {
         return;
     };
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let server = Launch::under_test().argument("--bcrypt-cost=4").start();
     run(fill(&server));
     let own = etcdctl(&oracle, &server);
@@ -218,13 +218,16 @@ fn etcd_restores_a_reeve_snapshot() {
     for (expected, found) in expected.iter().zip(&found) {
         assert_eq!(expected, found);
     }
-    // Our reader also accepts the file of a running etcd.
-    let written = counted(&theirs.data_dir().join("member/snap/db")).expect("etcd's file");
-    let key = |counted: &[(String, usize)]| {
-        let found = counted.iter().find(|(name, _)| name == schema::KEY);
+    // Reeve's bbolt reader also accepts the database file of a running etcd.
+    let written =
+        records_per_bucket(&theirs.data_dir().join("member/snap/db")).expect("etcd's file");
+    let key = |records_per_bucket: &[(String, usize)]| {
+        let found = records_per_bucket
+            .iter()
+            .find(|(name, _)| name == schema::KEY);
         found.map(|(_, count)| *count)
     };
-    let ours = counted(&snapshot).expect("our file");
+    let ours = records_per_bucket(&snapshot).expect("our file");
     assert_eq!(key(&written), key(&ours));
     assert_eq!(ours.len(), 10, "{ours:?}");
     theirs.assert_log_is_clean();
@@ -271,7 +274,7 @@ fn a_snapshot_is_consistent_under_concurrent_writes() {
         let mut bytes = Vec::new();
         while let Some(message) = slow.message().await.expect("the stream stays open") {
             let piece =
-                reeve_api::etcdserverpb::SnapshotResponse::decode(message).expect("a piece");
+                reeve_api::etcdserverpb::SnapshotResponse::decode(message).expect("a chunk");
             if bytes.len() < 1 << 20 {
                 client.put(b"later", b"1").await.expect("a write");
                 tokio::time::sleep(Duration::from_millis(1)).await;

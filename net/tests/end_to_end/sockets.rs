@@ -78,7 +78,7 @@ fn idle_connections_are_probed() {
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.put(b"key", b"value").await.expect("a put");
-        // The timer is a retransmission timer until the last data has been acknowledged.
+        // Retry, because the socket shows a retransmission timer until its last data has been acknowledged.
         for _ in 0..100 {
             if let Some(seconds) = keepalive_timer(&server.endpoint()) {
                 assert!(seconds <= 30.0, "probed after {seconds} s");
@@ -86,13 +86,13 @@ fn idle_connections_are_probed() {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        panic!("no timer keeps the connection alive");
+        panic!("the connection has no keepalive timer");
     });
 }
 
 /// The time until the next keepalive probe on the server's side of a connection to this endpoint (proc(5), `/proc/net/tcp`).
 fn keepalive_timer(endpoint: &str) -> Option<f64> {
-    /// The timer type that is neither retransmission nor TIME_WAIT.
+    /// The value of the timer type column for the keepalive timer.
     const KEEPALIVE: &str = "02";
     const ESTABLISHED: &str = "01";
     const TICKS_PER_SECOND: f64 = 100.0;

@@ -77,7 +77,7 @@ fn services(server: &Server) -> Services {
 }
 
 /// Whether a port serves a path.
-fn has(port: u16, method: &str, path: &str) -> bool {
+fn serves_path(port: u16, method: &str, path: &str) -> bool {
     let path = match path {
         "/v3/..." => "/v3/kv/range".to_owned(),
         path => path.replace("...", "1"),
@@ -106,7 +106,7 @@ fn metrics(server: &Server) -> Metrics {
 }
 
 /// Collapses the metrics of the Go runtime and its Prometheus library into their prefixes.
-fn in_short(name: String) -> String {
+fn collapse_go_metrics(name: String) -> String {
     let families = ["go_", "promhttp_"];
     let family = families.iter().find(|family| name.starts_with(**family));
     match family {
@@ -124,13 +124,19 @@ fn api_section(server: &Server, metrics_port: u16) -> String {
     out += "\n| Path | Client port | Metrics port | Peer port |\n| --- | --- | --- | --- |\n";
     let all = [server.client_port(), metrics_port, server.peer_port()];
     for (method, path) in PATHS {
-        let marks = all.map(|port| if has(port, method, path) { "yes" } else { "" });
+        let marks = all.map(|port| {
+            if serves_path(port, method, path) {
+                "yes"
+            } else {
+                ""
+            }
+        });
         let _ = writeln!(out, "| {method} `{path}` | {} |", marks.join(" | "));
     }
     out + "\n"
 }
 
-/// Begins the line that lists the metrics which only etcd has.
+/// The start of the line that lists the metrics that only etcd exports.
 const ETCD_ONLY: &str = "etcd metrics that Reeve does not export: ";
 
 fn metrics_section(own: &Metrics, missing: &BTreeSet<String>) -> String {
@@ -180,7 +186,7 @@ impl Page {
         }
     }
 
-    /// Asserts that the page has this section, or writes it there.
+    /// Asserts that the page has this section. With `REEVE_WRITE_DOCS` set, writes the section to the page instead.
     fn expect_section(&self, section: &str) {
         if regenerates() {
             let text = format!("{}{BEGIN}{section}{END}{}", self.before, self.after);
@@ -216,7 +222,7 @@ fn the_reference_pages_match_the_server() {
             .start();
         let lacking = metrics(&etcd).into_keys();
         let lacking = lacking.filter(|name| !own.contains_key(name));
-        let lacking: BTreeSet<String> = lacking.map(in_short).collect();
+        let lacking: BTreeSet<String> = lacking.map(collapse_go_metrics).collect();
         if regenerates() {
             missing = lacking;
         } else {

@@ -16,7 +16,7 @@ use reeve_testing::{run, scheduler};
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
 /// A fake collector that records what one gRPC client sends, and responds to each request with an empty message.
-fn collect(listener: &TcpListener, taken: &Mutex<Vec<u8>>) -> std::io::Result<()> {
+fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::Result<()> {
     let (mut socket, _) = listener.accept()?;
     let begun = Instant::now();
     let mut connection = Connection::new(Config::default(), Duration::ZERO);
@@ -36,7 +36,10 @@ fn collect(listener: &TcpListener, taken: &Mutex<Vec<u8>>) -> std::io::Result<()
                 end_stream,
             } = event
             {
-                taken.lock().expect("a lock").extend(&input[piece.range()]);
+                received_bytes
+                    .lock()
+                    .expect("a lock")
+                    .extend(&input[piece.range()]);
                 if end_stream {
                     let sent = connection.respond_unary(stream, &[]);
                     assert_eq!(sent, Ok(true));
@@ -58,8 +61,8 @@ fn sampled_calls_reach_the_collector() {
     }
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
-    let taken = Arc::new(Mutex::new(Vec::new()));
-    let theirs = Arc::clone(&taken);
+    let received_bytes = Arc::new(Mutex::new(Vec::new()));
+    let theirs = Arc::clone(&received_bytes);
     let collector = std::thread::spawn(move || collect(&listener, &theirs));
     let mut server = Launch::under_test()
         .argument("--enable-distributed-tracing")
@@ -81,9 +84,9 @@ fn sampled_calls_reach_the_collector() {
     server.terminate();
     // The connection may be reset rather than closed.
     let _ = collector.join().expect("the collector");
-    let taken = taken.lock().expect("a lock");
+    let received_bytes = received_bytes.lock().expect("a lock");
     let count = |text: &[u8]| {
-        taken
+        received_bytes
             .windows(text.len())
             .filter(|window| *window == text)
             .count()

@@ -45,14 +45,14 @@ async fn put_together(client: &Client, bytes: usize) {
 /// The revisions of the events in a message.
 fn revisions(received: &WatchMessage) -> Vec<i64> {
     let events = received.response.events.iter();
-    let pairs = events.map(|event| event.kv.as_ref().expect("a pair"));
+    let pairs = events.map(|event| event.kv.as_ref().expect("a key-value"));
     let mut revisions: Vec<i64> = pairs.map(|pair| pair.mod_revision).collect();
     revisions.dedup();
     revisions
 }
 
 /// Reads messages up to revision `last`, and checks that none exceeds the client limit.
-async fn until(stream: &mut WatchStream, last: i64) -> Vec<WatchMessage> {
+async fn read_until(stream: &mut WatchStream, last: i64) -> Vec<WatchMessage> {
     let mut all = Vec::new();
     loop {
         let received = stream.next().await;
@@ -75,7 +75,7 @@ async fn until(stream: &mut WatchStream, last: i64) -> Vec<WatchMessage> {
 }
 
 #[test]
-fn a_live_message_holds_one_transaction() {
+fn a_synced_watcher_gets_one_transaction_per_message() {
     let _permit = scheduler::shared();
     let server = Launch::under_test().start();
     run(async {
@@ -83,7 +83,7 @@ fn a_live_message_holds_one_transaction() {
         let writer = Client::connect(&server.endpoint()).await;
         let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
         put_together(&writer, 100).await;
-        let received = until(&mut stream, PUTS as i64 + 1).await;
+        let received = read_until(&mut stream, PUTS as i64 + 1).await;
         for (place, received) in received.iter().enumerate() {
             let revision = place as i64 + 2;
             assert_eq!(revisions(received), [revision]);
@@ -102,7 +102,7 @@ fn concurrent_writes_do_not_exceed_the_client_message_limit() {
         let writer = Client::connect(&server.endpoint()).await;
         let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
         put_together(&writer, 20_000).await;
-        let received = until(&mut stream, PUTS as i64 + 1).await;
+        let received = read_until(&mut stream, PUTS as i64 + 1).await;
         let shown: Vec<i64> = received.iter().flat_map(revisions).collect();
         assert_eq!(shown, (2..PUTS as i64 + 2).collect::<Vec<_>>());
     });
@@ -135,9 +135,9 @@ fn catch_up_messages_stay_below_the_client_limit() {
             .await
             .expect("a transaction");
         assert_eq!(deleted.responses.len(), 3);
-        // Start at the put of `z`: 1 MB, followed by 3.6 MB of previous values from the deletes.
+        // Start at the put of `z`. Its event has 1 MB, and the deletes that follow have 3.6 MB of previous values.
         let mut stream = WatchStream::begin(&mut client, everything(5, true)).await;
-        let received = until(&mut stream, 6).await;
+        let received = read_until(&mut stream, 6).await;
         let events: Vec<usize> = received
             .iter()
             .map(|message| message.response.events.len())

@@ -1,4 +1,4 @@
-//! v3 users and permissions decide what a v2 client may do.
+//! v2 requests are authorized with v3 users and permissions.
 
 use crate::client::{Client, base64, eventually};
 use crate::servers;
@@ -39,7 +39,7 @@ fn start(flag: &str) -> Server {
 }
 
 #[test]
-fn permissions_decide() {
+fn v3_permissions_apply_to_v2_requests() {
     let server = start("--auth-token=simple");
     let login = |name: &str| Client::with_login(&server, &format!("{name}:secret"));
     let wrong_password = Client::with_login(&server, "writer:wrong");
@@ -80,14 +80,15 @@ fn permissions_decide() {
     for (method, key) in [("PUT", "/key"), ("DELETE", "/key"), ("POST", "")] {
         assert_eq!(reader.error(method, &format!("/teams/a{key}"), ""), 110);
     }
-    // Permission on a directory's own key does not extend to its contents, not even through its expiry.
+    // Permission on a directory's own key does not cover its contents, so the user may not delete them by setting a TTL on the
+    // directory.
     let expire = "dir=true&prevExist=true&ttl=0";
     assert_eq!(login("node").error("PUT", "/teams/a", expire), 110);
     assert_eq!(
         login("node").error("DELETE", "/teams/a?recursive=true", ""),
         110
     );
-    // Ancestors outside the permission are not created.
+    // The server does not create parent directories that the user has no permission for.
     assert_eq!(login("new").error("PUT", "/x/y/key", "value=x"), 110);
     assert_eq!(login("root").error("GET", "/x", ""), 100);
 }

@@ -99,7 +99,7 @@ impl Client {
         json(&response)
     }
 
-    /// Returns when the server has registered the waiter.
+    /// Starts a `wait=true` request, and returns once the server has registered it.
     pub fn wait(mut self, key: &str, query: &str) -> Waiter {
         self.send("GET", &format!("/v2/keys{key}?wait=true&{query}"), "");
         let head = self.http.head();

@@ -1,4 +1,4 @@
-//! etcdctl 3.4 and reevectl in v2 mode, each against Reeve and etcd 3.4.
+//! Runs etcdctl 3.4 and reevectl in v2 mode, each against both Reeve and etcd 3.4, and compares their output.
 
 use crate::servers::{self, etcd_program};
 use reeve_testing::programs::built_program;
@@ -61,7 +61,7 @@ fn transcript(program: &Path, server: Launch) -> Vec<String> {
         command.args(line.split_whitespace()).stdin(Stdio::piped());
         let child = command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = child.spawn().unwrap();
-        // Most commands exit without reading it.
+        // Most commands exit without reading stdin.
         let _ = child.stdin.take().unwrap().write_all(b"two\nlines");
         let output = child.wait_with_output().unwrap();
         let [stdout, stderr] =

@@ -1,4 +1,4 @@
-//! `--discovery`, with Reeve and etcd 3.4 on either side.
+//! Tests `--discovery`. Reeve and etcd 3.4 each act as the discovery service and as the new members.
 
 use crate::client::{Client, eventually};
 use crate::servers::{self, name_members, reeve, start_all};

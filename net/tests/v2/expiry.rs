@@ -1,4 +1,4 @@
-//! TTLs.
+//! Expiry of v2 keys and directories that have a TTL.
 
 use crate::client::{Client, eventually, index};
 use crate::servers;
@@ -13,7 +13,7 @@ fn expire_keys(server: &Server) {
     let mut all = Client::new(server).wait("/", "recursive=true&stream=true");
     let mut child = Client::new(server).wait("/dir/sub/key", "");
 
-    // A refresh notifies no waiter.
+    // Refreshing a TTL does not notify watchers.
     let refreshed = client.ok("PUT", "/key", "refresh=true&prevExist=true&ttl=1");
     let expired = all.next().unwrap();
     assert_eq!(expired["action"], "expire");

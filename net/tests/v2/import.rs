@@ -73,7 +73,7 @@ fn check(reeve: &Server, expected: &Value, last_index: u64) {
     assert_eq!(queue["node"]["nodes"][2]["value"], "third");
 }
 
-/// `filler` writes separate the two sets of changes.
+/// Writes two sets of changes to etcd, with `filler` other writes in between, and checks that Reeve imports them.
 fn import(etcd: Launch, filler: usize) {
     let mut etcd = etcd.argument("--strict-reconfig-check=false").start();
     let mut client = Client::new(&etcd);

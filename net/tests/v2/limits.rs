@@ -109,7 +109,7 @@ fn v3_keys_are_separate_and_foreign_values_do_no_harm() {
         "text"
     );
 
-    // The name of the next in-order key is taken.
+    // Create a key with the name that the next in-order key would get.
     let next = index(&client.keys("GET", "/", "")) + 2;
     client.ok("PUT", &format!("/queue/{next:020}"), "value=x");
     assert_eq!(client.error("POST", "/queue", "value=y"), 105);

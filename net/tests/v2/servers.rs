@@ -4,7 +4,8 @@ use reeve_testing::notice;
 use reeve_testing::server::{Launch, Membership, Server};
 use std::path::{Path, PathBuf};
 
-/// `etcd` or `etcdctl` 3.4. `None` skips the test, unless `REEVE_REQUIRE_ORACLE` is set.
+/// The path of `etcd` or `etcdctl` 3.4. If it is missing, returns `None` so that the test is skipped, or panics if
+/// `REEVE_REQUIRE_ORACLE` is set.
 pub fn etcd_program(name: &str) -> Option<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("etcd-3.4");
     if folder.join(name).is_file() {
@@ -24,7 +25,7 @@ pub fn reeve() -> Launch {
     Launch::under_test().argument("--enable-v2")
 }
 
-/// Gives each launch a name and the `--initial-cluster` of all of them, or none.
+/// Gives each member a name and, if `with_initial_cluster` is set, an `--initial-cluster` that lists all members.
 pub fn name_members(launches: Vec<Launch>, with_initial_cluster: bool) -> Vec<Launch> {
     let url = |launch: &Launch| launch.cluster_config().peer_url;
     let pairs = launches.iter().enumerate();

@@ -2,8 +2,9 @@
 
 use crate::name::Name;
 
-/// The backups beyond the `keep` most recent, counting `made`, which is never deleted. Backups with a higher revision than `made`
-/// are kept too: the cluster has then lost data or been recreated, possibly unnoticed.
+/// The backups to delete so that the `keep` most recent remain. The new backup `made` counts as one of those and is never deleted.
+/// Backups with a higher revision than `made` are kept too, because they show that the cluster has lost data or been recreated,
+/// possibly unnoticed.
 pub(crate) fn expired(mut names: Vec<Name>, keep: u32, made: &Name) -> Vec<Name> {
     names.retain(|name| name != made && name.revision <= made.revision);
     // Backups dated in the future come from a wrong clock, and are deleted first.

@@ -184,7 +184,7 @@ fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
         .map(|operation| operation.failures)
         .sum();
     let paced = match result.operations.as_slice() {
-        // Only the puts are paced. The watch events result from them.
+        // In a watch workload, only the puts have a target rate. The watch events result from them.
         [put, event] if event.name.contains("event") => put.rate,
         operations => operations.iter().map(|operation| operation.rate).sum(),
     };

@@ -12,7 +12,8 @@ use super::result::{Point, micros};
 #[allow(deprecated)]
 pub use crate::deprecated::Glimpse;
 
-/// An interval is finalized once any worker is this many intervals ahead of it. Workers report at least every 100 ms.
+/// An interval is finalized once any worker has reported an interval that is this many intervals later. Workers report at least
+/// every 100 ms.
 const FINALIZE_LAG: u64 = 30;
 
 /// Totals of one operation.

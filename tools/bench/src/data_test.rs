@@ -8,7 +8,7 @@ use super::pacing::{Arrivals, parse_rates};
 use super::sizes::{Sizes, Values};
 
 #[test]
-fn keys_have_their_size_and_order() {
+fn keys_are_padded_and_sort_by_index() {
     let space = KeySpace::new("p/", Sizes::Fixed(8), 12_345).unwrap();
     let key = |index| {
         let mut key = Vec::new();
@@ -69,7 +69,7 @@ fn key_orders_have_the_expected_distribution() {
     assert!((900..1500).contains(&uniform), "{uniform}");
     assert!(
         zipfian > 30_000,
-        "{zipfian}: ten of a thousand keys take over a third"
+        "{zipfian}: the top 10 of 1,000 keys must get over a third"
     );
     let latest = Order::parse("latest", 1000, 0.99).unwrap();
     let newest = (0..1000)
@@ -97,7 +97,7 @@ fn zipfian_ranks_follow_zipfs_law() {
 }
 
 #[test]
-fn prefixes_end_where_the_next_begins() {
+fn a_prefix_range_ends_at_the_next_prefix() {
     assert_eq!(prefix_end(b"a"), b"b");
     assert_eq!(prefix_end(b"a\xff"), b"b");
     assert_eq!(prefix_end(b"\xff\xff"), [0]);
@@ -125,7 +125,7 @@ fn sizes_are_parsed_and_sampled() {
 }
 
 #[test]
-fn arrivals_are_even_and_shared() {
+fn arrivals_are_evenly_spaced_across_workers() {
     let mut times = Vec::new();
     for worker in 0..3 {
         let mut arrivals = Arrivals::new(300.0, worker, 3);

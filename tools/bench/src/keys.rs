@@ -123,7 +123,7 @@ impl KeySpace {
     pub fn length(&self, index: u64) -> usize {
         match &self.sizes {
             Sizes::Fixed(size) => *size,
-            // A key must have the same size whenever it is used.
+            // Seed the size with the index, because a key must have the same size whenever it is used.
             sizes => sizes.draw(&mut fastrand::Rng::with_seed(index)),
         }
     }

@@ -79,8 +79,8 @@ impl Links {
         self.login_wanted = true;
     }
 
-    /// Whether a request sent at `sent` whose token was rejected should be retried, because a newer token is available or has been
-    /// requested.
+    /// Whether to retry a request that was sent at `sent` and failed with an invalid token. That is the case if a newer token is
+    /// available or has been requested.
     #[must_use]
     pub fn renews_token(&self, sent: Nanos) -> bool {
         self.logging_in || sent <= self.token_since

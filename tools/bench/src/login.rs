@@ -16,7 +16,7 @@ const RENEWAL_TIMEOUT: Nanos = 5 * SECOND;
 /// Delay between login attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// An auth token and its generation number, which increases with each login.
+/// An auth token and its generation number, which increases with each authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     /// 1 for the first login.
@@ -30,7 +30,7 @@ pub struct Login {
     name: String,
     password: String,
     state: Mutex<State>,
-    /// The number of the newest token, to be read without the lock.
+    /// The generation number of the newest token, which can be read without taking the lock.
     newest: AtomicU64,
     /// Held during a login, so that only one thread logs in at a time.
     renewal: Mutex<()>,
@@ -153,7 +153,7 @@ impl Login {
 
     /// Tries each endpoint in turn until one returns a token.
     fn authenticate(&self, target: &Target) -> BenchResult<String> {
-        // Send no token: the server would reject an invalid one even on this request.
+        // Send no token, because the server rejects an invalid token even on an Authenticate request.
         let mut plain = target.clone();
         plain.login = None;
         let mut last = BenchError::Unreachable("no endpoint".into());

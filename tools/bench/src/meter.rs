@@ -35,7 +35,7 @@ pub fn record(histogram: &mut Histogram<u64>, value: Nanos) {
 pub struct Schedule {
     /// When the load begins.
     pub start: Nanos,
-    /// When measuring begins: completions before it are warm-up.
+    /// When the measurement begins. Requests that complete earlier belong to the warm-up.
     pub measure: Nanos,
     /// When the load and the measurement end; `Nanos::MAX` for a run with `--total`.
     pub end: Nanos,
@@ -59,7 +59,7 @@ pub struct Interval {
     pub failures: Vec<u64>,
     /// Delay between the scheduled and actual send times in an open loop, in nanoseconds.
     pub lateness: Option<Histogram<u64>>,
-    /// Longest gap between completions that ended in this interval.
+    /// The longest gap between two completions, among the gaps that ended in this interval.
     pub stall: Nanos,
     /// The longest such gap for each operation.
     pub silences: Vec<Nanos>,
@@ -188,7 +188,7 @@ impl Meter {
         }
     }
 
-    /// Reports the current interval if it has ended. Needed for turns in which nothing completes.
+    /// Reports the current interval if it has ended. Needed for event loop iterations in which no request completes.
     pub fn tick(&mut self, now: Nanos) {
         if now >= self.current_ends {
             self.advance(now);

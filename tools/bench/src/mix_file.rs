@@ -76,7 +76,7 @@ pub struct Mix {
     pub names: Vec<String>,
     /// The operations.
     pub entries: Vec<Entry>,
-    /// Watchers, with the name of their operation appended to `names`.
+    /// The watchers, if any. Their operation's name is the last element of `names`.
     pub watch: Option<WatchPlan>,
     /// Key spaces to populate before the run, with their values.
     pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,

@@ -17,7 +17,7 @@ struct Observed {
 pub(super) struct ObservedServers(Vec<Observed>);
 
 impl ObservedServers {
-    /// Takes the ID and command name of each process.
+    /// Starts sampling `processes`, given as process IDs and command names.
     pub(super) fn new(processes: &[(u32, String)]) -> Self {
         let observed = processes.iter().map(|(pid, command)| Observed {
             pid: *pid,
@@ -72,7 +72,7 @@ impl Observed {
     }
 }
 
-/// Microseconds per request; 0 when there was none.
+/// CPU microseconds per request; 0 if no request completed.
 pub(super) fn per_request(cpu_seconds: f64, completed: u64) -> f64 {
     if completed == 0 {
         return 0.0;

@@ -1,5 +1,6 @@
-//! The driver for request-response workloads: a set of logical clients, each with one operation in flight, in a closed or an open
-//! loop.
+//! The driver for request-response workloads. It runs a set of logical clients, each with one operation in flight. In a closed
+//! loop, a client sends its next request after the previous response. In an open loop, requests are sent at scheduled times, called
+//! arrivals.
 
 use std::collections::VecDeque;
 use std::iter;
@@ -56,7 +57,7 @@ enum Activity {
 struct Client {
     activity: Activity,
     operation: u32,
-    /// When the operation began, or was due in an open loop.
+    /// When the operation began or, in an open loop, when it was scheduled to begin.
     since: Nanos,
     sent: Nanos,
     /// Whether the operation counts toward `--total`.
@@ -76,7 +77,7 @@ pub struct OperationDriver<S> {
     /// Number of clients waiting to retry, and the total number of retries.
     postponed: usize,
     retried: u64,
-    /// Open-loop responses that arrived too late to be recorded.
+    /// The number of open-loop responses that arrived too late to be recorded.
     too_late: u64,
     /// The session's counters at the start of the measurement, subtracted from the final ones.
     warm_up_counters: Option<Vec<(String, u64)>>,
@@ -260,8 +261,8 @@ impl<S: Session> OperationDriver<S> {
         let (succeeded, failed) = &mut self.outcomes[operation];
         *failed += 1;
         // Retrying an unimplemented method cannot succeed.
-        let hopeless = *failed >= MAX_INITIAL_FAILURES || code == Code::UNIMPLEMENTED;
-        if *succeeded == 0 && hopeless {
+        let is_fatal = *failed >= MAX_INITIAL_FAILURES || code == Code::UNIMPLEMENTED;
+        if *succeeded == 0 && is_fatal {
             self.failure
                 .get_or_insert_with(|| format!("every request fails: {text}"));
         }
@@ -271,7 +272,7 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// Fails timed-out requests, and ends the run if every connection has been down for too long.
-    fn scan(&mut self, links: &mut Links, now: Nanos) {
+    fn check_timeouts(&mut self, links: &mut Links, now: Nanos) {
         self.next_scan = now + TIMEOUT_CHECK_INTERVAL;
         for client in 0..self.clients.len() as u32 {
             let Client { activity, sent, .. } = self.clients[client as usize];
@@ -480,7 +481,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         }
         let next_arrival = self.send_due(links, now);
         if now >= self.next_scan {
-            self.scan(links, now);
+            self.check_timeouts(links, now);
         }
         let end = if now < schedule.end {
             schedule.end

@@ -26,7 +26,7 @@ pub enum Command {
     Run(Box<Workload>),
     /// Run one workload against two servers in interleaved rounds; prints medians and ratios
     Compare(CompareOptions),
-    /// Write and read with a recorded history, and check it for linearizability and revisions
+    /// Record a history of reads and writes, and check linearizability and revision order
     Verify(VerifyOptions),
     /// Print this machine's description, including the disk's fsync latency
     Environment {
@@ -91,7 +91,7 @@ pub enum Workload {
         #[command(flatten)]
         run: RunOptions,
     },
-    /// Transactions that read and transactions that put
+    /// Mix read-only transactions with transactions that put
     TxnMixed {
         /// Read consistency.
         #[command(flatten)]
@@ -105,7 +105,7 @@ pub enum Workload {
     },
     /// Compare-and-swap: read a key, put it if it has not changed since
     Cas(RunOptions),
-    /// Watch fan-out: many watchers of one key (or of --watched-key-total keys) while it is put
+    /// Watch fan-out: put one key (or --watched-key-total keys) that many clients watch
     Watch {
         /// The watchers.
         #[command(flatten)]
@@ -114,7 +114,7 @@ pub enum Workload {
         #[command(flatten)]
         run: RunOptions,
     },
-    /// Watch latency: one watcher of all keys, from the put's send to the event's arrival
+    /// Measure the time from sending a put to receiving its event, with one watcher on all keys
     WatchLatency(RunOptions),
     /// Grant leases
     LeaseGrant {
@@ -163,7 +163,7 @@ pub enum Workload {
     },
     /// Connect, read once, close, and connect again
     ConnStorm(RunOptions),
-    /// Load like that of a Kubernetes control plane: pods, leases, events, watches
+    /// Simulate a Kubernetes control plane: pods, leases, events, watches
     Kubernetes(RunOptions),
     /// The YCSB core workloads
     Ycsb {
@@ -247,7 +247,7 @@ pub struct WatchOptions {
     /// Watchers per stream
     #[arg(long, alias = "watchers-per-stream", default_value_t = 10)]
     pub watch_per_stream: usize,
-    /// Keys watched; each watcher watches one
+    /// Number of watched keys; each watcher watches one key
     #[arg(long, default_value_t = 1)]
     pub watched_key_total: u64,
 }
@@ -259,8 +259,7 @@ pub struct RunOptions {
     /// Total number of connections
     #[arg(long, default_value_t = 1)]
     pub conns: usize,
-    /// Total number of clients, each with one request in flight [default: one per connection, or 256
-    /// in an open loop]
+    /// Total number of clients, each with one request in flight [default: 1 per connection, or 256 per connection in an open loop]
     #[arg(long)]
     pub clients: Option<usize>,
     /// Load generator threads [default: one per four processors]
@@ -399,11 +398,11 @@ pub struct OutputOptions {
 /// Options of `compare`.
 #[derive(Debug, Args)]
 pub struct CompareOptions {
-    /// First endpoints (comma-separated)
+    /// Endpoints of server A (comma-separated)
     pub a: String,
-    /// Second endpoints; ratios are B to A
+    /// Endpoints of server B; ratios are B divided by A
     pub b: String,
-    /// Rounds; in each, both are measured, in alternating order
+    /// Number of rounds; each round measures both servers, in alternating order
     #[arg(long, default_value_t = 5)]
     pub rounds: usize,
     /// Write the comparison as JSON

@@ -1,4 +1,4 @@
-//! Arrival times of an open loop.
+//! The request schedule for open-loop load generation. An arrival is the time at which a request is due.
 
 use super::clock::{Nanos, SECOND};
 
@@ -8,7 +8,7 @@ use super::clock::{Nanos, SECOND};
 pub struct Arrivals {
     /// Time between two arrivals of this worker.
     gap: f64,
-    /// This worker's phase, as a fraction of the gap.
+    /// The offset of this worker's first arrival, as a fraction of `gap`.
     offset: f64,
     began: Nanos,
     taken: u64,

@@ -33,7 +33,7 @@ pub struct WorkerContext {
     pub operations: usize,
     /// Set when the user interrupts the run.
     pub stop: Arc<AtomicBool>,
-    /// Set when all workers outside follower groups have finished.
+    /// Set when all workers have finished, except those in groups with [`Group::follower`] set.
     pub writers_done: Arc<AtomicBool>,
     /// Channel to the collector.
     pub sender: Sender<Report>,
@@ -64,7 +64,7 @@ pub struct Plan {
     pub groups: Vec<Group>,
     /// Key spaces to load first.
     pub to_load: Vec<(Arc<KeySpace>, Arc<Values>)>,
-    /// The operation by whose count CPU time is divided; `None` means all operations.
+    /// The operation whose count is used to compute CPU time per request; `None` means all operations.
     pub cost_per: Option<usize>,
 }
 
@@ -136,7 +136,8 @@ impl Basics {
         })
     }
 
-    /// A group of workers whose sessions `make` creates from the worker's context, number of clients and seed.
+    /// Creates a group of workers. `make` creates each worker's session from the worker's context, its number of clients and a
+    /// seed.
     pub(super) fn group<S: Session + 'static>(
         self,
         make: impl Fn(&WorkerContext, usize, u64) -> S + Send + Sync + 'static,

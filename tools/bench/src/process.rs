@@ -48,9 +48,9 @@ pub struct ProcessSample {
     pub anonymous_bytes: u64,
     /// Highest resident set so far in bytes.
     pub rss_peak_bytes: u64,
-    /// Bytes it caused to be written to storage.
+    /// Bytes that the process caused to be written to storage.
     pub written_bytes: u64,
-    /// Bytes it caused to be read from storage.
+    /// Bytes that the process caused to be read from storage.
     pub read_bytes: u64,
 }
 

@@ -116,7 +116,7 @@ fn measure(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<()> {
         .map_or(Ok(()), |(_, result)| verdict(result))
 }
 
-/// Checks the output options before the run, so that its results cannot be lost afterwards.
+/// Checks the output options before the run, so that a bad option cannot lose the results after the run.
 fn check_output(options: &RunOptions) -> BenchResult<()> {
     let output = &options.output;
     let several = options.rate.0.len() > 1 || options.search_p99.is_some();

@@ -181,7 +181,7 @@ pub fn curve(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
     let mut missing = 1.0f64;
     while missing * histogram.len() as f64 >= 0.5 && missing > 1e-7 {
         for step in 0..8 {
-            // Eight points each time the remaining tail halves.
+            // Emit eight points for each halving of the distance to the 100th percentile.
             let above = missing * (1.0 - f64::from(step) / 16.0);
             let quantile = 1.0 - above;
             points.push((

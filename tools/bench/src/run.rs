@@ -31,11 +31,11 @@ use super::worker::Worker;
 const START_DELAY: Nanos = 5_000_000;
 /// Time allowed for setup, such as creating watchers and leases, in addition to the dial timeout.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long after the end an open loop waits for responses to requests that were due before it.
+/// In an open loop, how long to wait after the end of the run for responses to requests that were due before the end.
 const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
-/// A worker counts as saturated above this share of its time on a CPU.
+/// A worker counts as saturated if it spends more than this share of its time on a CPU.
 const SATURATED: f64 = 0.9;
-/// Waiting for a CPU above this share of its time distorts what a worker measures.
+/// A worker's measurements count as distorted if it spends more than this share of its time waiting for a CPU.
 const STARVED: f64 = 0.2;
 
 /// A result and the totals it was computed from, which the histogram log needs.
@@ -118,7 +118,7 @@ pub fn run(
     let ended_early = interrupted.or_else(|| progress.failures.first().cloned());
     let seconds = measured as f64 / SECOND as f64;
     let operations = operations(plan, &progress.collector, seconds);
-    // CPU time is measured only until the end, so later responses are excluded from the divisor.
+    // CPU time is measured only until the end of the run, so later responses do not count toward CPU time per request.
     let totals = &progress.collector.totals;
     let completed = match plan.cost_per {
         Some(operation) => totals[operation].in_time,

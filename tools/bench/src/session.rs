@@ -15,7 +15,7 @@ pub struct Caller<'a> {
 }
 
 impl<'a> Caller<'a> {
-    /// For client number `client`, whose connection is `link`.
+    /// Creates the caller for client number `client`, whose connection is `link`.
     pub fn new(links: &'a mut Links, link: LinkId, client: u32) -> Self {
         Self {
             links,
@@ -75,7 +75,7 @@ pub trait Session: Send {
     /// The shared stream of `link` has ended. The clients that were waiting on it are reset.
     fn stream_ended(&mut self, _link: LinkId) {}
 
-    /// The connection was lost, or the call timed out: the client starts afresh.
+    /// Resets a client's state after its connection was lost or its call timed out.
     fn reset(&mut self, _client: u32) {}
 
     /// The leases to revoke when the run ends.

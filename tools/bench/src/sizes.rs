@@ -115,7 +115,7 @@ pub struct Values {
     sizes: Sizes,
 }
 
-/// Distinct start positions in the pool.
+/// The number of distinct offsets in the pool at which a value can start.
 const POSITIONS: usize = 1 << 20;
 
 impl Values {

@@ -17,7 +17,7 @@ use super::worker::{Driver, Finish, Turn};
 const RETRY_DELAY: Nanos = SECOND / 10;
 /// A run ends when this many connections failed and none succeeded.
 const MAX_INITIAL_FAILURES: u64 = 200;
-/// A run ends when connections have failed for this long without a success between them.
+/// A run ends when every connection attempt has failed for this long.
 const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 
 /// The connection storm driver. Each link is one client.

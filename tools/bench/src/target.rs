@@ -71,7 +71,7 @@ impl Endpoint {
     }
 }
 
-/// TLS files and switches, named as in etcd's benchmark.
+/// TLS files and options, named as in etcd's `benchmark`.
 #[derive(Debug, Clone, Default)]
 pub struct TlsFiles {
     /// CA bundle for verifying server certificates.
@@ -91,7 +91,7 @@ pub struct Target {
     pub endpoints: Vec<Endpoint>,
     /// TLS settings, if any endpoint is secure.
     pub tls: Option<Arc<rustls::ClientConfig>>,
-    /// The user's login, if there is one.
+    /// The user's credentials and auth token, if a user is set.
     pub login: Option<Arc<Login>>,
     /// Timeout for establishing a connection.
     pub dial_timeout: Duration,

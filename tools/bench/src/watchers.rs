@@ -1,5 +1,5 @@
-//! The driver of watchers: opens streams with watchers on them, and measures how long after its
-//! put (or its lease's expiry) each event arrives.
+//! The driver for watchers. It opens watch streams, and measures the time from each put (or lease expiry) to the arrival of its
+//! event.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +31,7 @@ pub struct WatchPlan {
     pub watchers: usize,
     /// The watched key ranges. Watcher `w` uses range `w % intervals.len()`.
     pub intervals: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Measure deletions, from the expiry time in the previous value, instead of puts.
+    /// Measure delete events instead of put events. Their latency counts from the expiry time that is stored in the previous value.
     pub expiries: bool,
     /// After the writers finish, watchers wait until no event has arrived for this long.
     pub quiet: Nanos,

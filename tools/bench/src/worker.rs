@@ -1,8 +1,8 @@
 //! The event loop of one worker thread: its connections, and the driver that sends requests on them.
 //!
-//! For each ready connection, a turn does one read, handles all its frames, and writes the driver's new requests at once. The loop
-//! waits in epoll and uses a timerfd for deadlines, because epoll's timeout has millisecond resolution and an open loop needs
-//! microseconds.
+//! In each iteration (a turn), the loop reads once from each ready connection, handles all received frames, and writes the driver's
+//! new requests in one batch. It waits in epoll and uses a timerfd for deadlines, because epoll's timeout has millisecond
+//! resolution and an open loop needs microseconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -240,7 +240,7 @@ impl<D: Driver> Worker<D> {
         Ok((finish, usage))
     }
 
-    /// Waits for ready connections, no later than `wake_at`, and handles them.
+    /// Waits until a connection is ready or `wake_at` is reached, and handles the ready connections.
     fn one_turn(&mut self, wake_at: Nanos) -> BenchResult<()> {
         let before = now();
         let timeout = self.timeout(wake_at.min(before + HOUSEKEEPING_INTERVAL), before)?;
@@ -279,7 +279,7 @@ impl<D: Driver> Worker<D> {
         let Some(wait) = wake_at.checked_sub(now).filter(|wait| *wait > 0) else {
             return Ok(Some(Duration::ZERO));
         };
-        // An earlier timer only causes a spurious wakeup. A later one must be rearmed.
+        // A timer that fires before `wake_at` only causes a spurious wakeup. A timer that would fire later must be rearmed.
         let armed_in_time = self.timer_at > now && self.timer_at <= wake_at;
         if !armed_in_time {
             let expiration =
@@ -330,7 +330,7 @@ impl<D: Driver> Worker<D> {
         self.buffer = buffer;
     }
 
-    /// Hands the events in `bytes` to the driver and keeps an incomplete frame.
+    /// Passes the events in `bytes` to the driver. An incomplete frame at the end is kept for the next read.
     fn handle(&mut self, link: LinkId, bytes: &[u8]) {
         let received = now();
         let mut offset = 0;

@@ -9,7 +9,7 @@ mod timeout;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// More timeouts than this are not explained by a busy machine.
+/// The maximum number of tests to rerun. A busy machine does not explain more timeouts than this.
 const MAX_RERUNS: usize = 10;
 
 /// The reason why no test may be rerun.

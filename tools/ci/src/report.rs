@@ -6,7 +6,8 @@ pub(crate) struct Failure {
     pub(crate) output: String,
 }
 
-/// All failures; `None` if they do not add up to the totals that libtest and Cargo print, as after a crash of a test binary.
+/// Parses all failures. Returns `None` if their number differs from the totals that libtest and Cargo print, as after a crash of a
+/// test binary.
 pub(crate) fn failures(log: &str) -> Option<Vec<Failure>> {
     let mut failures: Vec<Failure> = Vec::new();
     let (mut failed_tests, mut failed_binaries, mut failed_targets) = (0, 0, 0);

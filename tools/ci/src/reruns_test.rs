@@ -59,7 +59,7 @@ fn timeouts_are_recognised() {
 }
 
 #[test]
-fn wrong_results_are_not_timeouts_whatever_they_mention() {
+fn wrong_results_that_mention_timeouts_are_not_timeouts() {
     for (code, message) in [
         (
             "panic!(\"value {number} is missing\")",

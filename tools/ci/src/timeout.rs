@@ -30,17 +30,17 @@ const TIMEOUT_ERRORS: [&str; 6] = [
 /// Assertions that only check that an operation succeeded.
 const SUCCESS_CHECKS: [&str; 4] = [".success()", ".is_ok()", ".code,Some(0)", ".code(),Some(0)"];
 
-/// Panics that only pass on the panic of another thread or task.
+/// Messages of panics that only propagate the panic of another thread or task.
 const PROPAGATED: [&str; 3] = [
     ": Any { .. }",
     "a scoped thread panicked",
     "JoinError::Panic(",
 ];
 
-/// Printed by the harness for a server that crashed: whatever waited for that server did not merely time out.
+/// The harness prints this for a server that crashed. A test that waited for that server then does not count as a timeout.
 const SERVER_FAILED: &str = "server failed:";
 
-/// Whether a test with this captured output failed by timeouts alone.
+/// Whether every failure in a test's captured output is a timeout.
 pub(crate) fn is_timeout(output: &str, source: &dyn Fn(&str) -> Option<String>) -> bool {
     let mut has_timed_out = false;
     let mut lines = output.lines();
@@ -51,7 +51,8 @@ pub(crate) fn is_timeout(output: &str, source: &dyn Fn(&str) -> Option<String>) 
         let Some((_, location)) = line.split_once(" panicked at ") else {
             continue;
         };
-        // Only the first line: the others hold compared values and server logs, which may mention any error.
+        // Use only the first line of the message. The other lines hold compared values and server logs, which may mention any
+        // error.
         let message = lines.next().unwrap_or_default();
         if PROPAGATED.iter().any(|text| message.contains(text)) {
             continue;
@@ -81,7 +82,8 @@ fn is_timeout_panic(code: &str, message: &str) -> bool {
     } else if let Some(rest) = code.strip_prefix("assert_eq!(") {
         has_timeout_error && checks_success(arguments(rest, 2))
     } else {
-        // The location of `unwrap` and `expect` is the method's name. A `panic!` may quote an error as part of a wrong result.
+        // For `unwrap` and `expect`, the panic location points at the method name. A `panic!` never counts, because it may quote a
+        // timeout error as part of a wrong result.
         let is_unwrap = code.starts_with("unwrap()") || code.starts_with("expect(");
         is_unwrap && (has_timeout_error || message.ends_with(": Timeout"))
     }
@@ -114,7 +116,7 @@ fn code_at(location: &str, source: &dyn Fn(&str) -> Option<String>) -> Option<St
     )
 }
 
-/// The characters of `code` with their offsets and the number of brackets around them.
+/// The characters of `code`, each with its offset and its bracket nesting depth.
 fn depths(code: &str) -> impl Iterator<Item = (usize, char, i32)> {
     code.char_indices().scan(0, |depth, (offset, character)| {
         *depth -= i32::from(")]}".contains(character));

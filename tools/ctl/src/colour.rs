@@ -1,4 +1,4 @@
-//! Coloured output, used only on a terminal and unless the user has disabled it.
+//! Coloured output. It is used only on a terminal, and only if the user has not disabled it.
 
 use std::io::IsTerminal as _;
 

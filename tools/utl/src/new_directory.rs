@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct NewDirectory {
     /// The member directory's staging and final paths.
     member: [PathBuf; 2],
-    /// The same pair for a WAL directory outside the member directory.
+    /// The staging and final paths of the WAL directory, if it is outside the member directory.
     log: Option<[PathBuf; 2]>,
     /// The WAL's relative path, if it is inside the member directory.
     inside: PathBuf,
@@ -36,7 +36,7 @@ impl NewDirectory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(Failure::at(data, error)),
             Ok(entries) => {
-                // Ignore what an interrupted attempt has left.
+                // Ignore the staging directory of an interrupted attempt.
                 let is_other = |entry: io::Result<fs::DirEntry>| {
                     entry.map_or(true, |entry| entry.path() != member[0])
                 };
@@ -46,7 +46,8 @@ impl NewDirectory {
             }
         }
         if let Some(wal) = wal.filter(|wal| wal.exists()) {
-            // The WAL directory is renamed before the member directory, so a crash in between leaves only it.
+            // The WAL directory is renamed before the member directory, so a crash between the two renames leaves only the WAL
+            // directory in its final place.
             let what = if member[0].exists() {
                 "wal-dir exists. If an earlier attempt created it and was killed just before finishing, remove it and run the command \
                      again"
@@ -156,7 +157,7 @@ impl NewDirectory {
     /// Removes the staging directories.
     pub(crate) fn remove(&self) {
         for [staging, _] in self.log.iter().chain([&self.member]) {
-            // They may not exist. Any other problem shows when they are created.
+            // The directories may not exist. Any other error is reported when they are created again.
             let _ = fs::remove_dir_all(staging);
         }
     }

@@ -60,9 +60,9 @@ pub(crate) enum Command {
         #[arg(long)]
         wal_dir: Option<PathBuf>,
     },
-    /// Creates a Reeve data directory from a stopped etcd 3.4 to 3.7, or replicates a running etcd until cut-over.
+    /// Imports the data directory of a stopped etcd (versions 3.4-3.7), or replicates from a running etcd until cut-over.
     Migrate(Migrate),
-    /// Converts the data directory of a stopped single-member cluster to etcd's format, in place and with all writes.
+    /// Converts the data directory of a stopped single-member cluster to etcd's format in place, keeping all writes made with Reeve.
     Rollback(Rollback),
     /// Verifies the checksum of every page and WAL record of a stopped member.
     Verify {

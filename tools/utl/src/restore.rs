@@ -13,12 +13,12 @@ use reeve_import::{export, layout};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-/// What is applied after the history in the file.
+/// The step that runs after the file's history has been imported.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum PostImport<'a> {
     /// Raises the revision by this amount. If it is not zero, all earlier revisions count as compacted.
     BumpRevision(i64),
-    /// The WAL entries of this member that its database does not have yet.
+    /// Replays the entries in this etcd member's WAL that are not yet in its database.
     ReplayWal(&'a EtcdMember),
 }
 
@@ -52,7 +52,8 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     make(&file, &initial_cluster, post_import, &data, wal)
 }
 
-/// Converts a copy of Reeve's `member/snap/db`, which is a page file, to a snapshot that is unlinked once it is open.
+/// Converts a copy of Reeve's `member/snap/db`, which is a page file, to a temporary snapshot file. The snapshot is unlinked once
+/// it is open.
 fn convert(pages: &Path, directory: &NewDirectory) -> Result<SnapshotFile, Failure> {
     let path = directory.staging().join("converted.snapshot");
     let revision = export::page_file_to_database(pages, &path)?;

@@ -17,7 +17,7 @@ fn encoded(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// A call that must succeed.
+/// Sends a request that must succeed, and returns its response.
 async fn call<R: Message + Default>(client: &mut Client, path: &str, request: impl Message) -> R {
     let response = client.call(path, &request).await;
     response.unwrap_or_else(|status| panic!("{path}: {status}"))

@@ -46,7 +46,7 @@ fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
         }
         assert!(is_learner(&mut root, id).await);
 
-        // An administrator gets past the permission check, to the refusal that a voter is not a learner.
+        // An administrator passes the permission check. The request then fails because the member is a voter, not a learner.
         let voter = pb::StatusRequest {};
         let voter: pb::StatusResponse =
             call(&mut root, pb::maintenance_methods::STATUS, voter).await;

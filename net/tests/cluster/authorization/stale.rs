@@ -1,5 +1,5 @@
-//! A caller loses its permissions while one follower is not applying entries. Nothing that it then sends to that follower
-//! changes the cluster or reveals newer data.
+//! A client loses its permissions while one follower is not applying entries. No request that the client then sends to that
+//! follower may change the cluster or reveal newer data.
 
 use reeve_testing::random::incompressible;
 use std::time::Duration;
@@ -92,7 +92,7 @@ fn requests(member: u64) -> Vec<(&'static str, Bytes)> {
     ]
 }
 
-/// Everything that those requests could change. Fails if history was compacted.
+/// Reads all state that [`requests`] could change. Panics if the history was compacted.
 async fn cluster_state(root: &mut Client) -> String {
     let oldest = pb::RangeRequest {
         key: "key".into(),
@@ -141,12 +141,14 @@ async fn watch_secret(client: &mut Client) -> Streaming<Bytes> {
     let stream = client.stream_raw(watch_methods::WATCH, request.chain(tokio_stream::pending()));
     let mut responses = stream.await.expect("a stream");
     let created = responses.message().await.expect("a response");
-    let created = pb::WatchResponse::decode(created.expect("no end")).expect("a valid response");
+    let created =
+        pb::WatchResponse::decode(created.expect("an open stream")).expect("a valid response");
     assert!(created.created && !created.canceled, "{created:?}");
     responses
 }
 
-/// Sends every request at once, over gRPC, the gateway and the peer port. Each task returns its name if it succeeded.
+/// Sends all requests concurrently, over gRPC, the gateway and the peer port. Each task returns the path of its request if the
+/// request succeeded.
 fn send_all(
     cluster: &Cluster,
     caller: &Client,
@@ -167,7 +169,7 @@ fn send_all(
     ] {
         let token = token.map(str::to_owned);
         attempts.spawn_blocking(move || {
-            // "Member not found" means that the request was authorized.
+            // A 404 ("member not found") means that the request passed authorization.
             let status = post(&endpoint, path, token.as_deref(), body).status;
             [200, 404].contains(&status).then_some(path)
         });
@@ -175,7 +177,7 @@ fn send_all(
     attempts
 }
 
-/// The administrator, and the caller that loses its permissions, with its token.
+/// Returns a root client, the client that will lose its permissions, and that client's token.
 async fn set_up(cluster: &Cluster, change: Change) -> (Client, Client, Option<String>) {
     let mut root = Client::connect(&cluster.members[LEADER].endpoint()).await;
     let mut caller = Client::connect(&cluster.members[STALE].endpoint()).await;
@@ -202,7 +204,8 @@ async fn revoke_permissions(mut root: Client, change: Change) -> Client {
     if change == Change::AuthEnabled {
         enable_auth(&mut root).await;
         let token = log_in(&mut root, "root").await;
-        // Lease requests rely on a confirmation that auth is disabled for one election timeout.
+        // For lease requests, a member caches the confirmation that auth is disabled for one election timeout. Wait until it
+        // expires.
         sleep(Duration::from_secs(1)).await;
         return root.with("token", token);
     }
@@ -212,8 +215,8 @@ async fn revoke_permissions(mut root: Client, change: Change) -> Client {
     root
 }
 
-/// With `disk`, the follower stalls because its disk is full. Otherwise its inbound traffic is blocked, while its own messages
-/// still get out.
+/// If `disk` is set, the follower stalls because its disk is full. Otherwise its inbound peer traffic is blocked, while its
+/// outbound traffic is still delivered.
 fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
     let mut cluster = Plan::new(3).start_with(|member, launch| {
         let launch = launch.argument("--strict-reconfig-check=false");

@@ -1,4 +1,4 @@
-//! A restart does not bring an expired simple token back.
+//! A restart must not make an expired simple token valid again.
 
 use std::time::Duration;
 

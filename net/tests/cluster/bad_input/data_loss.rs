@@ -1,4 +1,5 @@
-//! Members that have lost their data. With their old IDs they could forget votes and acknowledged entries.
+//! Members that have lost their data. If they rejoined with their old IDs, they would have forgotten their votes and the entries
+//! that they acknowledged.
 
 use std::fs;
 use std::thread;
@@ -51,7 +52,7 @@ fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
     cluster.lead(others[0]);
     cluster.kill(emptied);
     let folder = cluster.members[emptied].data_dir().to_path_buf();
-    fs::remove_dir_all(folder).expect("its data");
+    fs::remove_dir_all(folder).expect("data dir removal");
     let before = LeaderView::of(cluster, &others);
     let refusal = cluster.members[emptied].launch().refused();
     assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
@@ -73,7 +74,7 @@ fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }
-    // Skip the check that members have been connected for long enough.
+    // Disable the check that members must be connected for five seconds before a membership change.
     let mut cluster = Plan::new(3)
         .directly()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
@@ -82,7 +83,7 @@ fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
     let new_member = cluster.adopt(launch);
     assert_eq!(identifiers(&cluster).1[new_member], added);
     assert_cannot_rejoin(&mut cluster, new_member);
-    // With a new ID it can join with the same flags. The ID depends on the second in which it is added.
+    // With a new ID, the member can join with the same flags. The ID is derived from the time of the add, in whole seconds.
     remove(&cluster, added);
     thread::sleep(Duration::from_secs(1));
     let again = add(&cluster, cluster.members[new_member].peer_port());

@@ -30,7 +30,7 @@ fn two_of_three() -> (Cluster, Launch) {
 }
 
 /// Like [`two_of_three`], but returns the ID of the third member.
-fn two_of_three_known() -> (Cluster, u64) {
+fn two_of_three_with_missing_id() -> (Cluster, u64) {
     let mut plan = Plan::new(3);
     plan.through_network = false;
     let mut cluster = plan.start();
@@ -42,11 +42,11 @@ fn two_of_three_known() -> (Cluster, u64) {
 }
 
 fn empty_folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
-/// Starts a process at the third member's address. Checks that both sides log the problem and that the other two members are
-/// unaffected.
+/// Starts an impostor at the third member's address. Checks that both the impostor and the cluster log the problem, and that the
+/// other two members are unaffected.
 fn assert_refused(cluster: &mut Cluster, impostor: Launch, words: &[&str]) -> Server {
     let before = LeaderView::of(cluster, &[0, 1]);
     let impostor = impostor.spawn();
@@ -151,7 +151,7 @@ fn invalid_handshakes_are_rejected() {
     let mut other = right.clone();
     other.from.member ^= 1;
     wrong.push((other.clone(), "is not in the cluster"));
-    // It is not mistaken for a recently added member either, because the leader would know of one.
+    // An unknown ID with peer URLs is not mistaken for a recently added member, because the leader would know about that member.
     let url = vec!["http://127.0.0.1:1".to_string()];
     wrong.push((other.with_peer_urls(url), "is not in the cluster"));
     let mut other = right.clone();
@@ -173,7 +173,7 @@ fn invalid_handshakes_are_rejected() {
     assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
 }
 
-/// As in etcd, conflicts on the command line are startup errors.
+/// As in etcd, a duplicate name or URL in `--initial-cluster` is a startup error.
 #[test]
 fn two_members_with_one_name_or_url() {
     let _permit = scheduler::shared();
@@ -230,21 +230,21 @@ fn a_removed_member_that_returns() {
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
     }
-    let (mut cluster, removed) = two_of_three_known();
+    let (mut cluster, removed) = two_of_three_with_missing_id();
     remove(&cluster, removed);
     let before = LeaderView::of(&cluster, &[0, 1]);
     // The member was down during its removal, so it can learn of it only from its peers.
     cluster.spawn_again(2);
     let text = "permanently removed from the cluster";
     assert_logs(&cluster.members[2], &[text]);
-    // It exits after the first peer's rejection, possibly before it has dialed the other.
+    // The removed member exits after the first peer rejects it, possibly before it has dialed the second peer.
     let sends = |member: usize| {
         let lines = cluster.members[member].stderr.so_far();
         lines.iter().any(|line| line.contains(text))
     };
     let end = Instant::now() + super::LOG_TIMEOUT;
     while !sends(0) && !sends(1) {
-        assert!(Instant::now() < end, "neither says that it was removed");
+        assert!(Instant::now() < end, "no peer logged the removal");
         std::thread::sleep(Duration::from_millis(10));
     }
     let end = cluster.members[2].refusal();

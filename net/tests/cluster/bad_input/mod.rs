@@ -1,5 +1,5 @@
-//! Invalid peer traffic from members and unknown peers. It must be rejected with a clear message in the logs of both sides, and
-//! must not affect healthy members.
+//! Invalid peer traffic from members and unknown peers. The traffic must be rejected with a clear message in the logs of the sender
+//! and the receiver, and must not affect healthy members.
 
 mod data_loss;
 mod impostors;
@@ -32,7 +32,7 @@ pub fn assert_logs(server: &Server, words: &[&str]) {
     );
 }
 
-/// The leader and term that each of some members reports.
+/// The leader and term reported by each queried member.
 #[derive(Debug, PartialEq, Eq)]
 pub struct LeaderView(Vec<(u64, u64)>);
 
@@ -55,7 +55,10 @@ fn responses(asked: &[String]) -> Vec<StatusResponse> {
         if let Some(all) = all {
             return all;
         }
-        assert!(Instant::now() < end, "{asked:?} answer {responses:?}");
+        assert!(
+            Instant::now() < end,
+            "no status from some of {asked:?}: {responses:?}"
+        );
     }
 }
 
@@ -64,7 +67,7 @@ pub fn identifiers(cluster: &Cluster) -> (u64, Vec<u64>) {
     let responses = responses(&cluster.endpoints());
     let headers = responses
         .into_iter()
-        .map(|status| status.header.expect("each answer has one"));
+        .map(|status| status.header.expect("a response header"));
     let pairs: Vec<(u64, u64)> = headers
         .map(|header| (header.cluster_id, header.member_id))
         .collect();

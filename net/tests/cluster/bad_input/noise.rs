@@ -25,7 +25,7 @@ const CLIENTS: usize = 6;
 const IDLE_CONNECTIONS: usize = 3000;
 
 /// Runs `noise` against a cluster under load, and checks that clients are not affected.
-fn undisturbed(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
+fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
     let _permit = scheduler::shared();
     if !forms_clusters(test) || !only_for_reeve(test) {
         return;
@@ -58,7 +58,7 @@ fn undisturbed(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
 
 #[test]
 fn garbage_at_the_peer_port() {
-    undisturbed("garbage_at_the_peer_port", |cluster, random| {
+    assert_clients_unaffected_by("garbage_at_the_peer_port", |cluster, random| {
         let (id, members) = identifiers(cluster);
         let mut handshake_bytes = Output::default();
         hello(id, members[1], members[0]).push(&mut handshake_bytes);
@@ -90,7 +90,7 @@ fn garbage_at_the_peer_port() {
 
 #[test]
 fn idle_peer_connections() {
-    undisturbed("idle_peer_connections", |cluster, _| {
+    assert_clients_unaffected_by("idle_peer_connections", |cluster, _| {
         process::allow_many_files();
         let silent: Vec<RawPeer> = (0..900)
             .map(|number| RawPeer::connect(cluster.members[number % 3].peer_port()))
@@ -100,8 +100,8 @@ fn idle_peer_connections() {
     });
 }
 
-/// Opens more connections than a member serves at once, each of which sends one of `sends`. A restarting member must still reach
-/// the others.
+/// Opens more connections than a member serves concurrently. Each connection sends one element of `sends`. A restarting member must
+/// still reach the others.
 fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8]]) {
     let _permit = scheduler::alone();
     if !forms_clusters(test) || !only_for_reeve(test) {
@@ -180,7 +180,7 @@ fn protocol_violations_close_the_peer_connection() {
     let (id, members) = identifiers(&cluster);
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
-    // Wait until the others no longer consider the killed process connected.
+    // Wait until the other members have noticed that the killed member is disconnected.
     std::thread::sleep(Duration::from_secs(3));
     let before = LeaderView::of(&cluster, &[0, 1]);
     let huge = [&[0xff; 4][..], &[1, 4, 0, 0], &[0; 8]].concat();
@@ -216,7 +216,7 @@ fn protocol_violations_close_the_peer_connection() {
             cluster.members[0].peer_port(),
             &hello(id, members[2], members[0]),
         );
-        response.expect("the third member is welcome");
+        response.expect("the handshake is accepted");
         misbehave(&mut link, &mut random);
         assert!(link.is_closed_within(super::LOG_TIMEOUT), "{text}");
         assert_logs(
@@ -228,6 +228,6 @@ fn protocol_violations_close_the_peer_connection() {
     cluster.start_again(2);
     assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]).0[0], before.0[0]);
     notice(&format!(
-        "{test}: every link ended with its reason in the log"
+        "{test}: every connection was closed, and the reason was logged"
     ));
 }

@@ -76,19 +76,23 @@ impl RawPeer {
             .set_read_timeout(Some(HANDSHAKE_TIMEOUT))
             .expect("a socket option");
         let mut magic = [0; MAGIC.len()];
-        self.stream.read_exact(&mut magic).expect("an answer");
+        self.stream.read_exact(&mut magic).expect("a response");
         assert_eq!(&magic, MAGIC);
         let mut reader = FrameReader::new(HANDSHAKE_BYTES);
         let mut byte = [0];
         loop {
-            self.stream.read_exact(&mut byte).expect("the whole answer");
+            self.stream
+                .read_exact(&mut byte)
+                .expect("a complete response");
             let Some(frame) = reader.next(&mut &byte[..]).expect("a frame") else {
                 continue;
             };
             return match frame.kind {
-                FrameKind::Welcome => Ok(Welcome::read(&frame.content, hello).expect("a welcome")),
+                FrameKind::Welcome => {
+                    Ok(Welcome::read(&frame.content, hello).expect("a Welcome frame"))
+                }
                 FrameKind::Refusal => Err(Refusal::read(&frame.content).expect("a refusal")),
-                kind => panic!("the member answers with {kind:?}"),
+                kind => panic!("unexpected handshake response {kind:?}"),
             };
         }
     }

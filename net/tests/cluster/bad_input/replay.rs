@@ -17,7 +17,7 @@ use super::{LeaderView, identifiers};
 const CLIENTS: usize = 6;
 
 /// Messages that a leader or candidate of an old term might still send.
-fn of_an_old_term(from: u64, to: u64) -> Vec<Message> {
+fn old_term_messages(from: u64, to: u64) -> Vec<Message> {
     let point = LogPoint { index: 1, term: 1 };
     let bodies = [
         Body::PreVote { last: point },
@@ -75,8 +75,8 @@ fn messages_of_old_terms() {
             let port = cluster.members[to].peer_port();
             let (mut link, response) =
                 RawPeer::handshake(port, &hello(id, members[2], members[to]));
-            response.expect("the third member is welcome");
-            for message in of_an_old_term(members[2], members[to]) {
+            response.expect("the handshake is accepted");
+            for message in old_term_messages(members[2], members[to]) {
                 assert!(link.send_message(&message));
             }
         }
@@ -87,7 +87,7 @@ fn messages_of_old_terms() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Replays everything that each member has sent to the same recipients, while all members are running.
+/// Records the members' peer traffic and replays it to the original recipients, while all members are running.
 #[test]
 fn replayed_peer_connections() {
     let _permit = scheduler::shared();

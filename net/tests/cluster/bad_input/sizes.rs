@@ -12,7 +12,8 @@ use reeve_testing::{run, scheduler};
 /// The highest value of `--max-request-bytes`.
 const LARGEST: usize = 31 << 20;
 
-/// An encoded compare (key "a" was created at revision 1). In a Raft entry it takes more than twice as many bytes.
+/// An encoded compare (key "a" was created at revision 1). It takes more than twice as many bytes in a Raft entry as in the
+/// request.
 const COMPARE: [u8; 9] = [0x0a, 7, 0x10, 1, 0x1a, 1, b'a', 0x28, 1];
 const COMPARES: usize = 1_600_000;
 
@@ -42,12 +43,15 @@ fn requests_too_large_for_a_raft_entry_are_rejected() {
             let mut client = Client::connect(&endpoint).await;
             let longer = vec![b'x'; LARGEST];
             let refusal = client.put(b"large", &longer).await;
-            assert_eq!(refusal.expect_err("beyond the flag").message(), REFUSAL);
+            assert_eq!(refusal.expect_err("over the flag limit").message(), REFUSAL);
             let request = Bytes::from([COMPARE.repeat(COMPARES), PUT.to_vec()].concat());
             let refusal = client.call_raw(kv_methods::TXN, request).await;
-            assert_eq!(refusal.expect_err("beyond the log").message(), REFUSAL);
+            assert_eq!(
+                refusal.expect_err("over the entry limit").message(),
+                REFUSAL
+            );
             let put = client.put(b"large", &value).await;
-            put.expect("the largest that is allowed");
+            put.expect("a put of the maximum size");
         });
         cluster.assert_all_running();
     }

@@ -38,7 +38,7 @@ async fn registered(registry: &Server, token: &str) -> Vec<(String, String)> {
     let response: RangeResponse = client
         .call(kv_methods::RANGE, &request)
         .await
-        .expect("the registry answers");
+        .expect("a discovery response");
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let pairs = response.kvs.iter();
     pairs
@@ -52,7 +52,7 @@ async fn names(endpoint: &str) -> Vec<String> {
     let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
-        .expect("the list of the members");
+        .expect("the member list");
     let mut names: Vec<String> = response
         .members
         .into_iter()
@@ -77,7 +77,7 @@ fn discovering_member(
         ))
 }
 
-/// Bootstraps three members, kills and restarts one, and returns what they registered.
+/// Bootstraps three members, kills and restarts one, and returns the keys and values that they registered.
 fn bootstrap_cluster(
     program: &Path,
     registry: &Server,
@@ -128,7 +128,7 @@ fn discovery_works_through_etcd_and_reeve() {
             all.push((token, registered));
         }
     }
-    // The keys and values describe the members, and are the same for either kind of discovery cluster.
+    // The registered keys and values describe the members, and are the same whether the discovery cluster runs etcd or Reeve.
     for (token, registered) in &all {
         let mut values: Vec<&str> = registered.iter().map(|(_, value)| &**value).collect();
         values.sort_unstable();
@@ -153,7 +153,7 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
     let at = (ports::free(), ports::free());
     let mut all = Vec::new();
     for program in programs_for(test) {
-        // Both wait for further members that never arrive.
+        // Both members wait for further members, which never register.
         let token = "waiting";
         run(async {
             let mut client = Client::connect(&registry.endpoint()).await;
@@ -205,12 +205,12 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     let Some(oracle) = programs::Oracle::find(test) else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let registry = secured_registry(oracle.etcd(), folder.path(), &ours, ports::free());
     let files = ours.certify(folder.path(), "member", Subject::LOCAL);
     let believed = ours.write(folder.path());
-    let other_folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let other_folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let other = theirs.write(other_folder.path());
     let put = Etcdctl {
         program: oracle.etcdctl(),
@@ -294,8 +294,8 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
     assert_eq!(run(names(&first.endpoint())), ["m1"]);
 }
 
-/// A member that uses the token, but gets `--initial-cluster` instead of discovery.
-fn listed(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
+/// A member that has the discovery token as its cluster token, but bootstraps from `--initial-cluster`.
+fn static_bootstrap_launch(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
     let pairs: Vec<String> = (0..at.len())
         .map(|member| format!("{}=http://127.0.0.1:{}", name(member), at[member].1))
         .collect();
@@ -310,7 +310,7 @@ fn listed(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
         })
 }
 
-/// Its registration still exists, but its votes and acknowledged entries are lost.
+/// The member is still registered in the discovery cluster, but has lost its votes and acknowledged entries.
 #[test]
 fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     let _permit = scheduler::shared();
@@ -336,13 +336,13 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     });
     cluster.kill(1);
     let data = cluster.members[1].data_dir().to_path_buf();
-    fs::remove_dir_all(&data).expect("a disk that is gone");
+    fs::remove_dir_all(&data).expect("data dir removal");
     let refusal = cluster.members[1].launch().refused();
     assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
     for notified in ["has already been bootstrapped", "reeve rebuild"] {
         assert!(refusal.stderr.contains(notified), "{}", refusal.stderr);
     }
-    // The token alone does not give `rebuild` the addresses of the other members.
+    // `reeve rebuild` cannot learn the addresses of the other members from the discovery token.
     let command = cluster.members[1].launch().subcommand("rebuild");
     let refusal = command.refused();
     assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
@@ -351,7 +351,9 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
         "{}",
         refusal.stderr
     );
-    let done = listed(1, &at, &data).subcommand("rebuild").refused();
+    let done = static_bootstrap_launch(1, &at, &data)
+        .subcommand("rebuild")
+        .refused();
     assert_eq!(done.code, Some(0), "{}", done.stderr);
     cluster.start_again(1);
     assert_eq!(run(names(&cluster.endpoints()[0])), ["m1", "m2", "m3"]);
@@ -379,16 +381,16 @@ fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
     let folder = member.data_dir().join("member");
     fs::remove_dir_all(folder.join("reeve-wal")).expect("the log");
     fs::remove_file(folder.join("reeve.pages")).expect("the pages");
-    fs::create_dir(folder.join("reeve-wal")).expect("a folder");
+    fs::create_dir(folder.join("reeve-wal")).expect("a directory");
     fs::write(folder.join("reeve-wal/next.spare"), [0; 4096]).expect("a file");
-    let note = folder.join("reeve.entrance");
-    let text = fs::read_to_string(&note).expect("a note");
+    let bootstrap_record = folder.join("reeve.entrance");
+    let text = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
     assert_ne!(unused, text);
-    fs::write(&note, unused).expect("the note is writable");
+    fs::write(&bootstrap_record, unused).expect("a record write");
     member.start_again();
     assert_eq!(run(names(&member.endpoint())), ["m1"]);
-    let kept = fs::read_to_string(&note).expect("a note");
+    let kept = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
     assert_eq!(kept, text);
 }
 
@@ -398,7 +400,7 @@ fn first_byte(program: &Path, setting: Option<&str>) -> u8 {
     let endpoint = listener.local_addr().expect("an address");
     let (notified, first) = mpsc::channel();
     thread::spawn(move || {
-        let (mut socket, _) = listener.accept().expect("somebody comes");
+        let (mut socket, _) = listener.accept().expect("a connection");
         let mut byte = [0];
         socket
             .read_exact(&mut byte)
@@ -421,7 +423,7 @@ fn first_byte(program: &Path, setting: Option<&str>) -> u8 {
 fn an_endpoint_without_a_scheme_follows_the_transport_flag() {
     let _permit = scheduler::shared();
     for program in programs_for("an_endpoint_without_a_scheme_follows_the_transport_flag") {
-        // HTTP/2 starts with "PRI", and TLS with a record type.
+        // An HTTP/2 connection starts with "PRI", and a TLS connection starts with a record type byte.
         assert_eq!(first_byte(&program, None), b'P');
         let by_tls = Some("--discovery-insecure-transport=false");
         assert_eq!(first_byte(&program, by_tls), 0x16);

@@ -39,11 +39,11 @@ fn full_backlog() -> (SocketAddr, impl Sized) {
         let socket = TcpSocket::new_v4().expect("a socket");
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         socket.bind(any).expect("a port");
-        socket.listen(0).expect("it listens").into_std()
+        socket.listen(0).expect("a listening port").into_std()
     });
     let listener = listener.expect("a listener");
     let address = listener.local_addr().expect("its address");
-    let first = TcpStream::connect(address).expect("room for one");
+    let first = TcpStream::connect(address).expect("a free backlog slot");
     (address, (listener, first))
 }
 
@@ -62,7 +62,8 @@ fn silent_server() -> SocketAddr {
     address
 }
 
-/// No warning may come early. Each timeout differs from its default, and the message shows which one expired.
+/// No warning may be logged before its timeout. Each timeout is set to a non-default value, and the message shows which timeout
+/// expired.
 #[test]
 fn discovery_timeouts_follow_their_flags() {
     let _permit = scheduler::shared();
@@ -116,7 +117,7 @@ fn a_member_authenticates_to_the_discovery_cluster() {
     let _permit = scheduler::shared();
     let registry = Launch::under_test().start();
     let mut http = Http::connect(&registry.endpoint());
-    // "/_etcd/registry/secret/_config/size" and "1".
+    // The base64 encodings of the key "/_etcd/registry/secret/_config/size" and the value "1".
     let size = r#"{"key":"L19ldGNkL3JlZ2lzdHJ5L3NlY3JldC9fY29uZmlnL3NpemU=","value":"MQ=="}"#;
     for (path, body) in [
         ("kv/put", size),

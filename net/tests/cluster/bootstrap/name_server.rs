@@ -103,7 +103,7 @@ fn script(path: &Path, text: &str) {
 }
 
 fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
-    let query = Packet::parse(query).expect("a question");
+    let query = Packet::parse(query).expect("a DNS query");
     let question = query.questions[0].clone();
     let mut response = Packet::new_reply(query.id());
     response.set_flags(PacketFlag::RECURSION_AVAILABLE);
@@ -135,5 +135,5 @@ fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
         *response.rcode_mut() = RCODE::NameError;
     }
     response.questions.push(question.clone());
-    response.build_bytes_vec().expect("an answer")
+    response.build_bytes_vec().expect("a response")
 }

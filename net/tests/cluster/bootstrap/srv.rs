@@ -10,19 +10,19 @@ use reeve_testing::{run, scheduler};
 const DOMAIN: &str = "cluster.test";
 
 /// Names and peer URLs of the members.
-async fn listed(endpoint: &str) -> Vec<(String, Vec<String>)> {
+async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
     let mut client = Client::connect(endpoint).await;
     let request = MemberListRequest { linearizable: true };
     let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
-        .expect("the list of the members");
+        .expect("the member list");
     let members = response.members.into_iter();
-    let mut listed: Vec<_> = members
+    let mut names_and_peer_urls: Vec<_> = members
         .map(|member| (member.name, member.peer_ur_ls))
         .collect();
-    listed.sort();
-    listed
+    names_and_peer_urls.sort();
+    names_and_peer_urls
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn members_bootstrap_from_srv_records() {
     let Some(server) = NameServer::start(test, records.collect()) else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let mut ids = Vec::new();
     for program in programs_for(test) {
         let program = server.wrapped(&program, folder.path());
@@ -61,7 +61,12 @@ fn members_bootstrap_from_srv_records() {
             })
             .collect();
         for endpoint in &endpoints {
-            assert_eq!(run(listed(endpoint)), expected, "{}", program.display());
+            assert_eq!(
+                run(names_and_peer_urls(endpoint)),
+                expected,
+                "{}",
+                program.display()
+            );
         }
         ids.push(run(cluster_id(&endpoints[leader])));
         run(async {

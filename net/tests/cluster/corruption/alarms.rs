@@ -19,21 +19,23 @@ const UNKNOWN_MEMBER: u64 = 0xbad;
 
 /// The response of `/health`.
 fn health(endpoint: &str) -> String {
-    let mut stream = TcpStream::connect(endpoint).expect("it listens");
+    let mut stream = TcpStream::connect(endpoint).expect("a listening port");
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("it is sent");
+    stream
+        .write_all(request.as_bytes())
+        .expect("a socket write");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("an answer");
+    stream.read_to_string(&mut response).expect("a response");
     response
 }
 
 /// Asserts that the member rejects writes and serves reads.
 async fn assert_read_only(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
-    let refused = client.put(b"k", b"no").await.expect_err("it is refused");
+    let refused = client.put(b"k", b"no").await.expect_err("a rejection");
     assert_eq!(refused.code(), Code::DataLoss, "{refused:?}");
     assert_eq!(refused.message(), "etcdserver: corrupt cluster");
-    let read = client.get(b"k").await.expect("reads go on");
+    let read = client.get(b"k").await.expect("reads still work");
     assert_eq!(read.kvs[0].value, &b"v"[..]);
     let reported = status(endpoint).await;
     let text = format!("memberID:{UNKNOWN_MEMBER}");
@@ -63,7 +65,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         member_id: UNKNOWN_MEMBER,
         alarm: AlarmType::Corrupt as i32,
     };
-    // This works only after all members have reported their command format.
+    // Raising the alarm succeeds only after all members have reported which command format (Raft entry encoding) they support.
     let end = Instant::now() + ALARM_TIMEOUT;
     let follower = (leader + 1) % 3;
     let reported = loop {
@@ -83,7 +85,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         AlarmAction::Activate,
         UNKNOWN_MEMBER,
     ));
-    assert_eq!(again.expect("it is raised"), [raised]);
+    assert_eq!(again.expect("an alarm response"), [raised]);
     for endpoint in &endpoints {
         run(assert_read_only(endpoint));
         let health = health(endpoint);
@@ -113,7 +115,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         AlarmAction::Deactivate,
         UNKNOWN_MEMBER + 1,
     ));
-    assert_eq!(other.expect("nothing to end"), []);
+    assert_eq!(other.expect("a no-op disarm"), []);
     let disarmed = Etcdctl {
         program: oracle.etcdctl(),
         endpoint: endpoints[0].clone(),
@@ -126,7 +128,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
     assert!(is_printed, "{disarmed:?}");
     await_listed(&mut cluster, &[0, 1, 2], &[]);
     for (member, endpoint) in endpoints.iter().enumerate() {
-        write(member).expect("writes go on");
+        write(member).expect("writes work again");
         let health = health(endpoint);
         assert!(health.contains("\"health\":\"true\""), "{health}");
     }

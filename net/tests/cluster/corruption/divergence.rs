@@ -79,14 +79,14 @@ fn inject_write(pages: &Path) {
         .begin_checkpoint((index, term), plan)
         .expect("a checkpoint");
     blocking::run_job(&mut disk, &mut job);
-    store.finish_write_out(job).expect("it is written");
+    store.finish_write_out(job).expect("a file write");
 }
 
-/// The id of a member.
+/// The ID of `member`, according to the member at index `asked`.
 fn id(cluster: &Cluster, asked: usize, member: usize) -> u64 {
     let listed = run(members(&cluster.endpoints()[asked]));
     let found = listed.iter().find(|entry| entry.name == name(member));
-    found.expect("it is listed").id
+    found.expect("a listed member").id
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
         super::AlarmAction::Deactivate,
         old,
     ));
-    assert_eq!(ended.expect("it is ended").len(), 1);
+    assert_eq!(ended.expect("the alarm is disarmed").len(), 1);
     await_listed(&mut cluster, &[0, 1, 2], &[]);
     run(write(&endpoints[differing], 2000));
     std::thread::sleep(Duration::from_secs(2));

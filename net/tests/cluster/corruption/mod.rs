@@ -1,4 +1,5 @@
-//! Tests that a diverged member is detected, reported and fenced while the others keep serving, and tests the CORRUPT alarm.
+//! Tests of the CORRUPT alarm and of diverged members. A diverged member must be detected, reported and fenced (stopped until it is
+//! rebuilt) while the others keep serving.
 
 mod alarms;
 mod divergence;

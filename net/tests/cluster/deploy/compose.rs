@@ -24,8 +24,8 @@ fn services() -> Vec<Service> {
     let text = |yaml: &Yaml| yaml.as_str().expect("a text").to_string();
     let service = |(name, service): (&Yaml, &Yaml)| {
         let volume = text(&service["volumes"][0]);
-        let (_, mounted) = volume.split_once(':').expect("a volume and a place");
-        let command = service["command"].as_vec().expect("a list of words");
+        let (_, mounted) = volume.split_once(':').expect("VOLUME:MOUNT_POINT");
+        let command = service["command"].as_vec().expect("an argument list");
         Service {
             name: text(name),
             command: command.iter().map(text).collect(),
@@ -50,13 +50,13 @@ fn the_compose_file_starts_three_members() {
     let Some(hosts) = Host::several("the_compose_file_starts_three_members", &names) else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let path = path_with(&folder_with_reeve(folder.path()));
     let mut processes = Processes::default();
     let mut endpoints = Vec::new();
     for (number, (service, host)) in services.iter().zip(&hosts).enumerate() {
         let volume = folder.path().join(&service.name);
-        std::fs::create_dir(&volume).expect("a folder");
+        std::fs::create_dir(&volume).expect("a directory");
         // These mounts are private, because `ip netns exec` creates a mount namespace.
         let script = r#"mount -t tmpfs none "$(dirname "$MOUNTED")" && mkdir "$MOUNTED" &&
             mount --bind "$VOLUME" "$MOUNTED" && exec "$@""#;
@@ -73,11 +73,11 @@ fn the_compose_file_starts_three_members() {
         processes.0.push(child.expect("a shell"));
         endpoints.push(format!("{}:2379", address(number)));
     }
-    let outside = hosts.last().expect("a host that reaches them all");
+    let outside = hosts.last().expect("the bridge host");
     outside.within(|| assert_one_cluster(&endpoints));
     for service in &services {
         let data = folder.path().join(&service.name).join("data");
-        assert!(data.is_dir(), "{} has kept nothing", service.name);
+        assert!(data.is_dir(), "{} has no data directory", service.name);
     }
 }
 

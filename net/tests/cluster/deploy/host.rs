@@ -24,13 +24,13 @@ pub struct Host {
 
 impl Host {
     /// Creates a host with only a loopback interface. Prints a skip notice and returns `None` if that is not permitted.
-    pub fn alone(test: &str) -> Option<Host> {
+    pub fn isolated(test: &str) -> Option<Host> {
         let mut hosts = Host::several(test, &[])?;
         hosts.pop()
     }
 
-    /// Creates hosts that reach each other by these names, followed by one more that reaches them all. Prints a skip notice and
-    /// returns `None` if that is not permitted.
+    /// Creates one host per name, plus a last host that holds the bridge and can reach them all. The hosts resolve each other's
+    /// names. Prints a skip notice and returns `None` if namespaces are not permitted.
     pub fn several(test: &str, names: &[&str]) -> Option<Vec<Host>> {
         let (process, group) = (std::process::id(), GROUPS.fetch_add(1, Ordering::Relaxed));
         let hosts: Vec<Host> = (0..=names.len())
@@ -125,7 +125,7 @@ fn join(hosts: &[Host], names: &[&str]) {
         run(host, &["link", "set", "eth0", "up"]);
         run(hub, &["link", "set", &port, "master", "bridge"]);
         run(hub, &["link", "set", &port, "up"]);
-        std::fs::create_dir_all(host.config_dir()).expect("a folder");
+        std::fs::create_dir_all(host.config_dir()).expect("a directory");
         std::fs::write(host.config_dir().join("hosts"), &known).expect("a file");
     }
 }

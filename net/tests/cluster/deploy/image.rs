@@ -16,7 +16,7 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let Some(host) = Host::alone(test) else {
+    let Some(host) = Host::isolated(test) else {
         return;
     };
     let text = file("Dockerfile");
@@ -24,9 +24,9 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         let found = text.lines().find_map(|line| line.strip_prefix(name));
         found.unwrap_or_else(|| panic!("the image has no {name}"))
     };
-    let words: Vec<String> = serde_json::from_str(instruction("CMD ")).expect("a list of words");
+    let words: Vec<String> = serde_json::from_str(instruction("CMD ")).expect("an argument list");
     assert_eq!(words, ["reeve-start"]);
-    let volume = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let volume = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let (mounted, place) = (instruction("VOLUME "), volume.path().to_string_lossy());
     let server = programs::under_test();
     let binaries = server.parent().expect("the server's directory");
@@ -43,5 +43,5 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         // Traffic to a published port arrives at a different address than the advertised one.
         assert_one_cluster(&["127.0.0.2:2379".to_owned()]);
     });
-    assert!(volume.path().join("data").is_dir(), "it has kept nothing");
+    assert!(volume.path().join("data").is_dir(), "no data directory");
 }

@@ -1,7 +1,8 @@
-//! Tests the files in `deploy/` by running their exact command lines. The Procfile and the Compose file must start three members,
-//! the image's command one, and the seccomp profile must let a member serve.
+//! Tests the files in `deploy/` by running their exact command lines. The Procfile and the Compose file must each start three
+//! members, the image's command must start one member, and a member must be able to serve under the seccomp profile.
 //!
-//! No container engine is needed: network namespaces replace its network, and the tests load the seccomp profile themselves.
+//! No container engine is needed: network namespaces replace the container network, and the tests load the seccomp profile
+//! themselves.
 
 mod compose;
 mod host;
@@ -32,7 +33,7 @@ fn file(name: &str) -> String {
 /// Creates a directory that contains the server under test as `reeve`, the name that the files use.
 fn folder_with_reeve(below: &Path) -> PathBuf {
     let folder = below.join("bin");
-    std::fs::create_dir(&folder).expect("a folder");
+    std::fs::create_dir(&folder).expect("a directory");
     std::os::unix::fs::symlink(programs::under_test(), folder.join("reeve")).expect("a link");
     folder
 }
@@ -86,7 +87,7 @@ fn assert_one_cluster(endpoints: &[String]) {
     assert_eq!(
         members.len(),
         endpoints.len(),
-        "members with one identifier"
+        "two members have the same ID"
     );
     run(async {
         for (number, endpoint) in endpoints.iter().enumerate() {

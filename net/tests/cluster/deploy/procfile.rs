@@ -13,10 +13,10 @@ fn the_procfile_starts_three_members() {
     if !forms_clusters("the_procfile_starts_three_members") {
         return;
     }
-    let Some(host) = Host::alone("the_procfile_starts_three_members") else {
+    let Some(host) = Host::isolated("the_procfile_starts_three_members") else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let path = path_with(&folder_with_reeve(folder.path()));
     let text = file("Procfile");
     let lines = text.lines().filter(|line| !line.starts_with('#'));

@@ -13,7 +13,7 @@ pub fn under<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
         let confined = scope.spawn(|| {
             // The kernel runs all filters, and a denial takes precedence.
             for filter in &filters {
-                seccompiler::apply_filter(filter).expect("the kernel takes the filter");
+                seccompiler::apply_filter(filter).expect("the filter is installed");
             }
             work()
         });
@@ -23,12 +23,13 @@ pub fn under<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Builds one filter for each non-default action in the profile. Each filter allows the system calls that belong to the others.
+/// Builds an allow-list filter with the profile's default action, and one more filter for each other denying action. Each filter
+/// allows the system calls that another filter handles.
 fn filters(profile: &Value) -> Vec<BpfProgram> {
     let default = action(&profile["defaultAction"], &profile["defaultErrnoRet"]);
     let mut by_action: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     let mut allowed: Vec<Value> = Vec::new();
-    for entry in profile["syscalls"].as_array().expect("a list of calls") {
+    for entry in profile["syscalls"].as_array().expect("a syscall list") {
         let action = action(&entry["action"], &entry["errnoRet"]);
         let rules = rules(entry);
         if action == json!("allow") {
@@ -44,7 +45,7 @@ fn filters(profile: &Value) -> Vec<BpfProgram> {
     }
     let mut filters = vec![compile(&default, &json!("allow"), &allowed)];
     for (action, rules) in by_action {
-        let action: Value = serde_json::from_str(&action).expect("it was made from JSON");
+        let action: Value = serde_json::from_str(&action).expect("valid JSON");
         filters.push(compile(&json!("allow"), &action, &rules));
     }
     filters
@@ -75,8 +76,8 @@ fn rules(entry: &Value) -> Vec<Value> {
         rule
     };
     let exists = |rule: &Value| {
-        let alone = std::slice::from_ref(rule);
-        try_compile(&json!("allow"), &json!({ "errno": 1 }), alone).is_ok()
+        let single_rule = std::slice::from_ref(rule);
+        try_compile(&json!("allow"), &json!({ "errno": 1 }), single_rule).is_ok()
     };
     names.iter().map(rule).filter(exists).collect()
 }
@@ -108,5 +109,5 @@ fn try_compile(
     let architecture = TargetArch::try_from(std::env::consts::ARCH).expect("a known architecture");
     let text = text.to_string();
     let mut compiled: BpfMap = seccompiler::compile_from_json(text.as_bytes(), architecture)?;
-    Ok(compiled.remove("all").expect("the filter that was given"))
+    Ok(compiled.remove("all").expect("the compiled filter"))
 }

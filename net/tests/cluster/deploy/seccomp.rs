@@ -1,5 +1,5 @@
-//! Tests `deploy/seccomp.json`. With it a member uses io_uring. Without its io_uring entries, as under the default profiles of
-//! container engines, the member falls back to the thread pool.
+//! Tests `deploy/seccomp.json`. Under this profile a member uses io_uring. If the io_uring system calls are removed, as in the
+//! default profiles of container engines, the member falls back to the thread pool.
 
 use rustix::io::Errno;
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ fn profile() -> Value {
 pub(super) fn of_container_engines() -> Value {
     let mut profile = profile();
     let mut removed = 0;
-    for entry in profile["syscalls"].as_array_mut().expect("a list of calls") {
+    for entry in profile["syscalls"].as_array_mut().expect("a syscall list") {
         let names = entry["names"].as_array_mut().expect("a list of names");
         let before = names.len();
         names.retain(|name| {
@@ -116,7 +116,7 @@ fn any_io_uring_setup_error_falls_back_to_the_thread_pool() {
     }
     for errno in [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP].map(Errno::raw_os_error) {
         let mut sandbox = of_container_engines();
-        let entries = sandbox["syscalls"].as_array_mut().expect("a list of calls");
+        let entries = sandbox["syscalls"].as_array_mut().expect("a syscall list");
         entries.push(
             json!({ "names": ["io_uring_setup"], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }),
         );
@@ -147,5 +147,5 @@ fn requiring_io_uring_fails_at_startup_if_seccomp_forbids_it() {
     for text in ["io_uring is forbidden", "seccomp", "io_uring_setup"] {
         assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
     }
-    assert!(!folder.exists(), "nothing may be made");
+    assert!(!folder.exists(), "the data directory was created");
 }

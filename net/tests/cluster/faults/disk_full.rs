@@ -15,9 +15,9 @@ const MEGABYTES: u64 = 500;
 /// Free megabytes after the members have started.
 const LEFT: u64 = 96;
 const VALUE: usize = 256 << 10;
-/// One in this many values is read back from each member. All are counted.
+/// Every `SAMPLE`th value is read back from each member. The key count covers all values.
 const SAMPLE: usize = 23;
-/// Attempts to write a large value before the test gives up.
+/// The maximum number of attempted puts of large values before the test gives up.
 const ATTEMPTS: u64 = 4 * LEFT * (1 << 20) / VALUE as u64;
 
 /// Writes large values through the other members until more has been acknowledged than the small disk can hold.

@@ -1,4 +1,4 @@
-//! Failover after the leader's process is killed, and none after its connections are merely reset.
+//! Killing the leader's process must cause a failover. Resetting the connections of a healthy member must not.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ const LONG_ELECTION: Duration = Duration::from_secs(40);
 /// The interval between puts that probe for a new leader.
 const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Member 0 leads, and the others do not time out during a test.
+/// Starts a cluster in which member 0 is the leader and no follower's election timeout expires during a test.
 fn start_with_long_election_timeout(plan: Plan) -> Cluster {
     let mut cluster = plan.start_with(|member, launch| {
         let election = if member == 0 {
@@ -104,7 +104,7 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
         client.put(b"key", b"before").await.expect("a put");
         let killed_at = Instant::now();
         cluster.kill(leader);
-        // Probes do not wait for each other: one that is lost with the leader may take until its request timeout.
+        // Probes run concurrently, because a probe that is lost with the leader may block until its request timeout.
         let mut probes = JoinSet::new();
         loop {
             let mut client = client.clone();

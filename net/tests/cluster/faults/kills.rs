@@ -74,7 +74,7 @@ fn followers_are_killed_one_after_the_other() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// As when a rack loses power. No acknowledged write may be lost.
+/// Simulates a power loss of the whole rack. No acknowledged write may be lost.
 #[test]
 fn all_members_are_killed_at_once() {
     let _permit = scheduler::shared();
@@ -95,7 +95,7 @@ fn all_members_are_killed_at_once() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Five members lose two at a time.
+/// Two of five members are killed at a time.
 #[test]
 fn two_of_five_members_are_killed() {
     let _permit = scheduler::shared();

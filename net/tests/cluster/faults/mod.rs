@@ -15,7 +15,7 @@ use reeve_testing::random::Random;
 
 /// The number of concurrent clients.
 const CLIENTS: usize = 12;
-/// Time limit for writes to resume. It detects hangs; the actual outage is printed.
+/// Time limit for writes to resume. It only detects hangs; the tests print the actual outage.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the clients and waits for their first writes.

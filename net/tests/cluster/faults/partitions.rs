@@ -11,7 +11,7 @@ use reeve_testing::{rounds, scheduler};
 
 use super::{assert_writes, begin, both, work_for_a_while};
 
-/// A network fault. The cluster keeps its quorum under each, although not every member can serve.
+/// A network fault. The cluster keeps its quorum under every fault, although some members may be unable to serve.
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     /// The member's outbound traffic is held.
@@ -65,7 +65,7 @@ fn inject(cluster: &Cluster, fault: Fault, member: usize, random: &mut Random) -
     format!("{fault:?} {}", name(member))
 }
 
-/// Applies each fault to the leader or a follower, and to both in turn if there is more than one round.
+/// Injects each fault in turn, alternating between the leader and a follower. With more than one round, every fault affects both.
 fn inject_repeatedly(test: &str, members: usize, faults: &[Fault]) {
     inject_in_order(test, members, faults, Random::announced(test));
 }

@@ -11,7 +11,7 @@ use reeve_testing::{rounds, scheduler};
 
 use super::{assert_writes, begin, work_for_a_while};
 
-/// Long enough for an election without the member, at most 3.5 s.
+/// A random pause of at most 3.5 s, long enough for the other members to elect a leader.
 fn pause_length(random: &mut Random) -> Duration {
     Duration::from_millis(1500 + random.below(2000))
 }
@@ -80,7 +80,7 @@ fn a_majority_is_paused() {
         thread::sleep(Duration::from_millis(500));
         let without_a_majority = workload.acknowledged() - before;
         paused.iter().for_each(|member| cluster.resume(*member));
-        assert_eq!(without_a_majority, 0, "writes without a majority");
+        assert_eq!(without_a_majority, 0, "a write succeeded without quorum");
         assert_writes(&workload, &mut cluster, "after the pause of a majority");
     }
     assert_sound(test, &workload.finish(), &cluster);

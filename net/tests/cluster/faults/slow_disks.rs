@@ -32,10 +32,10 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     };
     disk.limit(NEARLY_DEAD);
     let since = Instant::now();
-    let hands_over = |line: &String| line.contains("transferring leadership to");
+    let is_transfer_line = |line: &String| line.contains("transferring leadership to");
     let handed_over = cluster.members[leader]
         .stderr
-        .wait(RECOVERY_TIMEOUT, |lines| lines.iter().any(hands_over));
+        .wait(RECOVERY_TIMEOUT, |lines| lines.iter().any(is_transfer_line));
     assert!(
         handed_over,
         "leadership was not transferred:\n{}",
@@ -56,7 +56,8 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// The others commit without the follower, which catches up when its disk recovers. `perf/slow_follower` measures the cost.
+/// The other members commit without the slow follower, which catches up when its disk recovers. `perf/slow_follower` measures the
+/// performance impact.
 #[test]
 fn a_follower_with_a_slow_disk_does_not_block_commits() {
     let test = "a_follower_with_a_slow_disk_does_not_block_commits";

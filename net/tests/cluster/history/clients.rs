@@ -28,8 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The longest pause between two operations of a client, in milliseconds.
 const PAUSE: u64 = 30;
-/// The number of keys in use at a time. Each round uses new keys, which limits the unknown outcomes per key and so the checker's
-/// run time.
+/// The number of keys in use at a time. Each round uses new keys. This limits the number of unknown outcomes per key, on which the
+/// checker's run time depends.
 const KEYS: u64 = 4;
 /// After this many operations, a client returns to its original member.
 const RETURN_AFTER: u64 = 100;
@@ -256,7 +256,7 @@ async fn execute(client: &mut Client, key: &str, call: &Call) -> Result<(Outcome
             {
                 _ if response.succeeded => Outcome::Wrote,
                 Some(Response::ResponseRange(range)) => found(range.kvs.first()),
-                other => panic!("a transaction answers {other:?}"),
+                other => panic!("unexpected txn response {other:?}"),
             };
             Ok((outcome, revision(response.header)))
         }

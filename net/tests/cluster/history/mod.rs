@@ -35,7 +35,7 @@ pub fn assert_sound(test: &str, history: &[Operation], cluster: &Cluster) {
         history.iter().filter(unknown).count(),
         longest_outage(history),
     ));
-    assert!(!history.is_empty(), "nothing was done");
+    assert!(!history.is_empty(), "the history is empty");
     if let Err(reason) = revisions::check(history) {
         panic!("{test}: {reason}");
     }

@@ -29,13 +29,13 @@ fn program(test: &str) -> Option<PathBuf> {
 /// Checks a history. Returns `None` if the checker is not built. An error names the offending operations.
 pub fn check(test: &str, history: &[Operation]) -> Option<Result<(), String>> {
     let program = program(test)?;
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let path = folder.path().join("history.json");
     let mut file = BufWriter::new(File::create(&path).expect("a file"));
     for operation in history {
-        writeln!(file, "{}", operation.to_json()).expect("the file takes a line");
+        writeln!(file, "{}", operation.to_json()).expect("a file write");
     }
-    file.flush().expect("the file takes all lines");
+    file.flush().expect("a file flush");
     let output = Command::new(program)
         .arg(&path)
         .output()

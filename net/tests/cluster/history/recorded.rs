@@ -42,7 +42,7 @@ pub type Changes = BTreeMap<i64, Change>;
 
 /// Compares the members' events with each other and with the clients' history. Returns the number of events.
 pub async fn check(history: &[Operation], endpoints: &[String]) -> Result<usize, String> {
-    // This last write marks the end of each member's events.
+    // This last write marks the end of the event stream on every member.
     let mut client = Client::connect(&endpoints[0]).await;
     let last = client.put(LAST_KEY.as_bytes(), b"").await;
     let revision = last.map_err(|status| format!("{}: {status}", endpoints[0]))?;
@@ -107,7 +107,7 @@ pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
     Ok(())
 }
 
-/// All events for the clients' keys that a member delivers before `revision`, which is that of the last key.
+/// Watches a member and returns all events for the clients' keys before `revision`, the revision of [`LAST_KEY`].
 async fn changes(endpoint: &str, revision: i64) -> Result<Changes, String> {
     let mut changes = Changes::new();
     let mut client = Client::connect(endpoint).await;

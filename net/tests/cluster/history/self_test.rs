@@ -1,4 +1,4 @@
-//! Tests the history checks themselves: histories that a buggy server would produce must be rejected, naming the offending
+//! Tests the history checks themselves. They must reject histories that a buggy server would produce, and name the offending
 //! operations.
 
 use std::time::Duration;
@@ -48,7 +48,7 @@ fn swap(expected: Option<&str>, value: &str) -> Call {
 }
 
 /// Two consecutive writes, and reads that overlap them.
-fn sound() -> Vec<Operation> {
+fn valid_history() -> Vec<Operation> {
     vec![
         get(Outcome::Found(None), (0, 5), 1),
         put("a", (1, 10), 2),
@@ -71,9 +71,9 @@ fn accepted(test: &str, history: &[Operation], wanted: bool) -> bool {
 }
 
 #[test]
-fn a_sound_history_is_accepted() {
-    assert!(accepted("sound", &sound(), true));
-    assert_eq!(revisions::check(&sound()), Ok(()));
+fn a_valid_history_is_accepted() {
+    assert!(accepted("sound", &valid_history(), true));
+    assert_eq!(revisions::check(&valid_history()), Ok(()));
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn a_write_without_a_response_may_or_may_not_be_applied() {
 
 #[test]
 fn a_stale_read_is_refused() {
-    let mut history = sound();
+    let mut history = valid_history();
     // Both writes were acknowledged before this read began.
     history.push(get(read("b", 3), (100, 110), 6));
     assert!(!accepted("stale_read", &history, false));
@@ -112,7 +112,7 @@ fn a_lost_write_is_refused() {
 }
 
 #[test]
-fn a_swap_that_two_clients_win_is_refused() {
+fn two_successful_swaps_of_one_value_are_rejected() {
     let history = vec![
         put("a", (0, 1), 2),
         operation(swap(Some("a"), "b"), (2, 9), Outcome::Wrote, 3),
@@ -143,7 +143,7 @@ fn a_revision_that_decreases_across_keys_is_refused() {
 }
 
 #[test]
-fn a_change_that_is_missing_from_the_recorded_history_is_named() {
+fn lost_and_unrequested_events_are_reported() {
     let recorded = recorded::Changes::from([(2, recorded::Change::put("key", "a"))]);
     let history = [put("a", (0, 1), 2), put("b", (2, 3), 3)];
     let lost = recorded::compare(&history, &recorded);

@@ -12,7 +12,7 @@ use reeve_testing::programs::{only_for_reeve, under_test_is_reeve};
 use reeve_testing::random::Random;
 use reeve_testing::{run, scheduler};
 
-/// A learner joins, serves what learners may serve, is promoted, is killed and restarted, and becomes the leader.
+/// A learner joins, serves serializable reads, is promoted, is killed and restarted, and becomes the leader.
 #[test]
 fn a_learner_joins_is_promoted_and_becomes_leader() {
     let test = "a_learner_joins_is_promoted_and_becomes_leader";
@@ -79,8 +79,8 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
     let refused = founding.refused().stderr;
     let wanted = "--initial-cluster-state=existing and the list";
     assert!(refused.contains(wanted), "{refused}");
-    assert!(!launch.folder().exists(), "something was left behind");
-    // Its `--initial-cluster` lacks a member.
+    assert!(!launch.folder().exists(), "the data directory exists");
+    // The member's `--initial-cluster` omits one of the existing members.
     let mut membership = launch.cluster_config();
     let (first, rest) = membership.initial_cluster.split_once(',').expect("a list");
     let first = first.to_string();
@@ -118,7 +118,7 @@ fn a_dead_member_is_replaced() {
         cluster_methods::MEMBER_ADD,
         &request,
     ));
-    let refused = refused.expect_err("three of four would have to be connected");
+    let refused = refused.expect_err("adding a voter would break the quorum");
     assert!(refused.message().contains("unhealthy cluster"), "{refused}");
     if under_test_is_reeve() {
         let is_logged =
@@ -130,7 +130,7 @@ fn a_dead_member_is_replaced() {
     let added = add(&asked, launch.peer_listen_port(), false);
     assert!(!added.is_learner, "{added:?}");
     let place = cluster.adopt(launch);
-    assert_writes(&workload, &mut cluster, "with the member that came instead");
+    assert_writes(&workload, &mut cluster, "with the replacement member");
     let names: Vec<String> = list(&asked).into_iter().map(|member| member.name).collect();
     assert_eq!(names.len(), 3, "{names:?}");
     assert!(names.contains(&name(3)), "{names:?}");
@@ -152,7 +152,7 @@ fn members_are_replaced_one_by_one() {
     for number in 3..5 {
         workload.next_round();
         enlarge(&mut cluster, number);
-        assert_writes(&workload, &mut cluster, "with one more");
+        assert_writes(&workload, &mut cluster, "with the added member");
         // The first member stays, because the clients know only the original three endpoints.
         let old = 1;
         cluster.lead(old);
@@ -164,7 +164,7 @@ fn members_are_replaced_one_by_one() {
         assert!(end.stderr.contains("permanently removed"), "{}", end.stderr);
         let again = removed.launch().refused();
         assert!(again.stderr.contains("removed"), "{}", again.stderr);
-        assert_writes(&workload, &mut cluster, "without the removed one");
+        assert_writes(&workload, &mut cluster, "after the removal");
         assert_eq!(list(&asked).len(), 3);
     }
     assert_sound(test, &workload.finish(), &cluster);

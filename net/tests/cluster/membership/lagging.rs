@@ -1,4 +1,4 @@
-//! A member that needs entries that the leader's Raft log no longer holds gets a snapshot.
+//! A member receives a snapshot if it needs entries that the leader has already truncated from its Raft log.
 
 use reeve_testing::random::incompressible;
 use std::collections::BTreeMap;
@@ -17,12 +17,12 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 const VALUE: usize = 16 << 10;
-/// In total, far more than the Raft log retains: see [`short_log`].
+/// The number of large values. Their total size is far more than the Raft log retains: see [`short_log`].
 const LARGE_VALUES: u64 = 400;
 /// How long a snapshot may take on a busy machine.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Takes a checkpoint after each MiB of dirty pages, and retains very few entries before it.
+/// Configures a member to checkpoint after each MiB of dirty pages, and to retain very few Raft entries before the checkpoint.
 fn short_log(launch: Launch) -> Launch {
     launch
         .small_checkpoints()
@@ -149,7 +149,8 @@ fn a_new_member_begins_with_a_snapshot() {
     assert_sound(test, &workload.finish(), &cluster);
 }
 
-/// Even idle reactors must release the store that a snapshot has replaced. Until they do, its unlinked file occupies disk space.
+/// Even idle reactors must release the old store after a snapshot has replaced it. Until they do, the unlinked page file occupies
+/// disk space.
 #[test]
 fn the_page_file_replaced_by_a_snapshot_is_released() {
     let test = "the_page_file_replaced_by_a_snapshot_is_released";

@@ -99,8 +99,8 @@ fn members_can_remove_themselves() {
     }
 }
 
-/// When a member learns late that it was removed, requests that are waiting for a leader fail, so their clients can try another
-/// member.
+/// When a member learns after a delay that it was removed, it fails the requests that are waiting for a leader, so that their
+/// clients can try another member.
 #[test]
 fn pending_requests_fail_when_their_member_is_removed() {
     let test = "pending_requests_fail_when_their_member_is_removed";
@@ -132,7 +132,7 @@ fn pending_requests_fail_when_their_member_is_removed() {
             client.put(b"key", b"value").await
         })
     });
-    asked.recv().expect("it connects");
+    asked.recv().expect("the client connects");
     thread::sleep(Duration::from_millis(500));
     cluster.network().heal();
     let result = waiting.join().expect("a client");

@@ -36,7 +36,7 @@ fn a_lost_quorum_is_recovered() {
     survivor = launch.clone().argument("--force-new-cluster").start();
     assert_eq!(list(&survivor.endpoint()).len(), 1);
     survivor.terminate();
-    // The flag is for one start only.
+    // `--force-new-cluster` is meant for a single start, so restart without it.
     cluster.members.push(launch.start());
     assert_sound(test, &history, &cluster);
     for number in 3..5 {
@@ -52,7 +52,8 @@ fn a_lost_quorum_is_recovered() {
     cluster.kill(leader);
     assert_writes(&workload, &mut cluster, "with the leader killed");
     cluster.start_again(leader);
-    // This history starts in the middle of the cluster's, so the test checks only that the clients got responses.
+    // The clients started on a cluster that already had data, so their history cannot be verified. The test checks only that they
+    // got responses.
     drop(workload.finish());
     for mut server in returned {
         let end = server.refusal();
@@ -61,7 +62,7 @@ fn a_lost_quorum_is_recovered() {
     assert_eq!(list(&endpoint).len(), 3);
 }
 
-/// A unit file starts its member with the same flags each time.
+/// A systemd unit starts its member with the same flags each time, so the flag may be left in place.
 #[test]
 fn a_leftover_force_new_cluster_flag_loses_no_data() {
     let _permit = scheduler::shared();

@@ -103,7 +103,7 @@ async fn call<R: prost::Message + Default>(
     client.call(path, request).await
 }
 
-/// The launch of an additional member, on free ports.
+/// The launch settings of an additional member, on free ports.
 pub fn new_member(cluster: &Cluster, number: usize) -> Launch {
     members::new_member(cluster, &name(number), ports::free(), ports::free())
 }

@@ -1,5 +1,5 @@
-//! A rolling upgrade to the next release without downtime. This build simulates that release by reporting a higher command format
-//! (`net/src/bootstrap/command_format.rs`).
+//! A rolling upgrade to the next release without downtime. This build simulates the next release by reporting a higher command
+//! format, the version of the encoding of Raft entries (`net/src/bootstrap/command_format.rs`).
 
 use std::thread;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const FORMAT: &str = "REEVE_COMMAND_FORMAT";
 const UPGRADE_DELAY: Duration = Duration::from_secs(3);
 
 /// The command format of this release.
-fn this() -> String {
+fn current_format() -> String {
     COMMAND_FORMAT.to_string()
 }
 
@@ -60,21 +60,21 @@ fn a_cluster_is_upgraded_member_by_member() {
     cluster.members[first].terminate();
     cluster.members[first] = cluster.members[first]
         .launch()
-        .environment(FORMAT, &this())
+        .environment(FORMAT, &current_format())
         .start();
-    assert_writes(&workload, &mut cluster, "after one has gone back");
+    assert_writes(&workload, &mut cluster, "after one rollback");
     upgrade(&mut cluster, first);
     cluster.lead(first);
     assert_writes(&workload, &mut cluster, "led by the next release");
     upgrade(&mut cluster, leader);
-    assert_writes(&workload, &mut cluster, "with all of the next release");
+    assert_writes(&workload, &mut cluster, "with all members upgraded");
     thread::sleep(UPGRADE_DELAY);
     cluster.assert_all_running();
     // From now on the old release must refuse to start, because it could not decode new commands.
     cluster.members[second].terminate();
     let older = cluster.members[second]
         .launch()
-        .environment(FORMAT, &this());
+        .environment(FORMAT, &current_format());
     let refusal = older.refused();
     assert_ne!(refusal.code, Some(0));
     let says_what_to_do = refusal

@@ -69,7 +69,7 @@ impl Rules {
     }
 }
 
-/// A direction between two members. `None` is a process that is not a member.
+/// The source and destination of peer traffic. A source of `None` is a process that is not a member.
 #[derive(Clone, Copy, Debug)]
 struct Direction {
     from: Option<usize>,
@@ -180,7 +180,7 @@ impl Network {
         }
     }
 
-    /// Sets the one-way delay between members. It stays when the network is healed.
+    /// Sets the one-way delay between members. [`Network::heal`] does not reset it.
     pub fn set_latency(&self, latency: Duration) {
         self.rules.send_modify(|rules| rules.latency = latency);
     }
@@ -226,7 +226,7 @@ impl MemberProxy {
         let mut rules = self.rules.clone();
         let resets = rules.borrow().resets(direction);
         let carried = async {
-            // While either direction is held, not even a TCP handshake could complete.
+            // Wait while either direction is held, because a TCP handshake could not complete then.
             for direction in [direction, direction.back()] {
                 let open = |rules: &Rules| rules.get(direction) != Rule::Held;
                 if self.rules.wait_for(open).await.is_err() {

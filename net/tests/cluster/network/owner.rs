@@ -7,7 +7,7 @@ use std::time::Duration;
 const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The index of the process that owns the local end of a connection from `port`, if it is one of them.
+/// The index in `processes` of the process that opened a connection from local port `port`, or `None` if none of them did.
 pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option<usize> {
     // Reading the socket table is slow when tests have left thousands of sockets, and must not block other connections.
     let inode = tokio::task::spawn_blocking(move || inode(port)).await;
@@ -23,7 +23,7 @@ pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option
     None
 }
 
-/// The inode of the socket on 127.0.0.1 with this local port that is not a listener.
+/// The inode of the connected (not listening) socket on 127.0.0.1 with this local port.
 fn inode(port: u16) -> Option<String> {
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let local = format!("0100007F:{port:04X}");

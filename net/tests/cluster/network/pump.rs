@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use super::recorder::Recording;
 use super::{Direction, Rule, Rules};
 
-/// The chunks in flight per direction. Beyond that, the sender is blocked.
+/// The maximum number of chunks in flight per direction. Beyond that, the sender is blocked.
 const CHUNKS: usize = 64;
 const CHUNK_BYTES: usize = 16 << 10;
 

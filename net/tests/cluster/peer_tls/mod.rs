@@ -37,7 +37,7 @@ struct Pki {
 
 impl Pki {
     fn new() -> Pki {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let authority = Authority::new("ours");
         let trusted = authority.write(folder.path());
         Pki {
@@ -174,7 +174,7 @@ fn members_with_certificates_from_one_ca() {
             .call(cluster_methods::MEMBER_ADD, &request)
             .await
             .expect("a member is added");
-        added.member.expect("it is named").id
+        added.member.expect("the new member").id
     });
     let launch = secured(Launch::under_test(), 3, &ports, pki.arguments(3));
     let launch = launch.argument("--initial-cluster-state=existing");
@@ -215,11 +215,11 @@ fn members_with_auto_tls() {
     }
 }
 
-/// Repeats TLS handshakes without a client certificate until `stop` is set. Returns their number.
-fn shake_hands(port: u16, trusted: &[u8], stop: &AtomicBool) -> u64 {
+/// Repeats TLS handshakes without a client certificate until `stop` is set. Returns the number of handshakes.
+fn repeat_handshakes(port: u16, trusted: &[u8], stop: &AtomicBool) -> u64 {
     let mut authorities = rustls::RootCertStore::empty();
     let certificate = CertificateDer::from_pem_slice(trusted).expect("a certificate");
-    authorities.add(certificate).expect("an authority");
+    authorities.add(certificate).expect("a CA");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -264,14 +264,14 @@ fn repeated_handshakes_do_not_disturb_the_cluster() {
         let stop = &stop;
         let shaking: Vec<_> = ports
             .iter()
-            .map(|port| scope.spawn(move || shake_hands(*port, trusted, stop)))
+            .map(|port| scope.spawn(move || repeat_handshakes(*port, trusted, stop)))
             .collect();
         std::thread::sleep(Duration::from_secs(1));
         let works = workload.await_writes(20, WAIT_TIMEOUT);
         stop.store(true, Ordering::Relaxed);
         assert!(works, "no writes during the handshakes");
         let counts = shaking.into_iter().map(|shaking| shaking.join());
-        counts.map(|count| count.expect("it ends")).sum()
+        counts.map(|count| count.expect("no panic")).sum()
     });
     notice(&format!("{test}: {count} handshakes were refused"));
     assert!(count > 0);
@@ -358,7 +358,7 @@ fn a_certificate_with_another_name() {
     );
 }
 
-/// Unlike etcd, Reeve sends the reason to a peer that dials from the wrong address.
+/// Unlike etcd, Reeve tells a peer why it is rejected if its certificate does not match its source address.
 #[test]
 fn a_certificate_for_another_address() {
     let _permit = scheduler::shared();
@@ -393,7 +393,7 @@ fn a_member_without_tls() {
         .enumerate()
         .map(|(member, port)| format!("{}=http://127.0.0.1:{port}", name(member)))
         .collect::<Vec<_>>();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     assert_refused(
         &mut cluster,
         vec![

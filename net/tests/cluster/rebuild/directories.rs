@@ -12,7 +12,7 @@ use reeve_testing::{programs, run, scheduler};
 /// Enough space for the segments of both the corrupt WAL and the new one.
 const LOG_MEGABYTES: u64 = 600;
 
-/// A mount point cannot be renamed.
+/// The WAL directory is a mount point, which cannot be renamed.
 #[test]
 fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     let test = "a_wal_on_a_separate_disk_is_quarantined_on_that_disk";
@@ -61,7 +61,7 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     run(write(&cluster.endpoints()[1], 0));
 }
 
-/// A crash during the creation of the first WAL segment leaves a partial one.
+/// A crash during the creation of the first WAL segment leaves a partial segment.
 #[test]
 fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
     let test = "a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start";
@@ -79,14 +79,15 @@ fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
     let wal = cluster.members[corrupted]
         .data_dir()
         .join("member/reeve-wal");
-    fs::create_dir_all(&wal).expect("a folder");
+    fs::create_dir_all(&wal).expect("a directory");
     fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("a file");
     cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
     assert_eq!(id_of(&cluster, leader, corrupted), place);
 }
 
-/// The WAL is lost but the bootstrap record survives. The member must not use its ID a second time.
+/// The WAL is lost, but the bootstrap record (the file that stores the member's identity) survives. The member must not start with
+/// the same ID again.
 #[test]
 fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     let test = "a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id";
@@ -115,19 +116,20 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
         }
     };
     refused("had a WAL, but it is missing");
-    // If the bootstrap record is an old copy, the other members still know that the ID has been used.
-    let note = member.join("reeve.entrance");
-    let text = fs::read_to_string(&note).expect("a note");
+    // Even if the bootstrap record is restored from an old copy, the other members know that the ID has been used.
+    let bootstrap_record = member.join("reeve.entrance");
+    let text = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
     assert_ne!(unused, text);
-    fs::write(&note, unused).expect("the note is writable");
+    fs::write(&bootstrap_record, unused).expect("a record write");
     refused("has already been bootstrapped");
     rebuild(&cluster, corrupted);
     cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, lost);
 }
 
-/// The bootstrap record is lost too, and the original flags yield the ID that was removed.
+/// The WAL and the bootstrap record are both lost. The original flags yield the member's old ID, which the rebuild removed from the
+/// cluster.
 #[test]
 fn a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again() {
     let test = "a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again";
@@ -145,7 +147,7 @@ fn a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again() {
     await_three_voters(&mut cluster, leader, old);
     let lost = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
-    fs::remove_dir_all(cluster.members[corrupted].data_dir()).expect("a disk that is gone");
+    fs::remove_dir_all(cluster.members[corrupted].data_dir()).expect("data dir removal");
     let refusal = cluster.members[corrupted].launch().refused();
     assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
     for fragment in [&*format!("member {old:x} was removed"), "reeve rebuild"] {
@@ -172,13 +174,13 @@ fn startup_completes_a_rebuild_interrupted_in_its_last_step() {
     rebuild(&cluster, corrupted);
     let place = waiting(&cluster, leader);
     let data = cluster.members[corrupted].data_dir();
-    fs::rename(data.join("member"), data.join("member.new")).expect("it is renamed");
+    fs::rename(data.join("member"), data.join("member.new")).expect("a rename");
     cluster.start_again(corrupted);
     await_three_voters(&mut cluster, leader, old);
     assert_eq!(id_of(&cluster, leader, corrupted), place);
 }
 
-/// The flags of a member that joined later would let it join again after losing its disk.
+/// A member that joined an existing cluster must not rejoin after losing its disk, although its flags would allow that.
 #[test]
 fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     let test = "a_member_that_joined_and_has_lost_its_disk_does_not_join_again";
@@ -193,7 +195,7 @@ fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     add(&asked, launch.peer_listen_port(), false);
     let joined = cluster.adopt(launch);
     cluster.kill(joined);
-    fs::remove_dir_all(cluster.members[joined].data_dir()).expect("a disk that is gone");
+    fs::remove_dir_all(cluster.members[joined].data_dir()).expect("data dir removal");
     let refusal = cluster.members[joined].launch().refused();
     assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
     for fragment in ["has already been bootstrapped", "reeve rebuild"] {

@@ -30,7 +30,7 @@ pub async fn members(endpoint: &str) -> Vec<Member> {
     let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
-        .expect("the list of the members");
+        .expect("the member list");
     response.members
 }
 
@@ -177,9 +177,9 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     run(write(&endpoints[leader], 0));
     let old = id_of(&cluster, leader, fenced);
     cluster.members[fenced].terminate();
-    // Write the marker that a fenced member leaves.
+    // Write the marker file that a member leaves when the corruption check fences (stops) it.
     let data = cluster.members[fenced].data_dir().to_path_buf();
-    fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("a mark");
+    fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("the marker file");
     let refusal = cluster.members[fenced].launch().refused();
     assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
     for error in ["reeve.fenced: it differs", "reeve rebuild"] {

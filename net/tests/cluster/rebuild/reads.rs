@@ -12,11 +12,11 @@ use reeve_testing::grpc::Client;
 use reeve_testing::server::EXIT_CORRUPT;
 use reeve_testing::{programs, run, scheduler};
 
-/// More than the 64 MiB that startup verifies in full.
+/// The number of values. Their total size exceeds 64 MiB, up to which startup verifies every page.
 const VALUES: usize = 76;
 const VALUE_BYTES: usize = 1 << 20;
 
-/// Two early values, so that WAL replay at startup does not touch their pages.
+/// The values to corrupt. They are written early, so that WAL replay at startup does not touch their pages.
 const CORRUPTED: [usize; 2] = [3, 5];
 
 fn key(number: usize) -> String {

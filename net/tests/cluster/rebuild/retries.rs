@@ -54,22 +54,22 @@ fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
     run(write(&cluster.endpoints()[corrupted], 0));
 }
 
-/// Kills the command after it has removed the old member and before it adds the new one.
+/// Runs `reeve rebuild`, and kills it after it has removed the old member and before it adds the new one.
 fn interrupt(cluster: &mut Cluster, member: usize, restarted: usize, asked: usize) {
     for _ in 0..5 {
         if is_interrupted(cluster, member, restarted, asked) {
             return;
         }
-        // The command finished first. Try again with the member that it created.
+        // The rebuild finished before it could be killed. Try again with the member that it created.
         cluster.start_again(member);
         await_three_voters(cluster, asked, 0);
         cluster.members[member].terminate();
     }
-    panic!("it has never waited:\n{}", cluster.printed());
+    panic!("the rebuild never had to wait:\n{}", cluster.printed());
 }
 
-/// Returns whether the command had to wait and was killed at that point. It waits because the cluster counts as healthy only five
-/// seconds after a member has started. On a busy machine that time may already have passed.
+/// Runs `reeve rebuild` and kills it while it waits for the cluster to become healthy, which is five seconds after member
+/// `restarted` has started. Returns `false` if the command finished without waiting, as can happen on a busy machine.
 fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked: usize) -> bool {
     let old = id_of(cluster, asked, member);
     cluster.kill(restarted);
@@ -176,7 +176,7 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     let note = cluster.members[learner]
         .data_dir()
         .join("member/reeve.entrance");
-    let note = fs::read_to_string(note).expect("a note");
+    let note = fs::read_to_string(note).expect("the bootstrap record");
     assert!(note.contains(r#""rebuilt":"learner""#), "{note}");
     let added = waiting(&cluster, 0);
     cluster.start_again(learner);

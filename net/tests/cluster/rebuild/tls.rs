@@ -16,7 +16,7 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let authority = Authority::new("ours");
     let files = authority.certify(folder.path(), "member", Subject::LOCAL);
     let [ca, certificate, key] = [authority.write(folder.path()), files.certificate, files.key]

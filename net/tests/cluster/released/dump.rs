@@ -30,10 +30,10 @@ pub async fn state(endpoint: &str) -> String {
         .as_ref()
         .map_or(0, |header| header.cluster_id);
     let _ = writeln!(text, "cluster {cluster:x} revision {revision}");
-    // These are too many to list; the checksums below cover them.
+    // The keys of the large fixture are too many to list. The checksums below cover them.
     let is_listed = |pair: &&KeyValue| !pair.key.starts_with(super::large::PREFIX.as_bytes());
     for pair in present.kvs.iter().filter(is_listed) {
-        let _ = writeln!(text, "key {}", shown(pair));
+        let _ = writeln!(text, "key {}", format_key_value(pair));
     }
     let compacted = hash(&mut client, 0).await.expect("a hash").compact_revision;
     let step = ((revision - compacted) / SAMPLED_REVISIONS).max(1) as usize;
@@ -41,7 +41,7 @@ pub async fn state(endpoint: &str) -> String {
     for revision in [1, compacted - 1].into_iter().chain(past).chain([revision]) {
         let listed = match range(&mut client, revision).await {
             Ok(response) => {
-                let all: String = response.kvs.iter().map(shown).collect();
+                let all: String = response.kvs.iter().map(format_key_value).collect();
                 format!(
                     "{} keys, sum {:x}",
                     response.kvs.len(),
@@ -77,7 +77,10 @@ async fn users(client: &mut Client) -> String {
             let role = client.call(auth_methods::ROLE_GET, &request).await;
             let role: AuthRoleGetResponse = role.expect("a role");
             for permission in role.perm {
-                let (key, end) = (brief(&permission.key), brief(&permission.range_end));
+                let (key, end) = (
+                    format_bytes(&permission.key),
+                    format_bytes(&permission.range_end),
+                );
                 let _ = write!(text, " {} from {key} to {end}", permission.perm_type);
             }
             text.push('\n');
@@ -106,18 +109,18 @@ fn refused(refusal: &Status) -> String {
 }
 
 /// Formats short values in full, and long ones as a length and a checksum.
-fn brief(bytes: &[u8]) -> String {
+fn format_bytes(bytes: &[u8]) -> String {
     match bytes.len() {
         0..=60 => format!("\"{}\"", bytes.escape_ascii()),
         length => format!("{length} bytes, sum {:x}", xxh3_64(bytes)),
     }
 }
 
-fn shown(pair: &KeyValue) -> String {
+fn format_key_value(pair: &KeyValue) -> String {
     format!(
         "{}: {}; created {} changed {} version {} lease {}",
-        brief(&pair.key),
-        brief(&pair.value),
+        format_bytes(&pair.key),
+        format_bytes(&pair.value),
         pair.create_revision,
         pair.mod_revision,
         pair.version,
@@ -136,7 +139,7 @@ async fn leases(client: &mut Client) -> String {
         let request = LeaseTimeToLiveRequest { id, keys: true };
         let path = lease_methods::LEASE_TIME_TO_LIVE;
         let lease: LeaseTimeToLiveResponse = client.call(path, &request).await.expect("a lease");
-        let mut keys: Vec<String> = lease.keys.iter().map(|key| brief(key)).collect();
+        let mut keys: Vec<String> = lease.keys.iter().map(|key| format_bytes(key)).collect();
         keys.sort();
         let (granted, keys) = (lease.granted_ttl, keys.join(" "));
         assert!(lease.ttl > 0 && lease.ttl <= granted, "{lease:?}");

@@ -1,5 +1,5 @@
-//! A store that has grown large enough to keep key metadata in a separate tree, and has then shrunk: the layout stays, and the
-//! fixture is small enough for the repository.
+//! A fixture whose store grew large enough to keep key metadata in a separate tree, and then shrank. It keeps the layout of a large
+//! store, but is small enough for the repository.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
@@ -18,7 +18,7 @@ use reeve_testing::grpc::Client;
 /// The prefix of the keys that make the store large.
 pub const PREFIX: &str = "many/";
 
-/// The server separates key metadata from 262,144 keys on.
+/// The server moves key metadata to a separate tree once the store has 262,144 keys.
 const KEYS: usize = 264_000;
 
 /// Keys that remain at each end of the range.
@@ -61,7 +61,7 @@ async fn put_all(client: &mut Client, numbers: Vec<usize>, value: &'static str) 
 pub async fn grow_and_shrink(endpoint: &str, data_dir: &Path) {
     let mut client = Client::connect(endpoint).await;
     put_all(&mut client, (0..KEYS).collect(), "").await;
-    // The migration causes checkpoints for as long as it runs.
+    // The layout migration causes checkpoints for as long as it runs.
     loop {
         let before = meta_page(data_dir);
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -70,7 +70,8 @@ pub async fn grow_and_shrink(endpoint: &str, data_dir: &Path) {
         }
     }
     purge(&mut client, &key(REMAINING), &key(KEYS - REMAINING)).await;
-    // Zeros compress well. They overwrite the freed pages, and retire the WAL segment with all those keys.
+    // Write zeros, which compress well in the archive. They overwrite the freed pages and push out the WAL segment that holds the
+    // deleted keys.
     for number in 0..600 {
         let key = format!("zeros/{number}");
         let written = client.put(key.as_bytes(), &vec![0; 80_000]).await;

@@ -22,23 +22,27 @@ use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{notice, programs, run, scheduler};
 
-/// Each release with its fixtures. The first one had no separate layout for large stores.
+/// Each release with its fixtures. The first release had no separate layout for large stores.
 const RELEASES: [(&str, &[(&str, usize)]); 2] =
     [("694e89e", FIXTURES.split_at(3).0), ("c491ea5", &FIXTURES)];
 
-/// Fixtures and their member counts: a stopped member, a killed one, three of which one was stopped and two were killed, and a
-/// killed member with the layout of a large store.
+/// Each fixture and its number of members:
+///
+/// - `stopped`: a member that was shut down cleanly.
+/// - `killed`: a member that was killed.
+/// - `three`: three members, of which one was shut down and two were killed.
+/// - `large`: a killed member with the layout of a large store.
 const FIXTURES: [(&str, usize); 4] = [("stopped", 1), ("killed", 1), ("three", 3), ("large", 1)];
 
-/// The first peer port of the fixtures' members, which is stored in their data. These ports lie between the range that tests use
-/// and the ephemeral range.
+/// The first peer port of the fixtures' members, whose peer URLs are stored in their data. These ports are above the range that
+/// other tests use and below the ephemeral range.
 const PEER_PORT: u16 = 30_100;
 
 fn fixtures_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/released")
 }
 
-/// The launches of the members whose data directories are in `folder`.
+/// The launch settings of the members whose data directories are in `folder`.
 fn launches(program: &Path, folder: &Path, members: usize) -> Vec<Launch> {
     let port = |member: usize| PEER_PORT + 10 * members as u16 + member as u16;
     let listed = (0..members).map(|member| format!("{}={}", name(member), url(port(member))));
@@ -58,7 +62,7 @@ fn launches(program: &Path, folder: &Path, members: usize) -> Vec<Launch> {
 }
 
 fn temporary() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
 /// Asserts that two texts are equal, and reports the first line that differs.
@@ -84,16 +88,17 @@ fn data_from_earlier_releases_opens_intact() {
         for &(kept, members) in fixtures {
             let folder = temporary();
             let packed = fixtures_dir().join(release).join(format!("{kept}.tar.gz"));
-            let packed = File::open(&packed).expect("data that is kept");
+            let packed = File::open(&packed).expect("the fixture archive");
             let unpacked = tar::Archive::new(GzDecoder::new(packed)).unpack(folder.path());
-            unpacked.expect("it is whole");
+            unpacked.expect("a valid archive");
             let responses = fixtures_dir().join(release).join(format!("{kept}.answers"));
-            let mut expected = fs::read_to_string(responses).expect("answers that are kept");
+            let mut expected = fs::read_to_string(responses).expect("the fixture's dump");
             assert!(kept != "large" || large::has_layout(&folder.path().join(name(0))));
             let program = programs::under_test();
             let launches = launches(&program, folder.path(), members);
             let mut cluster = Cluster::start(program, launches, None);
-            // Open the data as the release left it, as this build left it, and after this build has written to it.
+            // Start three times: on the release's data, on the same data after this build has opened it, and after this build has
+            // written to it.
             for time in ["first", "second", "third"] {
                 for endpoint in cluster.endpoints() {
                     let what = format!("{release}, {kept}, {time} start");
@@ -199,10 +204,10 @@ fn upgrade(test: &str, older: PathBuf) {
     assert_writes(&workload, &mut cluster, "led by this build");
     // Any member can be rolled back as long as one member still runs the old release.
     replace(&mut cluster, first, &older);
-    assert_writes(&workload, &mut cluster, "after one has gone back");
+    assert_writes(&workload, &mut cluster, "after one rollback");
     for member in [first, second, leader] {
         replace(&mut cluster, member, &newer);
-        assert_writes(&workload, &mut cluster, "after one more");
+        assert_writes(&workload, &mut cluster, "after the next upgrade");
         cluster.lead(member);
     }
     thread::sleep(UPGRADE_DELAY);

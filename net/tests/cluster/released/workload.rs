@@ -1,5 +1,5 @@
-//! The workload behind the fixtures: a little of everything that is stored. The first release's fixtures have neither users nor
-//! values of medium size.
+//! The workload that creates the fixtures. It writes a few examples of every kind of stored state. The first release's fixtures
+//! have neither users nor values of medium size.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -70,7 +70,7 @@ pub async fn resume(endpoint: &str) {
     }
 }
 
-/// Compresses well, yet differs between offsets, sizes and rounds.
+/// A value that compresses well, but whose bytes depend on the offset, the size and the round.
 fn medium_value(size: usize, round: u64) -> Vec<u8> {
     let byte = |offset: usize| ((offset + size + round as usize) % 251) as u8;
     (0..size).map(byte).collect()
@@ -119,7 +119,7 @@ async fn write(client: &mut Client, round: u64) {
     puts.push(put("large", vec![b'a' + round as u8; 700_000], 0));
     puts.push(put("larger than a page", vec![round as u8; 20_000], 0));
     puts.push(put(vec![0, round as u8, 255], vec![255, 0], 0));
-    // Every other size is written only once, so that its value outlives the compaction of its revision.
+    // Every second size is written only once, so that its value is still current after its revision has been compacted.
     let sizes = MEDIUM_SIZES
         .into_iter()
         .step_by(if round == 0 { 1 } else { 2 });
@@ -155,7 +155,7 @@ async fn write(client: &mut Client, round: u64) {
         let _: PutResponse = written.expect("a put");
         let request = LeaseRevokeRequest { id };
         let revoked = client.call(lease_methods::LEASE_REVOKE, &request).await;
-        let _: LeaseRevokeResponse = revoked.expect("a lease that ends");
+        let _: LeaseRevokeResponse = revoked.expect("a lease revocation");
     }
 }
 

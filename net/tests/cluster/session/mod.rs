@@ -100,7 +100,7 @@ impl Subject for ScriptedCluster {
     }
 }
 
-/// The ports of a cluster, to be used by both sides in turn.
+/// The ports of a cluster. The etcd run and the Reeve run use the same ports, one after the other.
 struct Ports {
     members: Vec<(u16, u16)>,
     spare: (u16, u16),
@@ -151,7 +151,7 @@ fn victims(test: &str, members: u64) -> impl Iterator<Item = usize> {
     (first..first + runs).map(move |victim| (victim % members) as usize)
 }
 
-/// Runs a script against etcd and against the server under test, the latter once for each member that is killed.
+/// Runs a script once against etcd, and against the server under test once for each member in `victims`.
 fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<Item = usize>) {
     let _permit = scheduler::shared();
     if !forms_clusters(test) {
@@ -179,7 +179,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     for victim in victims {
         let actual = play(programs::under_test(), victim);
         if !expected.differences(&actual).is_empty() {
-            // etcd is not deterministic either: a removed member may exit before it responds.
+            // Run etcd again, because it is not deterministic either: a removed member may exit before it responds.
             expected = play(oracle.etcd(), 0);
         }
         assert_same(

@@ -1,4 +1,4 @@
-//! Directories that cannot be imported get a clear error and stay as they are.
+//! An etcd data directory that cannot be imported must cause a clear error and stay unchanged.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -78,7 +78,7 @@ fn locked_corrupt_foreign_and_newer_directories_are_refused() {
         "{}",
         refusal.stderr
     );
-    // The storage version is written shortly after the start.
+    // etcd writes its storage version shortly after it starts.
     let database = data.join("member/snap/db");
     super::await_true("the storage version", || {
         let bytes = fs::read(&database).expect("a database");
@@ -95,7 +95,7 @@ fn locked_corrupt_foreign_and_newer_directories_are_refused() {
             b"storageVersion3.9",
             "3.9.0 is newer",
         ),
-        // Found only halfway through the import.
+        // This corruption is detected only halfway through the import.
         (&database, b"\x0a\x03key", b"\x0f\x03key", "cannot be read"),
     ] {
         with_replaced(path, old, new, || assert_refused(as_reeve(&etcd), expected));

@@ -1,4 +1,5 @@
-//! Replacing the etcd binary with Reeve and nothing else, and going back.
+//! In-place migration: replacing the etcd binary with Reeve while keeping the flags and the data directory, and rolling back to
+//! etcd.
 
 mod bad_input;
 mod rolling;
@@ -15,13 +16,13 @@ use reeve_testing::server::{Launch, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// With these, etcd's database falls behind its WAL.
+/// With these flags, etcd does not commit to its database during a test, so recent writes are only in its WAL.
 const LAZY: [&str; 2] = [
     "--backend-batch-interval=1h",
     "--backend-batch-limit=1000000000",
 ];
 
-/// etcd's programs, unless the test is skipped.
+/// etcd's binaries, or `None` if the test is skipped.
 fn oracle(test: &str) -> Option<Oracle> {
     Oracle::find(test).filter(|_| programs::only_for_reeve(test))
 }
@@ -49,7 +50,7 @@ fn tool(program: &Path, arguments: &[&str]) -> (bool, String) {
     let output = Command::new(program)
         .args(arguments)
         .output()
-        .expect("it runs");
+        .expect("the tool runs");
     let printed = [output.stdout, output.stderr].concat();
     (
         output.status.success(),
@@ -61,7 +62,7 @@ fn data_flag(data: &Path) -> String {
     format!("--data-dir={}", data.display())
 }
 
-/// The same flags, ports and directory, with Reeve.
+/// The launch settings that run Reeve with this server's flags, ports and data directory.
 fn as_reeve(server: &Server) -> Launch {
     server.launch().run_by(&programs::under_test())
 }

@@ -1,4 +1,5 @@
-//! Clusters of several etcd members. Under load, the history is checked for lost writes and for linearizability.
+//! In-place migration of etcd clusters with several members. The clients' history is checked for lost writes and for
+//! linearizability.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ fn etcd_cluster(oracle: &Oracle, size: usize) -> Cluster {
     plan.start_with(|_, launch| launch.argument(LAZY[0]).argument(LAZY[1]))
 }
 
-/// Starts clients that often change keys: the checker's time is exponential in the unknown outcomes per key, and an outage has many.
+/// Starts clients that switch to new keys often. The checker's run time is exponential in the number of unknown outcomes per key,
+/// and an outage causes many.
 fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
     let workload = Arc::new(begin(cluster, random));
     let weak = Arc::downgrade(&workload);
@@ -45,7 +47,7 @@ fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
     workload
 }
 
-/// Kills a member if it runs, and starts this program in its place.
+/// Kills a member if it is running, and starts this program in its place.
 fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
     cluster.kill(member);
     cluster.members[member] = cluster.members[member].launch().run_by(program).spawn();
@@ -69,7 +71,7 @@ fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster) {
     assert_writes(&workload, cluster, "at the end");
     let mut workload = workload;
     let workload = loop {
-        // The thread of `start_load` holds it for a moment at a time.
+        // The thread that `start_load` spawned holds a reference briefly from time to time, so retry.
         match Arc::try_unwrap(workload) {
             Ok(workload) => break workload,
             Err(shared) => workload = shared,
@@ -78,7 +80,7 @@ fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster) {
     assert_sound(test, &workload.finish(), cluster);
 }
 
-/// Brings a stopped member to a stage, as if it had been killed there.
+/// Advances a stopped member through these migration stages, as if it had been killed after the last one.
 fn advance(cluster: &Cluster, member: usize, stages: &[Stage]) -> u64 {
     let layout = Layout::new(cluster.members[member].data_dir(), None);
     let mut switch = Switch::open(layout).expect("etcd's files");
@@ -106,7 +108,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     let mut cluster = etcd_cluster(&oracle, 3);
     let workload = start_load(&cluster, &mut Random::announced(test));
 
-    // In standby, the member forwards clients, and etcd can be put back without a rollback.
+    // In standby, Reeve forwards clients to the etcd members, and etcd can be started again without a rollback.
     replace(&mut cluster, 0, &reeve);
     await_log(&cluster.members[0], FORWARDING);
     assert_writes(&workload, &mut cluster, "with one member in standby");
@@ -114,7 +116,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     replace(&mut cluster, 0, &etcd);
     await_serving(&mut cluster, &[0]);
 
-    // A member that has only been fenced needs the rollback command.
+    // Once the data directory is fenced (etcd can no longer start on it), going back to etcd needs the rollback command.
     cluster.kill(1);
     advance(&cluster, 1, &[Stage::Fenced]);
     assert_etcd_refuses(&oracle, cluster.members[1].launch());
@@ -123,7 +125,8 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     replace(&mut cluster, 1, &etcd);
     await_serving(&mut cluster, &[1]);
 
-    // Member 0 falls behind. It follows member 1, which is killed as soon as it is the seed.
+    // Member 0 falls behind. Member 1 is killed as soon as it becomes the seed (the member whose data the new cluster starts from),
+    // and member 0 is set to follow that seed.
     cluster.kill(0);
     assert_writes(&workload, &mut cluster, "without member 0");
     cluster.kill(1);
@@ -146,11 +149,11 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
     );
     replace(&mut cluster, 1, &reeve);
     await_serving(&mut cluster, &[0, 1]);
-    assert_writes(&workload, &mut cluster, "with two members switched");
+    assert_writes(&workload, &mut cluster, "with two members migrated");
 
     // The last etcd member is restarted once more, and then replaced.
     replace(&mut cluster, 2, &etcd);
-    assert_writes(&workload, &mut cluster, "beside the last etcd member");
+    assert_writes(&workload, &mut cluster, "with one etcd member left");
     replace(&mut cluster, 2, &reeve);
     finish(test, workload, &mut cluster);
     cluster.kill(2);
@@ -176,7 +179,7 @@ fn five_members_are_replaced_while_they_are_killed() {
         assert_writes(&workload, &mut cluster, "with a minority in standby");
     }
     replace(&mut cluster, 2, &reeve);
-    // After each of these lines on the third member, any of the three is killed.
+    // Each time the third member logs one of these lines, one of the three Reeve members is killed at random.
     for text in [
         "imported etcd's data",
         "can no longer start",
@@ -193,7 +196,7 @@ fn five_members_are_replaced_while_they_are_killed() {
         replace(&mut cluster, random.below(3) as usize, &reeve);
     }
     await_serving(&mut cluster, &[0, 1, 2]);
-    assert_writes(&workload, &mut cluster, "with a majority switched");
+    assert_writes(&workload, &mut cluster, "with a majority migrated");
     replace(&mut cluster, 3, &reeve);
     replace(&mut cluster, 4, &reeve);
     finish(test, workload, &mut cluster);
@@ -211,7 +214,7 @@ fn all_members_are_replaced_at_once() {
     assert_writes(&workload, &mut cluster, "without member 0");
     cluster.kill(1);
     cluster.kill(2);
-    // The member that is behind comes first, and must not continue with its own data.
+    // The lagging member is replaced first. The new cluster must not start from its outdated data.
     replace(&mut cluster, 0, &reeve);
     await_log(&cluster.members[0], WAITING);
     replace(&mut cluster, 1, &reeve);
@@ -233,7 +236,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let mut cluster = Plan::new(3).directly().start();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let snapshot = folder.path().join("snapshot").display().to_string();
     ctl(&oracle, &cluster.members[0], "put a 1");
     ctl(
@@ -279,7 +282,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
     let test = "switch::secured";
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let authority = Authority::new("ca");
     let ca = authority.write(folder.path()).display().to_string();
     let certify = |name: &str| {
@@ -326,7 +329,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
             ))
             .argument("--bcrypt-cost=4")
     });
-    // The client is root by the name in its certificate.
+    // The client authenticates as root by the common name in its certificate.
     let (certificate, key) = certify("root");
     let tls = format!("--cacert={ca} --cert={certificate} --key={key}");
     let run = |cluster: &Cluster, member: usize, command: &str| {
@@ -357,7 +360,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
     cluster.members[1].terminate();
     cluster.members[1] = as_reeve(&cluster.members[1]).spawn();
     await_serving(&mut cluster, &[0, 1]);
-    // A login works before the last member is replaced.
+    // Password authentication works before the last member is replaced.
     assert_eq!(
         run(&cluster, 0, "--user=root:secret get a"),
         "a\nforwarded\n"

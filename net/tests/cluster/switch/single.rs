@@ -1,4 +1,4 @@
-//! A cluster of one member.
+//! In-place migration of a single-member etcd cluster.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ fn populate(oracle: &Oracle, server: &Server) {
     ] {
         ctl(oracle, server, command);
     }
-    // It is in the WAL, and fails when it is applied.
+    // This put is written to the WAL, and fails its permission check when it is applied.
     assert_ne!(
         try_ctl(oracle, server, "--user=app:app put denied 1").code,
         Some(0)
@@ -80,7 +80,7 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::killed"), reeveutl()) else {
         return;
     };
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let wal = format!("--wal-dir={}", folder.path().join("wal").display());
     let launch = Launch::program(oracle.etcd())
         .argument(&wal)
@@ -139,7 +139,7 @@ fn an_import_continues_after_a_crash_at_each_stage() {
         drop(switch);
         let mut expected = "a\n1\n";
         if stages.is_empty() {
-            // The finished import is out of date after this.
+            // Writing to etcd again makes the finished import out of date.
             etcd.start_again();
             ctl(&oracle, &etcd, "put a 2");
             etcd.terminate();
@@ -162,7 +162,7 @@ fn a_copy_of_member_snap_db_is_restored() {
     ctl(&oracle, &reeve, "put a 1");
     reeve.terminate();
     assert_etcd_refuses(&oracle, reeve.launch());
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let (copy, data) = (folder.path().join("db"), folder.path().join("data"));
     fs::copy(reeve.data_dir().join("member/snap/db"), &copy).expect("a copy");
     let (copy, data_flag) = (copy.display().to_string(), data_flag(&data));
@@ -185,14 +185,14 @@ fn a_copy_of_member_snap_db_is_restored() {
     reeve.start_again();
 }
 
-/// The sample is a data directory of etcd 3.4 that `record` has made.
+/// The sample is an etcd 3.4 data directory, created by the `record` script.
 #[test]
 fn a_directory_of_etcd_3_4_is_imported() {
     let _permit = scheduler::shared();
     let (Some(oracle), Some(reeveutl)) = (oracle("switch::old"), reeveutl()) else {
         return;
     };
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let (data, copy) = (folder.path().join("data"), folder.path().join("copy"));
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/switch/etcd-3.4.tar.gz");
     let packed = flate2::read::GzDecoder::new(File::open(sample).expect("the sample"));
@@ -203,7 +203,7 @@ fn a_directory_of_etcd_3_4_is_imported() {
     for data in [&copy, &data] {
         let reeve = Launch::under_test().data_dir(data).start();
         assert_eq!(ctl(&oracle, &reeve, &format!("{ROOT} get k5")), "k5\n5\n");
-        // This user was added last, with the password in the clear in the WAL.
+        // This user was added last, so its password is in the WAL in plain text.
         assert!(ctl(&oracle, &reeve, "--user=late:late user get late").contains("User: late"));
         let members = ctl(&oracle, &reeve, &format!("{ROOT} member list"));
         assert!(members.starts_with("8e9e05c52164694d"), "{members}");

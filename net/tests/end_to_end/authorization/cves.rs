@@ -21,7 +21,7 @@ fn read_a() -> [(i32, &'static str, &'static str); 1] {
     [(2, "a", "")]
 }
 
-/// Grants a lease with the key `b`, which ann may not read.
+/// Grants a lease and attaches the key `b`, which the user `ann` may not read.
 async fn lease_of_root(root: &mut Client) -> i64 {
     let grant = pb::LeaseGrantRequest {
         ttl: 600,
@@ -114,9 +114,9 @@ fn cve_2026_73499_permission_on_one_key_does_not_cover_later_keys() {
                 .expect("a stream")
                 .message()
                 .await
-                .expect("an answer");
+                .expect("a response");
             let response =
-                pb::WatchResponse::decode(response.expect("an answer")).expect("an answer");
+                pb::WatchResponse::decode(response.expect("a response")).expect("a response");
             assert_eq!(response.canceled, is_refused, "{response:?}");
             assert!(
                 response
@@ -142,11 +142,11 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
         let refused = log_in(&mut auth.anonymous, "ann", wrong).await;
         let failed =
             "InvalidArgument: etcdserver: authentication failed, invalid user ID or password";
-        assert_eq!(describe(&refused.expect_err("it is wrong")), failed);
+        assert_eq!(describe(&refused.expect_err("a bad password")), failed);
         let token = log_in(&mut auth.anonymous, "ann", PASSWORD)
             .await
             .expect("a token");
-        auth.ann.get(b"a").await.expect("a right");
+        auth.ann.get(b"a").await.expect("ann may read this");
         let mut outputs = vec![("the log", auth.server.stderr.so_far().concat())];
         let mut http = Http::connect(&auth.server.endpoint());
         for (page, response) in [
@@ -201,7 +201,7 @@ fn cve_2018_16886_the_gateway_does_not_authenticate_by_common_name() {
     run(async {
         let auth = AuthServer::start(Launch::under_test(), &read_a()).await;
         let mut gateway = auth.anonymous.clone().with("grpcgateway-accept", "*/*");
-        let refused = gateway.get(b"a").await.expect_err("nobody asks");
+        let refused = gateway.get(b"a").await.expect_err("no user name");
         assert_eq!(
             describe(&refused),
             "InvalidArgument: etcdserver: user name is empty"

@@ -18,7 +18,7 @@ fn bytes(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// One request per method, or several if the required permissions depend on the request. None has side effects on the others.
+/// One request per method, or several if the required permissions depend on the request. No request affects the result of another.
 #[allow(clippy::too_many_lines, reason = "a row for each method")]
 fn requests() -> Vec<(&'static str, Bytes)> {
     let key = || Bytes::from_static(b"b");
@@ -187,9 +187,9 @@ fn requests() -> Vec<(&'static str, Bytes)> {
 }
 
 /// The first response on a stream, or its final status.
-async fn first(client: &mut Client, path: &str, request: Bytes) -> String {
+async fn first_stream_result(client: &mut Client, path: &str, request: Bytes) -> String {
     let (send, requests) = tokio::sync::mpsc::channel(1);
-    send.send(request).await.expect("the stream takes it");
+    send.send(request).await.expect("an open stream");
     if path == kv_methods::RANGE_STREAM {
         // etcd waits for the end of the request stream, even with only one request.
         drop(send);
@@ -203,7 +203,7 @@ async fn first(client: &mut Client, path: &str, request: Bytes) -> String {
         Err(_) => "nothing".to_owned(),
         Ok(Ok(None)) => "the end".to_owned(),
         Ok(Ok(Some(response))) if path == watch_methods::WATCH => {
-            let response = pb::WatchResponse::decode(response).expect("an answer");
+            let response = pb::WatchResponse::decode(response).expect("a response");
             format!(
                 "canceled: {}, {}",
                 response.canceled, response.cancel_reason
@@ -227,7 +227,7 @@ fn watch(key: &'static [u8], range_end: &'static [u8], start_revision: i64) -> B
     })
 }
 
-async fn everything(launch: Launch) -> BTreeMap<String, String> {
+async fn call_all_methods(launch: Launch) -> BTreeMap<String, String> {
     let auth = AuthServer::start(launch, &[(0, "a", "b")]).await;
     let stranger = auth.anonymous.clone().with("token", "abcdefghijklmnop.1");
     let garbled = auth.anonymous.clone().with("authorization", "Bearer x.y.z");
@@ -268,7 +268,7 @@ async fn everything(launch: Launch) -> BTreeMap<String, String> {
         .into_iter()
         .enumerate()
         {
-            let response = first(&mut client, path, request).await;
+            let response = first_stream_result(&mut client, path, request).await;
             responses.insert(format!("{path} stream {number} as {name}"), response);
         }
     }
@@ -281,8 +281,8 @@ fn every_method_is_authorized_as_in_etcd() {
     let Some(oracle) = Oracle::find("every_method_is_authorized_as_in_etcd") else {
         return;
     };
-    let expected = run(everything(Launch::program(oracle.etcd())));
-    let actual = run(everything(Launch::under_test()));
+    let expected = run(call_all_methods(Launch::program(oracle.etcd())));
+    let actual = run(call_all_methods(Launch::under_test()));
     let mut differences = Vec::new();
     for (call, expected) in &expected {
         let actual = &actual[call];

@@ -24,7 +24,7 @@ fn login_fails_while_auth_is_disabled() {
             .with("token", "abc.7")
             .get(b"a")
             .await
-            .expect("an answer");
+            .expect("a response");
     });
 }
 
@@ -56,13 +56,14 @@ fn tokens_are_accepted_wherever_etcd_accepts_them() {
                 INVALID
             );
         }
-        // An invalid token is reported before an oversized request, but a missing token is not.
+        // For an oversized request, an invalid token is reported instead of the size error. With a missing token, the size error is
+        // reported.
         let value = vec![b'v'; 1_600_000];
         let too_large = "InvalidArgument: etcdserver: request is too large";
         let wrong = with("token", "nonsense".to_owned());
         for (mut client, expected) in [(wrong, INVALID), (auth.anonymous.clone(), too_large)] {
             let refused = client.put(b"a", &value).await;
-            assert_eq!(describe(&refused.expect_err("it is refused")), expected);
+            assert_eq!(describe(&refused.expect_err("a rejection")), expected);
         }
     });
 }
@@ -81,7 +82,7 @@ fn a_password_change_invalidates_tokens() {
         let path = auth_methods::USER_CHANGE_PASSWORD;
         let _: pb::AuthUserChangePasswordResponse = change(&mut auth.root, path, request).await;
         assert_eq!(
-            describe(&auth.ann.get(b"a").await.expect_err("it has ended")),
+            describe(&auth.ann.get(b"a").await.expect_err("a stale token")),
             INVALID
         );
         assert!(log_in(&mut auth.anonymous, "ann", PASSWORD).await.is_err());
@@ -133,7 +134,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
         let mut times = Vec::new();
         for _ in 0..50 {
             let asked = Instant::now();
-            auth.ann.get(b"a").await.expect("an answer");
+            auth.ann.get(b"a").await.expect("a response");
             times.push(asked.elapsed());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -150,7 +151,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
             asked.elapsed()
         );
         for one in tries {
-            let describe = one.await.expect("an answer");
+            let describe = one.await.expect("a response");
             let is_known = describe.contains("authentication failed")
                 || describe.contains("too many requests");
             assert!(is_known, "{describe}");
@@ -177,7 +178,7 @@ fn signing(folder: &std::path::Path, program: Launch) -> Launch {
 #[test]
 fn the_jwt_secret_is_reloaded_without_a_restart() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     run(async {
         let launch = signing(folder.path(), Launch::under_test());
         let mut auth = AuthServer::start(launch, &[(2, "a", "")]).await;
@@ -186,12 +187,12 @@ fn the_jwt_secret_is_reloaded_without_a_restart() {
             folder.path().join("key"),
             "another one, and as long as that",
         )
-        .expect("it is written");
+        .expect("a file write");
         let end = Instant::now() + Duration::from_secs(20);
         let refused = loop {
             match auth.ann.get(b"a").await {
                 Err(refused) => break refused,
-                Ok(_) => assert!(Instant::now() < end, "the old secret is still good"),
+                Ok(_) => assert!(Instant::now() < end, "the old secret still works"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         };
@@ -211,7 +212,7 @@ fn jwts_are_interchangeable_with_etcd() {
     let Some(oracle) = Oracle::find("signed_tokens_are_good_at_etcd") else {
         return;
     };
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     run(async {
         let mut sides = Vec::new();
         for program in [Launch::program(oracle.etcd()), Launch::under_test()] {
@@ -230,7 +231,7 @@ fn jwts_are_interchangeable_with_etcd() {
             for token in &tokens {
                 let mut ann = side.anonymous.clone().with("token", token.clone());
                 ann.get(b"a").await.expect("ann may read this");
-                let refused = ann.get(b"b").await.expect_err("but not that");
+                let refused = ann.get(b"b").await.expect_err("ann may not read b");
                 assert_eq!(
                     describe(&refused),
                     "PermissionDenied: etcdserver: permission denied"
@@ -246,7 +247,7 @@ fn jwts_are_interchangeable_with_etcd() {
         // After a change to users, tokens with the old auth revision are rejected.
         for side in &mut sides {
             super::add_user(&mut side.root, "eve", false).await;
-            let refused = side.ann.get(b"a").await.expect_err("it is old");
+            let refused = side.ann.get(b"a").await.expect_err("a stale token");
             assert_eq!(
                 describe(&refused),
                 "InvalidArgument: etcdserver: revision of auth store is old"

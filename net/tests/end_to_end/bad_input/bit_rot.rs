@@ -17,7 +17,7 @@ use reeve_testing::{run, scheduler};
 
 const KEYS: u32 = 600;
 const PAGE_BYTES: u64 = 8192;
-/// Longer than a checksum verification stays valid.
+/// Longer than the time for which a page's checksum verification stays valid.
 const VERIFICATION_EXPIRY: Duration = Duration::from_secs(4);
 /// Time limit for the server to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +27,7 @@ fn value(number: u32) -> String {
 }
 
 /// Starts a server whose pages are all checkpointed, cached and recently read.
-fn at_rest() -> Server {
+fn checkpointed_server() -> Server {
     let mut server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -56,7 +56,7 @@ fn at_rest() -> Server {
 enum Change {
     /// On disk, bypassing the page cache. The kernel drops its cached copy and reads the page again.
     OnDisk,
-    /// In the page cache, as an ordinary write by another program would.
+    /// In the page cache, by an ordinary buffered write from another program.
     InMemory,
 }
 
@@ -104,7 +104,7 @@ fn corrupt(server: &Server, number: u32, change: Change) -> Vec<u64> {
             pages.push(place / PAGE_BYTES);
         }
     }
-    assert!(!pages.is_empty(), "the value lies in the file");
+    assert!(!pages.is_empty(), "the value is not in the file");
     pages
 }
 
@@ -127,7 +127,7 @@ fn a_corrupt_page_is_never_served() {
     }
     // Read the key itself, and a range that contains it.
     for (change, range_end) in [(Change::OnDisk, &b""[..]), (Change::InMemory, b"key 1")] {
-        let server = at_rest();
+        let server = checkpointed_server();
         std::thread::sleep(VERIFICATION_EXPIRY);
         let request = RangeRequest {
             key: Bytes::from_static(b"key 00234"),
@@ -154,7 +154,7 @@ fn the_scrubber_finds_an_unread_corrupt_page() {
     if !only_for_reeve("the_scrubber_finds_an_unread_corrupt_page") {
         return;
     }
-    let server = at_rest();
+    let server = checkpointed_server();
     // The scrubber checks only cached pages. An evicted page is verified when it is next read.
     let pages = corrupt(&server, 234, Change::InMemory);
     let begin = Instant::now();

@@ -59,7 +59,7 @@ fn thousands_of_active_connections() {
     server.assert_log_is_clean();
 }
 
-/// Clients only see a hang, so the log has to explain it. The server recovers when other connections close.
+/// Clients see only a hang, so the server must log the cause. It recovers when other connections close.
 #[test]
 fn running_out_of_file_descriptors_is_logged() {
     let _permit = scheduler::shared();
@@ -78,7 +78,7 @@ fn running_out_of_file_descriptors_is_logged() {
     drop(connections);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.get(b"key").await.expect("it serves again");
+        client.get(b"key").await.expect("the server recovers");
     });
 }
 
@@ -97,7 +97,7 @@ fn thousands_of_idle_connections() {
     let before = resident_bytes(server.pid());
     let mut mute = Vec::new();
     for number in 0..count {
-        // Some send nothing. Others stop within or after the HTTP/2 preface, or within the TLS handshake.
+        // Some connections send nothing. The others stall during or after the HTTP/2 preface, or during the TLS handshake.
         let (port, prefix) = match number % 5 {
             0 => (plain, &b""[..]),
             1 => (plain, &PREFACE[..10]),

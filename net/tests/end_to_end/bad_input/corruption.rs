@@ -33,7 +33,7 @@ async fn write(server: &Server) {
 }
 
 /// Whether every key has the value that was written.
-async fn complete(server: &Server) -> bool {
+async fn has_all_keys(server: &Server) -> bool {
     let mut client = Client::connect(&server.endpoint()).await;
     for number in KEYS / 2..KEYS {
         let key = format!("key {}", number % (KEYS / 2));
@@ -52,7 +52,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     let found = contents(folder).into_iter();
     found
         .filter(|(_, bytes)| !bytes.is_empty())
-        // These only mark the directory for etcd's scripts, and hold no data.
+        // These files hold no data. They exist only for scripts that expect etcd's directory layout.
         .filter(|(path, _)| !path.ancestors().any(|above| above.ends_with("member/wal")))
         .filter(|(path, _)| !path.ends_with("member/snap/db"))
         .map(|(path, _)| path)
@@ -67,15 +67,15 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Chooses offsets to corrupt. Every used 4 KiB block is equally likely.
-fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
+fn offsets_to_corrupt(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
     let used: Vec<usize> = (0..bytes.len())
         .step_by(512)
         .filter(|start| {
-            // Compare whole slices: byte by byte, a debug build takes seconds for the empty part of a WAL.
+            // Compare whole slices, because a byte-by-byte scan of the empty part of a WAL takes seconds in a debug build.
             ![0; 512].starts_with(&bytes[*start..bytes.len().min(start + 512)])
         })
         .collect();
-    // A WAL segment that had only just been created.
+    // A newly created WAL segment has no used blocks.
     if used.is_empty() {
         return vec![0];
     }
@@ -84,9 +84,9 @@ fn places(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
         let length = bytes.len().min(start + 512) - start;
         start + random.below(length as u64) as usize
     };
-    let mut places = vec![0];
-    places.extend((0..count).map(|_| place(random)));
-    places
+    let mut offsets_to_corrupt = vec![0];
+    offsets_to_corrupt.extend((0..count).map(|_| place(random)));
+    offsets_to_corrupt
 }
 
 fn start_with_corruption(clean: bool) {
@@ -103,11 +103,11 @@ fn start_with_corruption(clean: bool) {
     let per_file = rounds("REEVE_DAMAGE_PER_FILE", 2, 4);
     for file in files(&original) {
         let bytes = fs::read(&file).expect("the file is readable");
-        for place in places(&bytes, per_file, &mut random) {
-            let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        for place in offsets_to_corrupt(&bytes, per_file, &mut random) {
+            let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
             let data = folder.path().join("data");
             copy(&original, &data);
-            let target = data.join(file.strip_prefix(&original).expect("below the folder"));
+            let target = data.join(file.strip_prefix(&original).expect("a subpath"));
             let changed = [bytes[place] ^ 1 << random.below(8)];
             let file = File::options().write(true).open(&target);
             let written = file.and_then(|file| file.write_all_at(&changed, place as u64));
@@ -121,7 +121,7 @@ fn start_with_corruption(clean: bool) {
     }
     assert!(refused > 0, "no corruption was detected");
     notice(&format!(
-        "corruption: clean stop {clean}: {refused} starts refused by name, {survived} with everything in place"
+        "corruption: clean stop {clean}: {refused} starts failed and named the file, {survived} succeeded with all data"
     ));
 }
 
@@ -132,7 +132,7 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool
     let mut server = launch.spawn();
     if server.becomes_ready() {
         assert!(
-            run(complete(&server)),
+            run(has_all_keys(&server)),
             "{}: byte {place} was changed, and data is lost",
             file.display()
         );

@@ -13,7 +13,7 @@ const MEGABYTES: u64 = 600;
 /// Free megabytes after the server has started.
 const LEFT: u64 = 160;
 const VALUE: usize = 1 << 20;
-/// The number of concurrent puts. Together they exceed the space that is left when the first one fails.
+/// The number of concurrent puts. Their total size exceeds the free space that remains when the first put fails.
 const AT_ONCE: u64 = 60;
 
 fn key(number: u64) -> Vec<u8> {
@@ -64,7 +64,7 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
 async fn check(server: &Server, revisions: &BTreeMap<u64, i64>) {
     let mut client = Client::connect(&server.endpoint()).await;
     for (number, revision) in revisions {
-        let response = client.get(&key(*number)).await.expect("reads go on");
+        let response = client.get(&key(*number)).await.expect("reads still work");
         let [pair] = response.kvs.as_slice() else {
             panic!("value {number} is missing");
         };

@@ -29,7 +29,7 @@ fn put(value: usize) -> Bytes {
 }
 
 fn nested_groups(depth: usize) -> Bytes {
-    // Field 15, start group, repeated.
+    // The start-group tag of field 15, repeated `depth` times.
     Bytes::from(vec![0x7b; depth])
 }
 
@@ -180,7 +180,7 @@ fn an_invalid_sort_option_is_rejected() {
         let refused = client
             .call::<reeve_api::etcdserverpb::RangeResponse>(kv_methods::RANGE, &request)
             .await
-            .expect_err("no such order");
+            .expect_err("an invalid sort option");
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
         assert_eq!(refused.message(), "etcdserver: invalid sort option");
     });

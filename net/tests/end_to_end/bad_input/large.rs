@@ -148,6 +148,6 @@ async fn delete_everything(endpoint: String, keys: u64) {
     let before: RangeResponse = client
         .call(kv_methods::RANGE, &before)
         .await
-        .expect("a count in the past");
+        .expect("a historical count");
     assert_eq!(before.count as u64, keys);
 }

@@ -9,7 +9,7 @@ use reeve_testing::{notice, programs, scheduler};
 
 /// The limit, which is enough for the io_uring rings of one server with two reactors.
 const LIMIT_KIB: u32 = 560;
-/// The number of servers to start. The last one, or an earlier one, exceeds the limit.
+/// The maximum number of servers to start. One of them must exceed the limit.
 const SERVERS: usize = 8;
 
 #[test]
@@ -23,7 +23,7 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         notice(&format!("skipped {test}: needs root"));
         return;
     }
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let open = || fs::Permissions::from_mode(0o777);
     fs::set_permissions(place.path(), open()).expect("permissions");
     let program = place.path().join("server");
@@ -53,10 +53,10 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         for wanted in ["ulimit -l", "2 reactors", "processes of this user"] {
             assert!(refusal.stderr.contains(wanted), "{}", refusal.stderr);
         }
-        assert!(number > 0, "the first one found nothing either");
+        assert!(number > 0, "even the first server hit the limit");
         return;
     }
     notice(&format!(
-        "{test}: this kernel counts so little that {SERVERS} servers found enough"
+        "{test}: on this kernel, all {SERVERS} servers fit within the locked memory limit"
     ));
 }

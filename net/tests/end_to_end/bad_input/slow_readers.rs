@@ -18,10 +18,10 @@ use reeve_testing::programs::under_test_is_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, run, scheduler};
 
-/// The requests that each of the two clients sends. Their responses would total 600 MB.
+/// The number of requests that each of the two clients sends. The responses would total 600 MB.
 const CALLS: u32 = 1500;
 
-/// The allowed server memory for them.
+/// The server memory that those responses may use.
 const ALLOWED: u64 = 150 << 20;
 
 fn range(key: &[u8], range_end: &[u8]) -> Vec<u8> {
@@ -33,7 +33,8 @@ fn range(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     message(&request.encode_to_vec())
 }
 
-/// One response is a single large value. The other has so many small values that it is read in several steps.
+/// One client requests a single large value. The other requests so many small values that the server reads the range in several
+/// steps.
 #[test]
 fn unread_responses_use_bounded_memory() {
     let _permit = scheduler::shared();
@@ -70,7 +71,7 @@ fn unread_responses_use_bounded_memory() {
         }
         mutes.push(mute);
     }
-    // Another client is still served, and by then the server has received all the requests.
+    // Another client is still served. By the time it gets its response, the server has received all the requests.
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         for _ in 0..20 {

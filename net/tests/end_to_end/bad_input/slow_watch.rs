@@ -17,7 +17,7 @@ use reeve_testing::{run, scheduler};
 
 const PUTS: i64 = 500;
 const VALUE: usize = 100_000;
-/// How much more memory the server may use than without the watches.
+/// The allowed increase in server memory, compared with the same writes without watches.
 const MEMORY: u64 = 64 << 20;
 const WATCHES: usize = 4;
 
@@ -38,7 +38,7 @@ impl Watch {
         };
         let (requests, receiver) = channel(1);
         let create = Bytes::from(create.encode_to_vec());
-        requests.send(create).await.expect("the stream is new");
+        requests.send(create).await.expect("an open stream");
         let mut responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
@@ -50,7 +50,7 @@ impl Watch {
         }
     }
 
-    /// Reads all events; each put must be there once, in order.
+    /// Reads all events, and checks that each put arrives exactly once and in order.
     async fn read(&mut self) {
         let mut version = 0;
         while version < PUTS {
@@ -66,7 +66,7 @@ impl Watch {
             assert!(!response.canceled, "{}", response.cancel_reason);
             for event in response.events {
                 version += 1;
-                assert_eq!(event.kv.expect("a pair").version, version);
+                assert_eq!(event.kv.expect("a key-value").version, version);
             }
         }
     }

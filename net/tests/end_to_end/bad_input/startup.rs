@@ -69,7 +69,7 @@ fn data_directory_of_a_running_server() {
 #[test]
 fn data_directory_that_cannot_be_written() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = folder.path().join("file");
     fs::write(&file, "not a folder").expect("a file");
     let below = file.join("data");
@@ -80,7 +80,7 @@ fn data_directory_that_cannot_be_written() {
         return;
     }
     // Root can write anywhere, so run the server as an unprivileged user, from a directory that this user can access.
-    let place = tempfile::tempdir().expect("a folder");
+    let place = tempfile::tempdir().expect("a directory");
     let program = place.path().join("server");
     fs::copy(programs::under_test(), &program).expect("the program is copied");
     let open = fs::Permissions::from_mode(0o755);
@@ -204,11 +204,11 @@ fn joining_an_unreachable_cluster_fails() {
     let folder = launch.folder().to_path_buf();
     let text = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
     assert_refusal(&launch.refused(), 1, &[text]);
-    assert!(!folder.exists(), "nothing is made");
+    assert!(!folder.exists(), "files were created");
 }
 
 #[test]
-fn the_initial_flags_are_ignored_once_the_data_directory_is_filled() {
+fn the_initial_flags_are_ignored_after_the_first_start() {
     let _permit = scheduler::shared();
     let mut first = Launch::under_test().start();
     first.terminate();
@@ -234,7 +234,7 @@ fn an_unknown_flag_exits_with_2() {
 #[test]
 fn listen_client_urls_requires_advertise_client_urls() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let output = Command::new(programs::under_test())
         .arg("--listen-client-urls=http://127.0.0.1:1")
         .current_dir(folder.path())
@@ -244,7 +244,7 @@ fn listen_client_urls_requires_advertise_client_urls() {
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     let text = "--advertise-client-urls is required when --listen-client-urls is set explicitly";
     assert!(stderr.contains(text), "{stderr}");
-    assert!(contents(folder.path()).is_empty(), "nothing is made");
+    assert!(contents(folder.path()).is_empty(), "files were created");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Which certificates may sign client certificates. Being in the trusted CA file is not enough: the signer must be a valid CA. The
-//! results must match etcd's.
+//! Tests which certificates may sign client certificates. Being in the trusted CA file is not enough: the signer must be a valid
+//! CA. The results must match etcd's.
 
 use std::path::PathBuf;
 
@@ -48,7 +48,7 @@ const INTERMEDIATES: [(&str, &str, &str, bool); 4] = [
 /// The trusted certificates and the test clients.
 struct Table<'a> {
     fixture: &'a Fixture,
-    /// The issuer of the trusted certificates, which is not trusted itself.
+    /// The issuer of the trusted certificates. The issuer itself is not in the trusted CA file.
     unknown: Files,
     trusted: Vec<PathBuf>,
     test_clients: Vec<(String, Files, bool)>,
@@ -85,10 +85,10 @@ impl Table<'_> {
     /// Adds a client that presents a leaf certificate and the intermediate CA that signed it.
     fn add_client_with_chain(&mut self, name: &str, intermediate: &Files, is_good: bool) {
         self.add_client(name, intermediate, is_good);
-        let (_, files, _) = self.test_clients.last().expect("somebody");
+        let (_, files, _) = self.test_clients.last().expect("a test client");
         let both = [&files.certificate, &intermediate.certificate].map(std::fs::read);
         let both = both.map(|text| text.expect("a file")).concat();
-        std::fs::write(&files.certificate, both).expect("it is written");
+        std::fs::write(&files.certificate, both).expect("a file write");
     }
 
     /// Writes all trusted certificates to one file.
@@ -96,14 +96,14 @@ impl Table<'_> {
         let files = self.trusted.iter().map(std::fs::read);
         let texts: Vec<Vec<u8>> = files.map(|text| text.expect("a file")).collect();
         let path = self.fixture.path().join("trusted.pem");
-        std::fs::write(&path, texts.concat()).expect("it is written");
+        std::fs::write(&path, texts.concat()).expect("a file write");
         path
     }
 }
 
 fn table(fixture: &Fixture) -> Table<'_> {
     let elsewhere = fixture.path().join("elsewhere");
-    std::fs::create_dir(&elsewhere).expect("a folder");
+    std::fs::create_dir(&elsewhere).expect("a directory");
     let mut table = Table {
         fixture,
         unknown: Authority::new("unknown").itself(&elsewhere),

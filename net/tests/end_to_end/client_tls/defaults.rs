@@ -23,7 +23,7 @@ use reeve_testing::programs::Oracle;
 /// The revoked serial number.
 const REVOKED: u32 = 22;
 
-/// What `openssl req -x509 -CA` writes into a certificate.
+/// The extensions that `openssl req -x509 -CA` writes into a certificate.
 pub const CA_EXTENSIONS: &str = "subjectKeyIdentifier=hash\nbasicConstraints=critical,CA:TRUE\n";
 
 /// The parameters of a certificate that openssl issues.
@@ -57,7 +57,7 @@ impl CertificateRequest<'_> {
             files.certificate.display()
         );
         if !self.extensions.is_empty() {
-            std::fs::write(at("ext"), self.extensions).expect("it is written");
+            std::fs::write(at("ext"), self.extensions).expect("a file write");
             made += &format!(" -extfile {}", at("ext").display());
         }
         openssl::run(&made).expect("a certificate");
@@ -89,7 +89,7 @@ pub fn fetch(
 ) -> Vec<u8> {
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(believed.clone()).expect("an authority");
+    roots.add(believed.clone()).expect("a CA");
     let key = PrivateKeyDer::from_pem_file(&shown.key).expect("a key");
     let key = provider.key_provider.load_private_key(key);
     let certified = CertifiedKey::new(chain(&shown.certificate), key.expect("a key"));
@@ -119,7 +119,7 @@ fn forged(of: &Files, folder: &Path, name: &str) -> Files {
     let text = base64::engine::general_purpose::STANDARD.encode(bytes);
     let certificate = folder.join(format!("{name}.pem"));
     let pem = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
-    std::fs::write(&certificate, pem).expect("it is written");
+    std::fs::write(&certificate, pem).expect("a file write");
     Files {
         certificate,
         key: of.key.clone(),
@@ -131,7 +131,7 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
     let folder = fixture.path();
     let ours = fixture.authority.itself(folder);
     let elsewhere = folder.join("elsewhere");
-    std::fs::create_dir(&elsewhere).expect("a folder");
+    std::fs::create_dir(&elsewhere).expect("a directory");
     // A different CA with the same name.
     let foreign = Authority::new("ours").itself(&elsewhere);
     let other_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth\n");
@@ -155,7 +155,7 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
         add("expired", &ours, -1, 31, extensions, false);
         add("foreign", &foreign, 3, 32, extensions, false);
         add("revoked", &ours, 3, REVOKED, extensions, false);
-        // The server's certificate is trusted too, but cannot sign others.
+        // The server's certificate is in the trusted CA file too, but may not sign other certificates.
         add("by a server", &fixture.server, 3, 33, extensions, false);
         if !extensions.is_empty() {
             add("of another use", &ours, 3, 34, &other_use, false);
@@ -178,7 +178,7 @@ fn trusted_with_server(fixture: &Fixture) -> PathBuf {
     let both = [&fixture.believed, &fixture.server.certificate].map(std::fs::read);
     let both = both.map(|text| text.expect("a file")).concat();
     let path = fixture.path().join("believed.pem");
-    std::fs::write(&path, both).expect("it is written");
+    std::fs::write(&path, both).expect("a file write");
     path
 }
 

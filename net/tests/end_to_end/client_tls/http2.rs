@@ -28,12 +28,12 @@ const REQUESTS: [&[&str]; 13] = [
 ];
 
 /// Runs curl and returns the body, HTTP version, status and content type. Returns `None` if curl is missing.
-fn fetch(server: &Server, shown: &[String], arguments: &[&str]) -> Option<String> {
+fn fetch(server: &Server, trust_arguments: &[String], arguments: &[&str]) -> Option<String> {
     let (path, arguments) = arguments.split_last().expect("a path");
     let output = Command::new("curl")
         .args(["-sS", "--http2", "--path-as-is", "--max-time", "20"])
         .args(["-w", "\n%{http_version} %{http_code} %{content_type}"])
-        .args(shown)
+        .args(trust_arguments)
         .args(arguments)
         .arg(format!("https://{}{path}", server.endpoint()))
         .output()
@@ -68,46 +68,51 @@ fn http_endpoints_are_served_over_http2() {
         return;
     };
     let fixture = Fixture::new();
-    let shown = trust_flags(&fixture);
+    let trust_arguments = trust_flags(&fixture);
     let [(_, etcd), (_, own)] = servers(&oracle);
     let [etcd, own] = [etcd, own].map(|program| start(program, &fixture.server, &[]));
     for arguments in REQUESTS {
-        let [expected, response] = [&etcd, &own].map(|server| fetch(server, &shown, arguments));
+        let [expected, response] =
+            [&etcd, &own].map(|server| fetch(server, &trust_arguments, arguments));
         let Some(response) = response else {
             return notice("HTTP over HTTP/2 is not tried: there is no curl");
         };
         assert_eq!(Some(&response), expected.as_ref(), "{arguments:?}");
         assert!(response.contains("\n2 "), "{arguments:?}: {response}");
     }
-    large(&own, &shown, fixture.path());
+    send_large_bodies(&own, &trust_arguments, fixture.path());
     // A stream continues until curl disconnects.
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
-    let watched = fetch(&own, &shown, &["-N", "-m", "0.5", "-d", watch, "/v3/watch"]);
+    let watched = fetch(
+        &own,
+        &trust_arguments,
+        &["-N", "-m", "0.5", "-d", watch, "/v3/watch"],
+    );
     let watched = watched.unwrap_or_default();
     assert!(watched.contains(r#""created":true"#), "{watched}");
 }
 
 /// Sends bodies that are larger than any flow-control window.
-fn large(server: &Server, shown: &[String], folder: &Path) {
+fn send_large_bodies(server: &Server, trust_arguments: &[String], folder: &Path) {
     let value = "QUJD".repeat(300_000);
     let file = folder.join("large.json");
     let put = format!(r#"{{"key":"bGFyZ2U=","value":"{value}"}}"#);
-    std::fs::write(&file, put).expect("it is written");
+    std::fs::write(&file, put).expect("a file write");
     let body = format!("@{}", file.display());
-    let put = fetch(server, shown, &["-d", &body, "/v3/kv/put"]).unwrap_or_default();
+    let put = fetch(server, trust_arguments, &["-d", &body, "/v3/kv/put"]).unwrap_or_default();
     assert!(put.contains("\n2 200 "), "{put}");
     let read = ["-d", r#"{"key":"bGFyZ2U="}"#, "/v3/kv/range"];
-    let read = fetch(server, shown, &read).unwrap_or_default();
+    let read = fetch(server, trust_arguments, &read).unwrap_or_default();
     assert!(read.contains(&value), "{} bytes", read.len());
     // curl reports an error if the server does not read its request body.
-    std::fs::write(&file, "A".repeat(60_000)).expect("it is written");
-    let version = fetch(server, shown, &["-d", &body, "/version"]).unwrap_or_default();
+    std::fs::write(&file, "A".repeat(60_000)).expect("a file write");
+    let version = fetch(server, trust_arguments, &["-d", &body, "/version"]).unwrap_or_default();
     assert!(version.contains("\n2 405 "), "{version}");
 }
 
 /// The gateway does not authenticate by common name, and returns an error if the client certificate has one.
 #[test]
-fn a_name_in_a_certificate_is_refused_by_the_gateway() {
+fn the_gateway_rejects_a_certificate_with_a_common_name() {
     let Some(oracle) = Oracle::find("names and the gateway") else {
         return;
     };
@@ -117,16 +122,16 @@ fn a_name_in_a_certificate_is_refused_by_the_gateway() {
         ..SERVER
     };
     let root = fixture.client("root", root);
-    let mut shown = trust_flags(&fixture);
+    let mut trust_arguments = trust_flags(&fixture);
     for (option, path) in [("--cert", &root.certificate), ("--key", &root.key)] {
-        shown.extend([option.to_owned(), path.display().to_string()]);
+        trust_arguments.extend([option.to_owned(), path.display().to_string()]);
     }
     let mut arguments = vec![flag("trusted-ca-file", &fixture.believed)];
     arguments.push("--client-cert-auth".to_owned());
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &arguments);
         let range = ["-d", r#"{"key":"YQ=="}"#, "/v3/kv/range"];
-        let Some(before) = fetch(&server, &shown, &range) else {
+        let Some(before) = fetch(&server, &trust_arguments, &range) else {
             return notice("names and the gateway are not tried: there is no curl");
         };
         assert!(before.contains("\n2 200 "), "{which}: {before}");
@@ -146,7 +151,8 @@ fn a_name_in_a_certificate_is_refused_by_the_gateway() {
             assert_eq!(done.code, Some(0), "{which}: {command}");
         }
         for path in ["/v3/kv/range", "/version"] {
-            let response = fetch(&server, &shown, &["-d", "{}", path]).unwrap_or_default();
+            let response =
+                fetch(&server, &trust_arguments, &["-d", "{}", path]).unwrap_or_default();
             let is_refused = response.contains("CommonName of client sending a request");
             assert_eq!(is_refused, path.starts_with("/v3/"), "{which}: {response}");
         }

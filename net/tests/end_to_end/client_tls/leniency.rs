@@ -61,10 +61,11 @@ fn handshakes_time_out_after_ten_seconds() {
         for (which, server) in &servers {
             for said in [&b""[..], b"\x16\x03\x01\x02\x00\x01"] {
                 scope.spawn(move || {
-                    let mut socket = TcpStream::connect(server.endpoint()).expect("it listens");
+                    let mut socket =
+                        TcpStream::connect(server.endpoint()).expect("a listening port");
                     let timeout = Some(Duration::from_secs(60));
                     socket.set_read_timeout(timeout).expect("a timeout");
-                    socket.write_all(said).expect("it takes this");
+                    socket.write_all(said).expect("a socket write");
                     let begun = Instant::now();
                     let ended = socket.read_to_end(&mut Vec::new());
                     let took = begun.elapsed();

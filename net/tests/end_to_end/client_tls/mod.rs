@@ -1,5 +1,5 @@
-//! TLS on the client port: which clients are accepted, which files are valid, and how changed files are reloaded. Each scenario
-//! also runs against etcd, if available, and must have the same result.
+//! TLS on the client port: client certificate validation, validation of the TLS files, and reloading of changed files. Each
+//! scenario also runs against etcd, if available, and must have the same result.
 
 mod authorities;
 mod cfssl;
@@ -51,7 +51,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Fixture {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let authority = Authority::new("ours");
         Fixture {
             believed: authority.write(folder.path()),
@@ -75,7 +75,7 @@ impl Fixture {
     fn revoke(&self, serials: &[u64]) -> PathBuf {
         let list = self.authority.revoke(self.path(), serials);
         let der = CertificateRevocationListDer::from_pem_file(&list).expect("a list");
-        std::fs::write(&list, der).expect("it is written");
+        std::fs::write(&list, der).expect("a file write");
         list
     }
 }
@@ -155,7 +155,7 @@ fn clients_that_trust_the_server_certificate_are_served() {
     };
     let fixture = Fixture::new();
     let trusts = vec![flag("cacert", &fixture.believed)];
-    let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let doubts = vec![flag("cacert", &Authority::new("other").write(other.path()))];
     let clients = [
         ("trusts the server's CA", trusts.clone(), true),
@@ -180,7 +180,7 @@ fn client_cert_auth_requires_a_valid_certificate() {
         return;
     };
     let fixture = Fixture::new();
-    let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let foreign = Authority::new("other").certify(other.path(), "foreign", CLIENT);
     let expired = Subject {
         days: -1,
@@ -294,7 +294,7 @@ fn changed_files_are_reloaded_without_a_restart() {
 
     // Replace the files with a new CA and its certificates.
     let next = Authority::new("next");
-    let own = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let own = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let mut second = vec![flag("cacert", &next.write(own.path()))];
     second.extend(certificate_flags(&next.certify(
         own.path(),
@@ -314,7 +314,7 @@ fn changed_files_are_reloaded_without_a_restart() {
     );
 
     // An invalid file is ignored, and clients are still served.
-    std::fs::write(&fixture.server.key, "not a key").expect("it is written");
+    std::fs::write(&fixture.server.key, "not a key").expect("a file write");
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(put(&oracle, &server, "https", &second).code, Some(0));
 }
@@ -350,7 +350,7 @@ fn invalid_tls_files_are_refused_at_startup() {
     let fixture = Fixture::new();
     let url = "--listen-client-urls=https://127.0.0.1:1";
     let broken = fixture.path().join("broken");
-    std::fs::write(&broken, "not a key").expect("it is written");
+    std::fs::write(&broken, "not a key").expect("a file write");
     let cases: [(&[String], &str); 4] = [
         (&[], "KeyFile and CertFile are not presented"),
         (

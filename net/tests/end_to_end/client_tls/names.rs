@@ -146,7 +146,7 @@ fn revoked_certificates_are_refused_on_every_port() {
     }
 }
 
-/// Each CA has its own CRL. etcd reads only one, in DER.
+/// Each CA has its own CRL, so Reeve accepts several in one file. etcd reads only one CRL, in DER format.
 #[test]
 fn a_file_may_hold_several_crls() {
     if !under_test_is_reeve() {
@@ -158,7 +158,7 @@ fn a_file_may_hold_several_crls() {
         std::fs::read(list).expect("a list")
     });
     let both = fixture.path().join("both.pem");
-    std::fs::write(&both, lists.concat()).expect("it is written");
+    std::fs::write(&both, lists.concat()).expect("a file write");
     let arguments = [
         "--client-cert-auth".to_owned(),
         flag("trusted-ca-file", &fixture.believed),

@@ -26,7 +26,7 @@ fn peer_certificates_are_validated_as_configured() {
         (made("good", 40, &["127.0.0.1", "a.example"]), true),
         (made("revoked", 22, &["127.0.0.1", "a.example"]), false),
         (made("unnamed", 41, &["127.0.0.1"]), false),
-        // --peer-skip-client-san-verification
+        // Accepted because of `--peer-skip-client-san-verification`.
         (made("elsewhere", 42, &["10.9.8.7", "a.example"]), true),
     ];
     let believed = chain(&fixture.believed).remove(0);

@@ -22,7 +22,7 @@ fn negotiated(
     known: &[&'static SupportedProtocolVersion],
 ) -> Option<ProtocolVersion> {
     let mut roots = RootCertStore::empty();
-    roots.add(chain(believed).remove(0)).expect("an authority");
+    roots.add(chain(believed).remove(0)).expect("a CA");
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(known)
         .expect("versions")

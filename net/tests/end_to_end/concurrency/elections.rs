@@ -64,7 +64,7 @@ impl Scenario {
         self.call::<ResignResponse>(RESIGN, &request).await;
     }
 
-    /// Starts observing. The response begins only once there is a leader.
+    /// Starts an `Observe` stream. The server sends no response until the election has a leader.
     async fn observe(&mut self) -> JoinHandle<Streaming<Bytes>> {
         let request = LeaderRequest {
             name: "chief".into(),
@@ -75,7 +75,7 @@ impl Scenario {
             let leaders = client
                 .stream_raw(OBSERVE, tokio_stream::once(request))
                 .await;
-            leaders.expect("it is observed")
+            leaders.expect("an Observe stream")
         });
         tokio::time::sleep(BLOCKED_AFTER).await;
         observing
@@ -84,14 +84,14 @@ impl Scenario {
     async fn observed(&mut self, leaders: &mut Streaming<Bytes>) {
         let message = tokio::time::timeout(RESPONSE_TIMEOUT, leaders.message()).await;
         let message = message.expect("a message in time");
-        let message = message.expect("a message").expect("no end");
+        let message = message.expect("a message").expect("an open stream");
         let leader = LeaderResponse::decode(message).expect("a leader");
         self.record(describe(OBSERVE, Ok(leader)));
     }
 }
 
 #[test]
-fn leaders_follow_each_other() {
+fn leadership_passes_to_the_next_candidate() {
     let _permit = scheduler::shared();
     compare("elections", async |scenario| {
         scenario.grant(&[1, 2, 3]).await;

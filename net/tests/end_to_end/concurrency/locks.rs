@@ -13,7 +13,7 @@ use reeve_testing::{run, scheduler};
 
 with_header!(LockResponse, UnlockResponse);
 
-fn by(lease: i64) -> LockRequest {
+fn lock_request(lease: i64) -> LockRequest {
     LockRequest {
         name: "jobs".into(),
         lease,
@@ -32,10 +32,10 @@ fn locks_pass_from_one_client_to_the_next() {
     let _permit = scheduler::shared();
     compare("locks", async |scenario| {
         scenario.grant(&[1, 2, 3]).await;
-        scenario.call::<LockResponse>(LOCK, &by(1)).await;
-        scenario.call::<LockResponse>(LOCK, &by(1)).await;
-        let second = scenario.begin::<LockResponse>(LOCK, &by(2)).await;
-        let third = scenario.begin::<LockResponse>(LOCK, &by(3)).await;
+        scenario.call::<LockResponse>(LOCK, &lock_request(1)).await;
+        scenario.call::<LockResponse>(LOCK, &lock_request(1)).await;
+        let second = scenario.begin::<LockResponse>(LOCK, &lock_request(2)).await;
+        let third = scenario.begin::<LockResponse>(LOCK, &lock_request(3)).await;
         scenario.unlock("jobs/1").await;
         scenario.end(second).await;
         scenario.revoke(2).await;
@@ -48,9 +48,9 @@ fn a_client_that_disconnects_leaves_the_queue() {
     let _permit = scheduler::shared();
     compare("abandoned locks", async |scenario| {
         scenario.grant(&[1, 2, 3]).await;
-        scenario.call::<LockResponse>(LOCK, &by(1)).await;
-        let second = scenario.begin::<LockResponse>(LOCK, &by(2)).await;
-        let third = scenario.begin::<LockResponse>(LOCK, &by(3)).await;
+        scenario.call::<LockResponse>(LOCK, &lock_request(1)).await;
+        let second = scenario.begin::<LockResponse>(LOCK, &lock_request(2)).await;
+        let third = scenario.begin::<LockResponse>(LOCK, &lock_request(3)).await;
         second.abandon();
         scenario.until_gone(b"jobs/2").await;
         scenario.unlock("jobs/1").await;
@@ -63,8 +63,8 @@ fn a_lock_request_fails_when_its_lease_is_revoked() {
     let _permit = scheduler::shared();
     compare("expired locks", async |scenario| {
         scenario.grant(&[1, 2]).await;
-        scenario.call::<LockResponse>(LOCK, &by(1)).await;
-        let second = scenario.begin::<LockResponse>(LOCK, &by(2)).await;
+        scenario.call::<LockResponse>(LOCK, &lock_request(1)).await;
+        let second = scenario.begin::<LockResponse>(LOCK, &lock_request(2)).await;
         scenario.revoke(2).await;
         scenario.unlock("jobs/1").await;
         scenario.end(second).await;
@@ -75,8 +75,8 @@ fn a_lock_request_fails_when_its_lease_is_revoked() {
 fn locks_are_refused_as_by_etcd() {
     let _permit = scheduler::shared();
     compare("refused locks", async |scenario| {
-        scenario.call::<LockResponse>(LOCK, &by(77)).await;
-        scenario.call::<LockResponse>(LOCK, &by(-1)).await;
+        scenario.call::<LockResponse>(LOCK, &lock_request(77)).await;
+        scenario.call::<LockResponse>(LOCK, &lock_request(-1)).await;
         scenario.unlock("").await;
         scenario.unlock("nothing").await;
         let unnamed = LockRequest {
@@ -88,9 +88,9 @@ fn locks_are_refused_as_by_etcd() {
     });
 }
 
-/// A request without a lease gets one with a TTL of 60 seconds.
+/// For a request without a lease, the server grants a lease with a TTL of 60 seconds.
 #[test]
-fn a_lease_is_granted_where_none_is_named() {
+fn a_lock_request_without_a_lease_gets_a_new_lease() {
     use reeve_api::etcdserverpb::{
         LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, lease_methods::LEASE_TIME_TO_LIVE,
     };
@@ -98,9 +98,9 @@ fn a_lease_is_granted_where_none_is_named() {
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let locked: LockResponse = client.call(LOCK, &by(0)).await.expect("a lock");
+        let locked: LockResponse = client.call(LOCK, &lock_request(0)).await.expect("a lock");
         let key = std::str::from_utf8(&locked.key).expect("a name");
-        let lease = key.strip_prefix("jobs/").expect("a key below the name");
+        let lease = key.strip_prefix("jobs/").expect("the lock's prefix");
         let request = LeaseTimeToLiveRequest {
             id: i64::from_str_radix(lease, 16).expect("a lease"),
             keys: true,

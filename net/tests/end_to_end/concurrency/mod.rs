@@ -73,7 +73,7 @@ impl Scenario {
             .client
             .call(lease_methods::LEASE_REVOKE, &request)
             .await;
-        revoked.expect("the end of a lease");
+        revoked.expect("a lease revocation");
     }
 
     /// Sends a request and records the result.
@@ -94,18 +94,18 @@ impl Scenario {
             let response = client.call_raw(path, request).await;
             describe(
                 path,
-                response.map(|response| A::decode(response).expect("an answer")),
+                response.map(|response| A::decode(response).expect("a response")),
             )
         });
         let early = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;
-        assert!(early.is_err(), "{path} does not wait: {early:?}");
+        assert!(early.is_err(), "{path} did not block: {early:?}");
         Waiting(task)
     }
 
     /// Records the result of a blocked request.
     async fn end(&mut self, waiting: Waiting) {
         let line = tokio::time::timeout(RESPONSE_TIMEOUT, waiting.0).await;
-        self.record(line.expect("it comes to an end").expect("no panic"));
+        self.record(line.expect("a response in time").expect("no panic"));
     }
 
     /// Waits until a key is deleted, and records that.
@@ -117,7 +117,7 @@ impl Scenario {
         };
         tokio::time::timeout(RESPONSE_TIMEOUT, gone)
             .await
-            .expect("the key goes");
+            .expect("the key is deleted");
         self.record(format!("{} is gone", key.escape_ascii()));
     }
 }

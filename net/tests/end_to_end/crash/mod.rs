@@ -29,7 +29,7 @@ const WRITERS: u64 = 32;
 #[test]
 fn kill_9_loses_nothing() {
     let _permit = scheduler::shared();
-    survive(Launch::under_test(), rounds("REEVE_CRASH_ROUNDS", 10, 50));
+    run_crash_rounds(Launch::under_test(), rounds("REEVE_CRASH_ROUNDS", 10, 50));
 }
 
 /// The checkpoint threshold is so low that a checkpoint is running most of the time.
@@ -38,19 +38,19 @@ fn kill_9_in_the_middle_of_checkpoints_loses_nothing() {
     let _permit = scheduler::shared();
     if only_for_reeve("kill_9_in_the_middle_of_checkpoints_loses_nothing") {
         let half = rounds("REEVE_CRASH_ROUNDS", 10, 50) / 2;
-        survive(Launch::under_test().small_checkpoints(), half);
+        run_crash_rounds(Launch::under_test().small_checkpoints(), half);
     }
 }
 
-fn survive(launch: Launch, rounds: u64) {
+fn run_crash_rounds(launch: Launch, rounds: u64) {
     let mut random = Random::announced("crash");
     let mut server = launch.start();
     let mut store = Store::default();
     for round in 0..rounds {
         let written = run(write_until_killed(&mut server, round, &mut random));
-        // Alternate the I/O backend, so that each must recover what the other wrote.
-        let way = ["epoll", "uring"][round as usize % 2];
-        server = server.launch().io(way).start();
+        // Alternate the I/O backend, so that each backend must recover the files that the other wrote.
+        let io_backend = ["epoll", "uring"][round as usize % 2];
+        server = server.launch().io(io_backend).start();
         run(store.check(&server.endpoint(), round, written, &mut random));
     }
     run(store.check_all(&server.endpoint()));

@@ -65,7 +65,7 @@ impl Store {
             assert!(seen.insert(revision), "{pairs:?}: {revision} is taken");
             assert!(
                 *revision > self.revision,
-                "{pairs:?} got revision {revision}, but {} was there before",
+                "{pairs:?} got revision {revision}, but the store had already reached {}",
                 self.revision
             );
         }
@@ -126,7 +126,7 @@ fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut
     }
     assert!(
         carried_out.len() <= 1,
-        "half of a transaction is there: {:?}",
+        "a transaction was partly applied: {:?}",
         writer.unanswered
     );
     for (key, version) in last {
@@ -167,7 +167,7 @@ async fn check_old_values(client: &mut Client, writer: &Written, random: &mut Ra
         let response: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
-            .expect("a range in the past");
+            .expect("a historical range");
         let found = response.kvs.first();
         let found = found.map(|found| (found.mod_revision, found.value.clone()));
         assert_found(Some((*revision, pair)), found.as_ref());

@@ -21,7 +21,7 @@ pub struct Pair {
 pub struct Written {
     /// The acknowledged requests in order, each with its revision.
     pub acknowledged: Vec<(i64, Vec<Pair>)>,
-    /// The request without a response. It may have been applied, but only as a whole.
+    /// The request that got no response. It may have been applied, but never partially.
     pub unanswered: Vec<Pair>,
 }
 
@@ -92,7 +92,7 @@ impl Writer {
     }
 
     fn pair(&mut self, key: u64) -> Pair {
-        // Occasionally make a WAL group span several blocks.
+        // Occasionally write a large value, so that a WAL group (the entries of one write to the WAL) spans several blocks.
         let most = if self.random.chance(2) { 40_000 } else { 300 };
         let length = self.random.below(most) as usize;
         Pair {

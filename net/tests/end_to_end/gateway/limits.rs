@@ -11,7 +11,7 @@ const CONNECTIONS: usize = 1_000;
 const BYTES_EACH: u64 = 256 << 10;
 
 #[test]
-fn requests_that_never_end_cost_little() {
+fn unfinished_requests_use_little_memory() {
     let _permit = scheduler::alone();
     allow_many_files();
     let (mut server, mut background) = fresh();

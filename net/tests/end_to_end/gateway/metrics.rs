@@ -54,7 +54,7 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
             let (name, kind) = declared.split_once(' ').expect("a type");
             let before = shapes.insert(name.to_owned(), Shape::default());
             assert!(before.is_none(), "{name} is declared twice");
-            kind.clone_into(&mut shapes.get_mut(name).expect("it is there").kind);
+            kind.clone_into(&mut shapes.get_mut(name).expect("a known name").kind);
         }
         if line.starts_with('#') {
             continue;
@@ -161,7 +161,8 @@ fn metrics_look_like_etcds() {
     assert!(shared >= 40, "only {shared} metrics have etcd's names");
 }
 
-/// The kinds of requests in `COUNTED` that both servers send through the Raft log. etcd also sends some reads through it.
+/// The kinds of requests in `COUNTED` that both servers send through the Raft log. Reads are excluded, because etcd also sends some
+/// reads through the Raft log.
 const APPLIED: [&str; 6] = [
     "AuthRoleAdd",
     "Compaction",
@@ -172,7 +173,7 @@ const APPLIED: [&str; 6] = [
 ];
 
 /// The values of these series, and the kinds of requests that have latency samples.
-fn counted(text: &str, names: &[&str]) -> Vec<String> {
+fn request_counters(text: &str, names: &[&str]) -> Vec<String> {
     let is_wanted = |line: &&str| {
         let name = line.split([' ', '{']).next().unwrap_or_default();
         names.contains(&name)
@@ -246,7 +247,7 @@ fn watch(endpoint: &str) -> Http {
     let head = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
     http.send(format!("{head}{create}").as_bytes());
     assert_eq!(http.head().status, 200);
-    http.chunk().expect("it has begun");
+    http.chunk().expect("the first chunk");
     http
 }
 
@@ -291,7 +292,7 @@ fn requests_are_counted_as_by_etcd() {
         loop {
             let text = scrape(&server.endpoint());
             if text.contains("\netcd_debugging_lease_revoked_total 1\n") {
-                break counted(&text, &names);
+                break request_counters(&text, &names);
             }
             assert!(Instant::now() < end, "{text}");
             std::thread::sleep(Duration::from_millis(200));
@@ -322,7 +323,7 @@ fn scrapes_are_compressed_on_request_and_do_not_block_others() {
         packed.len(),
         text.len()
     );
-    // Clients that scrape repeatedly without reading get their responses later, and do not block others.
+    // Clients that scrape repeatedly without reading the responses are delayed, and do not block other clients.
     let greedy = (0..10).map(|_| {
         let mut http = Http::connect(&server.endpoint());
         http.send(&b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(3));

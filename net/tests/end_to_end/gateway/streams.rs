@@ -24,7 +24,7 @@ fn put(endpoint: &str, body: &str) {
 }
 
 /// The status and the first raw chunk of each response.
-fn first_answers(launch: Launch) -> Vec<(u16, String)> {
+fn first_responses(launch: Launch) -> Vec<(u16, String)> {
     let server = launch.start();
     let mask = Mask::of(&server);
     let first = |request: &super::Request| {
@@ -38,7 +38,7 @@ fn first_answers(launch: Launch) -> Vec<(u16, String)> {
         let length = response.header("content-length").map(str::parse);
         let first = match length {
             Some(length) => http.take(length.expect("a length")),
-            None => http.chunk().expect("an answer"),
+            None => http.chunk().expect("a response"),
         };
         let text = String::from_utf8(first).expect("text");
         (response.status, mask.apply(&text))
@@ -52,11 +52,11 @@ fn first_stream_responses_match_etcd() {
     let Some(oracle) = Oracle::find("gateway::streams::first_stream_responses_match_etcd") else {
         return;
     };
-    let expected = first_answers(Launch::program(oracle.etcd()));
+    let expected = first_responses(Launch::program(oracle.etcd()));
     for ((request, expected), actual) in STREAMS
         .iter()
         .zip(expected)
-        .zip(first_answers(Launch::under_test()))
+        .zip(first_responses(Launch::under_test()))
     {
         assert_eq!(actual, expected, "{request:?}: under test, etcd");
     }

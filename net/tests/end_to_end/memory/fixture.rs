@@ -21,7 +21,7 @@ use reeve_testing::{notice, run, scheduler, setting};
 
 const MEMORY_MEGABYTES: u64 = 256;
 
-/// The size of a case that is `full` at 100 percent.
+/// Scales `full`, the size of a test case at 100 percent, by `REEVE_MEMORY_PERCENT`.
 pub fn scaled(full: u64) -> u64 {
     (full * setting("REEVE_MEMORY_PERCENT", 10) / 100).max(1)
 }
@@ -50,7 +50,7 @@ impl Drop for Cgroup {
     }
 }
 
-/// The member of one test, which runs alone on the machine.
+/// The server of one test. No other test runs at the same time.
 pub struct Fixture {
     name: &'static str,
     pub server: Server,
@@ -148,11 +148,11 @@ impl Fixture {
             .sum()
     }
 
-    /// Checks the memory that the member has used, and how long the bystander has waited.
+    /// Checks the member's peak memory use and the longest latency of the bystander's puts.
     pub fn finish(mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         assert!(self.server.is_running(), "{}", self.server.printed());
-        let peak = self.peak.join().expect("the member lives");
+        let peak = self.peak.join().expect("the member is running");
         let slowest = self
             .bystander
             .map(|thread| thread.join().expect("the bystander is served"));
@@ -167,7 +167,7 @@ impl Fixture {
     }
 }
 
-/// All keys of [`key`] are in this interval.
+/// All keys that [`key`] returns are in the range from `FIRST` to `END`.
 pub const FIRST: Bytes = Bytes::from_static(b"k/");
 pub const END: Bytes = Bytes::from_static(b"k0");
 
@@ -175,7 +175,8 @@ pub fn key(number: u64) -> Bytes {
     format!("k/{number:09}").into()
 }
 
-/// A value that differs from the others in its last bytes, in descending order. Each byte depends on its position.
+/// A value of `bytes` bytes. Values differ only in their last eight bytes, and sort in descending order of `number`. The other
+/// bytes depend on their position.
 pub fn value(number: u64, bytes: usize) -> Bytes {
     let pattern: Vec<u8> = (0..=250).take(bytes).collect();
     let mut value = pattern.repeat(bytes / pattern.len() + 1);
@@ -184,7 +185,7 @@ pub fn value(number: u64, bytes: usize) -> Bytes {
     value.into()
 }
 
-/// Writes `count` keys with values of `bytes`.
+/// Writes `count` keys, each with a value of `bytes` bytes.
 pub async fn load(client: &mut Client, count: u64, bytes: usize) {
     let batch = (1_000_000 / bytes).clamp(1, 128);
     for first in (0..count).step_by(batch) {
@@ -206,7 +207,8 @@ pub async fn load(client: &mut Client, count: u64, bytes: usize) {
     }
 }
 
-/// Begins a call and returns once its response has begun. The client reads ahead by one window at most.
+/// Sends a request and returns once the response headers have arrived. The client buffers at most one flow-control window of the
+/// response.
 pub async fn begin(client: &mut Client, path: &str, request: Bytes) -> Streaming<Bytes> {
     let request = tokio_stream::once(request);
     client.stream_raw(path, request).await.expect("a response")

@@ -1,4 +1,4 @@
-//! Large ranges: alone, in transactions, as streams and sorted.
+//! Large ranges: as Range requests, inside transactions, as RangeStream requests, and with sorting.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -22,7 +22,7 @@ fn everything() -> RangeRequest {
     }
 }
 
-/// The encoded request for a range by one of [`METHODS`].
+/// Encodes a range as a request for `method`, which is one of [`METHODS`].
 fn request(method: &str, range: RangeRequest) -> Bytes {
     if method != kv_methods::TXN {
         return range.encode_to_vec().into();
@@ -41,7 +41,7 @@ async fn fetch(fixture: &Fixture, method: &str, range: RangeRequest) -> Streamin
     begin(&mut fixture.client().await, method, request(method, range)).await
 }
 
-/// Reads a response, which must hold exactly the keys `numbers` with their values of `bytes`.
+/// Reads a response, which must hold exactly the keys `numbers`, each with its value of `bytes` bytes.
 async fn check(
     method: &str,
     mut responses: Streaming<Bytes>,
@@ -116,11 +116,11 @@ fn a_compaction_does_not_affect_a_range_that_has_begun() {
 }
 
 #[test]
-fn a_sort_with_a_limit_finds_the_first_among_many() {
+fn a_sorted_range_with_a_limit_returns_the_lowest_values() {
     const KEYS: u64 = 2500;
     let fixture = Fixture::new("sorted with a limit");
     run(async {
-        // Short values are compared in full. For long ones, the prefix alone does not determine the order.
+        // The sort compares short values in full. Long values share their prefix, so the prefix does not determine their order.
         for bytes in [50, 200] {
             load(&mut fixture.client().await, KEYS, bytes).await;
             let range = RangeRequest {
@@ -145,7 +145,7 @@ fn clients_that_do_not_read_do_not_starve_others() {
     let mut unread = Vec::new();
     for number in 0..scaled(50).max(50) {
         let mut connection = Connection::open(&fixture.server.endpoint());
-        // Half of them open no window, the others leave their socket unread.
+        // Half of the clients never enlarge their flow-control window. The others open it wide but never read their socket.
         if number % 2 == 0 {
             connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0x40, 0, 0, 0]));
             connection.send(&frame(WINDOW_UPDATE, 0, 0, &[0x40, 0, 0, 0]));
@@ -189,7 +189,7 @@ fn ranges_in_transactions_are_not_held_in_memory() {
         for _ in 0..scaled(12).max(12) {
             begun.push(fetch(&fixture, kv_methods::TXN, everything()).await);
         }
-        // Read twelve at a time, to limit the test's own memory.
+        // Read twelve responses at a time, to limit the test's own memory.
         while !begun.is_empty() {
             let some = begun.drain(..begun.len().min(12));
             let checks = some.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));

@@ -46,13 +46,14 @@ fn a_burst_of_large_puts_on_many_connections_is_not_refused() {
 }
 
 #[test]
-fn malformed_transactions_are_dealt_with_quickly() {
+fn malformed_transactions_do_not_stall_the_server() {
     let mut fixture = Fixture::new("malformed transactions");
     fixture.start_bystander(None);
     run(async {
         let mut calls = JoinSet::new();
         for _ in 0..scaled(4) {
-            // Compares with the wrong wire type, which are skipped; and empty operations.
+            // One request consists of compares with the wrong wire type, which the server skips. The other consists of empty
+            // operations.
             for (field, failure) in [
                 ([0x08, 0], None),
                 (
@@ -123,7 +124,7 @@ fn compressed_requests_count_at_their_full_size() {
         .expect("compression");
     let mut body = message(&encoder.finish().expect("compression"));
     body[0] = 1;
-    // A request waits until the member has applied the index in its token.
+    // The server holds a request until it has applied the Raft index in the request's token. This index is never reached.
     let more = header_block(&[
         ("grpc-encoding", "gzip"),
         ("token", "abcdefghijklmnop.99999999"),
@@ -132,7 +133,7 @@ fn compressed_requests_count_at_their_full_size() {
     let mut connections = Vec::new();
     for _ in 0..scaled(10).max(2) {
         let mut connection = Connection::open(&fixture.server.endpoint());
-        // As many as fit the connection window.
+        // Send as many requests as fit in the connection's flow-control window.
         for stream in (1..200).step_by(2) {
             connection.send(&frame(HEADERS, END_HEADERS, stream, &headers));
             connection.send(&frame(DATA, END_STREAM, stream, &body));

@@ -24,7 +24,7 @@ fn everything() -> WatchCreateRequest {
     }
 }
 
-/// Opens a stream with `count` watchers, on a connection of its own. Also returns how many were refused.
+/// Opens a stream with `count` watchers on a new connection. Also returns the number of watchers that the server rejected.
 async fn try_watch(
     fixture: &Fixture,
     count: u64,
@@ -76,7 +76,7 @@ fn an_event_is_shared_by_its_watchers() {
             .put(&key(0), &value)
             .await
             .expect("a put");
-        // The messages of any further watchers stay in the server.
+        // Read only this many messages. Those for the remaining watchers stay queued in the server.
         let read = watchers.min(5000);
         let mut ids = BTreeSet::new();
         for _ in 0..read {
@@ -89,7 +89,8 @@ fn an_event_is_shared_by_its_watchers() {
     fixture.finish();
 }
 
-/// Deletes `keys` values of `bytes` in one revision, under `streams` watchers of which every second one accepts fragments.
+/// Deletes `keys` keys with values of `bytes` bytes in one revision, while `streams` watchers watch them. Every second watcher
+/// accepts fragmented responses.
 fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u64) {
     let mut fixture = Fixture::new(name);
     run(async { load(&mut fixture.client().await, keys, bytes).await });
@@ -120,7 +121,8 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
             .await
             .expect("a delete");
-        // Writes are applied in order, so any put waits for the delete itself. It must not wait for the delivery of the events.
+        // Writes are applied in order, so the bystander's put has to wait for the delete. It must not also wait for the delivery of
+        // the delete events.
         fixture.start_bystander(None);
         client.put(&key(0), b"after").await.expect("a put");
         for (accepts_fragments, mut responses) in watches {
@@ -171,7 +173,7 @@ fn a_revision_larger_than_the_budget_is_streamed() {
 }
 
 #[test]
-fn many_watchers_leave_at_once() {
+fn many_watchers_disconnect_at_once() {
     let mut fixture = Fixture::new("many watchers leave");
     fixture.start_bystander(None);
     let count = scaled(100_000);
@@ -239,7 +241,8 @@ fn watchers_of_previous_values_get_every_update() {
                 let mut value = value(0, BYTES).to_vec();
                 for number in (writer..keys).step_by(WRITERS as usize) {
                     value[..8].copy_from_slice(&(begun.elapsed().as_micros() as u64).to_be_bytes());
-                    // In an order that scatters the previous values.
+                    // Update the keys in a scattered order, so that consecutive events have their previous values on different
+                    // pages.
                     client
                         .put(&key(number * 7919 % keys), &value)
                         .await

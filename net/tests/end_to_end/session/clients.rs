@@ -87,7 +87,7 @@ fn leases_members_and_users() {
 
 /// Covers the commands that need two clusters or write a file.
 #[test]
-fn mirrors_follow_and_snapshots_are_saved() {
+fn make_mirror_and_snapshot_save_work() {
     let _permit = scheduler::shared();
     let Some(program) = built_program("reevectl") else {
         return;
@@ -128,7 +128,7 @@ fn mirrors_follow_and_snapshots_are_saved() {
     run(&source, "put m/3 after");
     await_copy("c/1\nafter\nc/3\nafter\n");
     drop(mirror.stop());
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = folder.path().join("snapshot");
     let printed = run(&source, &format!("snapshot save {}", file.display()));
     let expected = format!(
@@ -138,5 +138,5 @@ fn mirrors_follow_and_snapshots_are_saved() {
     assert_eq!(printed, expected);
     let database = Database::open(std::fs::read(&file).expect("a file")).expect("a snapshot");
     assert!(database.has_hash());
-    assert_eq!(folder.path().read_dir().expect("a folder").count(), 1);
+    assert_eq!(folder.path().read_dir().expect("a directory").count(), 1);
 }

@@ -43,7 +43,7 @@ fn compare(name: &str, arguments: &[&str]) {
     let actual = actual.expect("the session runs against the server under test");
     assert!(
         expected.mistakes.is_empty(),
-        "{} is not sound, as a run against etcd shows:\n{}",
+        "{} is an invalid script; its run against etcd shows:\n{}",
         path.display(),
         expected.mistakes.join("\n")
     );

@@ -14,7 +14,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{notice, scheduler};
 
 /// Starts etcd and the server under test with these arguments, and runs `fetch` against each.
-fn both<T>(oracle: &Oracle, arguments: &[&str], fetch: impl Fn(&str) -> T) -> [T; 2] {
+fn fetch_from_both<T>(oracle: &Oracle, arguments: &[&str], fetch: impl Fn(&str) -> T) -> [T; 2] {
     [oracle.etcd(), under_test()].map(|program| {
         let launch = Launch::program(program);
         let server = arguments
@@ -61,7 +61,7 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
             "http://a.example:80",
         ),
     ];
-    let [etcd, own] = both(&oracle, &arguments, |endpoint| {
+    let [etcd, own] = fetch_from_both(&oracle, &arguments, |endpoint| {
         asked.map(|(method, path, host, origin)| {
             let origin = format!("Origin: {origin}");
             let response = Http::connect(endpoint).request(method, path, &[host, &origin], "");
@@ -86,7 +86,7 @@ fn progress_notifications_follow_the_configured_interval() {
         return;
     };
     let arguments = ["--watch-progress-notify-interval=200ms"];
-    let results = both(&oracle, &arguments, |endpoint| {
+    let results = fetch_from_both(&oracle, &arguments, |endpoint| {
         let mut http = Http::connect(endpoint);
         let watch = r#"{"create_request":{"key":"YQ==","progress_notify":true}}"#;
         let length = watch.len();
@@ -94,7 +94,7 @@ fn progress_notifications_follow_the_configured_interval() {
             format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
         http.send(format!("{head}{watch}").as_bytes());
         assert_eq!(http.head().status, 200);
-        let mut chunk = || String::from_utf8(http.chunk().expect("an answer")).expect("text");
+        let mut chunk = || String::from_utf8(http.chunk().expect("a response")).expect("text");
         let (first, second) = (chunk(), chunk());
         (
             first.contains("created"),
@@ -105,7 +105,7 @@ fn progress_notifications_follow_the_configured_interval() {
     assert_eq!(results, [(true, false, false); 2]);
 }
 
-/// Covers the stream limit and the keepalive ping intervals of both sides.
+/// Covers the stream limit, the server's keepalive ping interval, and the minimum interval between a client's pings.
 #[test]
 fn stream_limit_and_keepalive_flags_take_effect() {
     let _permit = scheduler::shared();
@@ -118,7 +118,7 @@ fn stream_limit_and_keepalive_flags_take_effect() {
         "--grpc-keepalive-interval=1s",
         "--grpc-keepalive-timeout=1s",
     ];
-    let results = both(&oracle, &arguments, |endpoint| {
+    let results = fetch_from_both(&oracle, &arguments, |endpoint| {
         let mut connection = Connection::open(endpoint);
         // etcd sends its settings only after it has detected gRPC.
         let headers = call_headers(kv_methods::RANGE);

@@ -11,7 +11,7 @@ use reeve_testing::{notice, scheduler};
 const READY: &str = "ready to serve client requests";
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_full_log_file_is_rotated() {
         .argument("--enable-log-rotation")
         .argument("--log-rotation-config-json={\"maxsize\": 1}")
         .start();
-    let count = || fs::read_dir(folder.path()).expect("a folder").count();
+    let count = || fs::read_dir(folder.path()).expect("a directory").count();
     assert_eq!(count(), 2);
     assert!(fs::metadata(&file).expect("a file").len() < 1 << 20);
 }
@@ -142,7 +142,7 @@ fn auto_compaction_removes_old_revisions() {
             .body
             .contains("required revision has been compacted")
         {
-            assert!(Instant::now() < end, "nothing is compacted");
+            assert!(Instant::now() < end, "no compaction happened");
             assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -156,7 +156,7 @@ fn auto_compaction_removes_old_revisions() {
 
 /// The minimum TTL is 1.5 election timeouts, with the election timeout rounded to whole heartbeats.
 #[test]
-fn leases_are_no_shorter_than_elections() {
+fn the_minimum_lease_ttl_follows_the_election_timeout() {
     let _permit = scheduler::shared();
     let oracle = Oracle::find("settings::effects::leases").map(|oracle| oracle.etcd());
     for program in oracle.into_iter().chain([under_test()]) {
@@ -166,7 +166,7 @@ fn leases_are_no_shorter_than_elections() {
             .start();
         let mut http = Http::connect(&server.endpoint());
         let granted = http.request("POST", "/v3/lease/grant", &[], r#"{"TTL":"1"}"#);
-        // It would be 4 with the default heartbeat interval, and 2 with the default election timeout.
+        // The TTL would be 4 with the default heartbeat interval, and 2 with the default election timeout.
         assert!(granted.body.contains(r#""TTL":"5""#), "{}", granted.body);
     }
 }

@@ -20,10 +20,10 @@ use reeve_testing::{notice, rounds, scheduler};
 /// The log line in which etcd reports its effective settings.
 const STARTING: &str = "starting an etcd server";
 
-/// A warning that follows that line, for cases whose log level omits it.
+/// A warning that etcd logs after [`STARTING`]. It shows that etcd has started in the cases whose log level suppresses that line.
 const STARTED: &str = "simple token is not cryptographically signed";
 
-/// Time limit for etcd to log that line.
+/// Time limit for etcd to log [`STARTING`] or [`STARTED`].
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of servers started concurrently. They mostly wait.
@@ -56,7 +56,7 @@ const LEFT_OUT: [&str; 21] = [
 
 /// Runs etcd in its own network namespace, where all ports are free.
 fn run(oracle: &Oracle, case: &Case) -> Value {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let mut command = Command::new("unshare");
     command
         .args([
@@ -127,7 +127,8 @@ fn regenerates() -> bool {
     std::env::var_os("REEVE_WRITE_SETTINGS").is_some()
 }
 
-/// The cases to run: a random few, since etcd does not change with this repository, or all of them in a thorough run.
+/// The cases to run: all of them in a thorough run, and otherwise a small random sample, because etcd does not change with this
+/// repository.
 fn chosen(test: &str) -> Vec<Case> {
     let mut cases = cases::all();
     let all = cases.len() as u64;
@@ -158,13 +159,13 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
                     let result = run(oracle, case);
                     found
                         .lock()
-                        .expect("nobody panics")
+                        .expect("no panic")
                         .insert(case.name.to_string(), result);
                 }
             });
         }
     });
-    let mut found = found.into_inner().expect("nobody panics");
+    let mut found = found.into_inner().expect("no panic");
     let defaults = found[cases::DEFAULTS].clone();
     for (_, result) in found
         .iter_mut()
@@ -185,7 +186,7 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
 }
 
 /// Creating a network namespace requires root.
-fn has_networks() -> bool {
+fn can_create_namespaces() -> bool {
     let made = Command::new("unshare")
         .args(["--net", "--", "ip", "link", "set", "lo", "up"])
         .output();
@@ -199,7 +200,7 @@ fn the_recorded_results_match_etcd() {
     let Some(oracle) = Oracle::find(name) else {
         return;
     };
-    if !has_networks() {
+    if !can_create_namespaces() {
         notice(&format!(
             "skipped {name}: it needs root for network namespaces"
         ));
@@ -222,6 +223,6 @@ fn the_recorded_results_match_etcd() {
     assert_eq!(
         recorded.len(),
         names.len(),
-        "results of cases that are gone"
+        "etcd.json has results for cases that no longer exist"
     );
 }

@@ -77,7 +77,7 @@ fn agree(case: &Case, etcd: &Value, reeve: &Value) -> bool {
 
 #[test]
 fn settings_are_read_as_etcd_reads_them() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let expected = expected_results();
     let mut wrong = Vec::new();
     for case in cases::all() {
@@ -95,7 +95,7 @@ fn settings_are_read_as_etcd_reads_them() {
             ));
         }
         if known.is_some() && agree(&case, etcd, &result) {
-            wrong.push(format!("{}: no difference any more", case.name));
+            wrong.push(format!("{}: now matches etcd", case.name));
         }
         // The expected warning is logged, and no other.
         let has_warning = |text: &str| warnings.iter().any(|warning| warning.contains(text));

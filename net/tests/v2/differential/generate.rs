@@ -1,7 +1,8 @@
-//! Random keys requests.
+//! Random requests to `/v2/keys`.
 //!
-//! The servers number their indexes differently, so a request refers to the nth successful write: `{n}` stands for its index,
-//! and `[n]` for the in-order key name with that index. Names and values contain no digits.
+//! The two servers assign different indexes, so a request refers to an index by the number of the successful write that got it.
+//! `{n}` stands for the index of the nth write, and `[n]` for the name of the in-order key with that index. Key names and values
+//! contain no digits.
 
 use reeve_testing::random::Random;
 
@@ -66,7 +67,7 @@ impl Request {
 
 pub struct Generator {
     pub random: Random,
-    /// Recently written keys and the number of the write.
+    /// Recently written keys, each with the number of the write that set it.
     pub recent: Vec<(String, usize)>,
 }
 
@@ -134,11 +135,12 @@ impl Generator {
             fields.push((*random.pick(&MALFORMED)).to_owned());
         }
         if random.chance(1) {
-            // etcd ignores `wait` in a quorum read. This comes first, so that no other `quorum` makes the request block.
+            // etcd ignores `wait` in a quorum read. Insert these fields first, so that a later `quorum` field cannot make the
+            // request block.
             request.query.insert(0, "wait=true&quorum=true".to_owned());
         }
         for field in fields {
-            // etcd ignores the body of a GET or DELETE, so it is rarely used there.
+            // etcd ignores the body of a GET or DELETE, so fields are rarely put in the body of those requests.
             let has_form = matches!(request.method, "PUT" | "POST");
             if random.chance(if has_form { 60 } else { 3 }) {
                 request.form.push(field);
@@ -158,7 +160,7 @@ impl Generator {
         if refresh {
             fields.push("refresh=true".to_owned());
         }
-        // A second value checks which one takes precedence.
+        // Occasionally send a second value, to check which of the two takes precedence.
         for percent in [if refresh { 5 } else { 80 }, 3] {
             if random.chance(percent) {
                 fields.push(format!("value={}", random.pick(&VALUES)));

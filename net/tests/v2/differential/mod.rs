@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 const REQUESTS_PER_ROUND: usize = 200;
 const RECENT_KEYS: usize = 12;
 
-/// The same wait on both servers.
+/// The same `wait=true` request, open on both servers.
 struct Waiters {
     key: String,
     query: String,
@@ -113,7 +113,7 @@ impl Comparison {
         // On the root directory, only a recursive wait ever returns.
         let recursive = key.is_empty() || random.chance(60);
         let mut query = format!("recursive={recursive}&stream={is_stream}");
-        // etcd never sends a second event on a stream that starts in the past.
+        // etcd never sends a second event on a stream whose `waitIndex` is in the past.
         if !is_stream && writes_before > 50 && random.chance(70) {
             query += &format!(
                 "&waitIndex={{{}}}",
@@ -134,7 +134,7 @@ impl Comparison {
         }
     }
 
-    /// Sets the key, so that a last event is certain, and compares all events up to that one.
+    /// Writes the watched key, which guarantees a final event, and compares all events up to that one.
     fn finish_waiters(&mut self, mut waiters: Waiters) {
         let key = if waiters.key.is_empty() {
             "/a"
@@ -181,8 +181,9 @@ fn write_of(event: &Value) -> usize {
     index.trim_matches(['{', '}']).parse().unwrap()
 }
 
-/// In its history, etcd matches the deletion of any directory whose name is a string prefix of the key, even if the key did not
-/// exist. Streams check the deletions that do affect a key.
+/// Whether etcd returned a deletion that did not affect the watched key. When it searches its event history, etcd matches the
+/// deletion of any directory whose name is a string prefix of the key, even if the key did not exist. The streaming waits cover the
+/// deletions that do affect a key.
 fn is_unrelated_past_deletion(event: &Value, waiters: &Waiters) -> bool {
     let deleted = event["node"]["key"].as_str().unwrap();
     let key = waiters.key.replace("%C3%A9%20%25", "é %");

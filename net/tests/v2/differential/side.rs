@@ -19,7 +19,7 @@ impl Side {
     pub fn start(launch: Launch, lists_unsorted: bool) -> Self {
         let server = launch.argument("--unsafe-no-fsync").start();
         let mut client = Client::new(&server);
-        // etcd uses an index of its own when it sets the cluster version.
+        // Setting the cluster version consumes an index in etcd, so wait for that first.
         crate::client::eventually("the cluster version is set", || {
             !client
                 .request("GET", "/version", "")
@@ -39,7 +39,7 @@ impl Side {
         self.indexes.len() - 1
     }
 
-    /// Replaces `{n}` and `[n]`.
+    /// Replaces `{n}` with this server's index of the nth write, and `[n]` with the in-order key name for that index.
     pub fn expand(&self, template: &str) -> String {
         let mut text = String::new();
         let mut rest = template;

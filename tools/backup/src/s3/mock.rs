@@ -1,4 +1,4 @@
-//! S3, STS and the instance metadata service on a loopback port.
+//! A mock of S3, STS and the instance metadata service, on a loopback port.
 
 use base64::Engine as _;
 use ring::digest::{SHA256, digest};
@@ -19,7 +19,7 @@ pub(super) struct Request {
 /// Status and body.
 pub(super) type Response = (u16, String);
 
-/// May change a request, or answer it in place of the service.
+/// A hook that may modify a request, or return a response instead of the mock service.
 type Fault = Box<dyn FnMut(&mut Request) -> Option<Response> + Send>;
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ pub(super) struct State {
     fault: Option<Fault>,
 }
 
-/// Serves until the test process ends.
+/// The mock server. It runs until the test process ends.
 pub(super) struct Mock {
     pub(super) url: String,
     state: Arc<Mutex<State>>,
@@ -46,7 +46,7 @@ impl Mock {
         Mock::listen(None)
     }
 
-    /// With TLS. Also returns the certificate in PEM.
+    /// Starts the mock with TLS. Also returns its certificate in PEM format.
     pub(super) fn start_tls() -> (Mock, String) {
         let created = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let key = rustls::pki_types::PrivatePkcs8KeyDer::from(created.signing_key.serialize_der());
@@ -146,7 +146,7 @@ fn receive(stream: impl Read) -> Option<Request> {
     })
 }
 
-/// What strict services demand of every S3 request.
+/// Checks the requirements that strict services have for every S3 request. Returns an error response if one is not met.
 fn check(request: &Request) -> Option<Response> {
     if !request.path.starts_with("/backups") {
         return None;
@@ -204,7 +204,7 @@ fn serve(state: &mut State, request: &Request) -> Response {
     (200, body)
 }
 
-/// One object per page, escaped with character references as by Go's XML encoder.
+/// Lists one object per page. Keys are escaped with character references, as Go's XML encoder does.
 fn list(state: &State, request: &Request) -> String {
     let parameter = |name: &str| request.query.get(name).map_or("", String::as_str);
     let mut objects = state.objects.iter().filter(|(key, _)| {

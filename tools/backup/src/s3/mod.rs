@@ -15,7 +15,7 @@ use std::path::Path;
 
 pub(crate) use settings::Settings;
 
-/// Larger files are uploaded in parts of this size. S3 accepts 10,000 parts.
+/// Files larger than this are uploaded in parts of this size. S3 accepts up to 10,000 parts.
 const PART_BYTES: u64 = 64 << 20;
 
 /// Error messages quote the service's response, up to this length.
@@ -27,7 +27,7 @@ pub(crate) struct Bucket {
     prefix: Key,
     /// Sends `x-amz-checksum-sha256`, which buckets with Object Lock require.
     store: AmazonS3,
-    /// For services that reject that header. The request signature still covers the SHA-256 of the body.
+    /// A client for services that reject `x-amz-checksum-sha256`. The request signature still covers the SHA-256 of the body.
     store_without_checksums: AmazonS3,
     part_bytes: u64,
 }
@@ -40,7 +40,7 @@ enum UploadError {
     Service(#[from] Error),
 }
 
-/// One line, without the control characters that a response may contain.
+/// Formats an error as one line, without the control characters that a response may contain.
 fn describe(error: &impl ToString) -> String {
     let text = error.to_string().replace(char::is_control, " ");
     text.chars().take(MAX_ERROR_CHARS).collect()
@@ -70,7 +70,8 @@ impl Bucket {
         };
         let store_without_checksums = builder.clone().build().map_err(unusable)?;
         let credentials = store_without_checksums.credentials().clone();
-        // Outside a cloud, missing variables would otherwise show only after the first snapshot, as an obscure network error.
+        // Check for credentials now. Outside a cloud, missing variables would otherwise be noticed only after the first snapshot,
+        // as an obscure network error.
         if !settings.has_credentials()
             && let Err(error) = credentials.get_credential().await
         {
@@ -119,7 +120,7 @@ impl Bucket {
         let length = match self.upload(&self.store, path, &key).await {
             Ok(length) => length,
             Err(UploadError::Read(error)) => return Err(BackupError::file(path, error)),
-            // Services reject the checksum header with various codes, none of which has a variant of its own.
+            // Services reject the checksum header with various error codes, all of which `object_store` reports as `Generic`.
             Err(UploadError::Service(first @ Error::Generic { .. })) => {
                 let second = self.upload(&self.store_without_checksums, path, &key).await;
                 second.map_err(|second| {
@@ -171,7 +172,8 @@ impl Bucket {
         };
         let uploaded = uploading.await;
         if uploaded.is_err() {
-            // Parts are billed. If this fails too, a lifecycle rule of the bucket has to remove them.
+            // Abort the upload, because stored parts are billed. If the abort fails too, a lifecycle rule of the bucket has to
+            // remove them.
             let _ = store.abort_multipart(key, &id).await;
         }
         uploaded
@@ -182,7 +184,8 @@ impl Bucket {
         match self.store.head(key).await {
             Ok(object) => Ok(Some(object.size)),
             Err(Error::PermissionDenied { .. }) => {
-                // If listing fails, nothing is pruned either, so no good backup is lost to an unchecked one.
+                // If listing fails, the size stays unchecked. Pruning then fails too, so an unchecked backup never replaces a good
+                // one.
                 let objects = self.list().await.unwrap_or_default();
                 Ok(objects
                     .iter()

@@ -10,7 +10,7 @@ const KEYS: [(&str, &str); 2] = [
     ("AWS_SECRET_ACCESS_KEY", "secret"),
 ];
 
-/// Sizes for one request and for three parts.
+/// File sizes that need a single request and a three-part upload, respectively.
 const SIZES: [usize; 2] = [100, 2500];
 
 fn environment(mock: &Mock, variables: &[(&str, &str)]) -> Vec<(String, String)> {
@@ -19,7 +19,7 @@ fn environment(mock: &Mock, variables: &[(&str, &str)]) -> Vec<(String, String)>
         ("AWS_ENDPOINT_URL", &*mock.url),
         ("AWS_ENDPOINT_URL_STS", &sts),
         ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &mock.url),
-        // Replaces the host's proxy settings, and keeps a request for any other host on this machine.
+        // Overrides the machine's proxy settings, so that a request for any other host also goes to the mock.
         ("AWS_PROXY_URL", &mock.url),
         ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
     ];

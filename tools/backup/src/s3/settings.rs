@@ -26,7 +26,8 @@ const CREDENTIAL_SOURCES: [&str; 5] = [
     "AWS_CONTAINER_CREDENTIALS_FULL_URI",
 ];
 
-/// The non-empty `AWS_` variables, overridden by the flags. Not `Debug`: they hold secrets.
+/// The non-empty `AWS_` variables, overridden by the flags. The type does not implement `Debug`, because the variables hold
+/// secrets.
 pub(crate) struct Settings(BTreeMap<String, String>);
 
 /// Whether this can be the name of a bucket or region, which becomes part of a URL.
@@ -45,7 +46,7 @@ pub(super) fn no_credentials(cause: &str) -> BackupError {
 }
 
 impl Settings {
-    /// An empty `region` is not set.
+    /// Combines the environment with the flags. An empty `region` means that the flag is not set.
     pub(crate) fn new(
         environment: impl IntoIterator<Item = (String, String)>,
         endpoint: Option<&str>,
@@ -150,7 +151,7 @@ impl Settings {
         if is_metadata_disabled && !self.has_credentials() {
             return Err(no_credentials("disabled by AWS_EC2_METADATA_DISABLED"));
         }
-        // The HTTP client uses the process's default provider. This fails only if there already is one.
+        // The HTTP client uses the process's default rustls crypto provider. Installing one fails only if one is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let retry = RetryConfig {
             backoff: BackoffConfig {

@@ -1,4 +1,4 @@
-//! The HTTP client of `object_store`, with a limit on the size of responses and one more case to retry.
+//! Wraps the HTTP client of `object_store` to limit the size of responses and to retry S3's `RequestTimeout` error.
 
 use http::StatusCode;
 use http_body_util::BodyExt as _;

@@ -1,4 +1,4 @@
-//! The writes of all API servers: guarded transactions in the proportions of a busy cluster.
+//! The writes of all simulated API servers: transactions that compare the key's mod revision, in the proportions of a busy cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,29 +18,30 @@ use crate::method::Method;
 use crate::options::RunOptions;
 use crate::worker::{Driver, Finish, Turn};
 
-/// Writes per second in a cluster of 5,000 nodes, by resource. A pod gets 8 puts, 1 delete and 5 events.
+/// Writes per second in a cluster of 5,000 nodes, by resource. Over its lifetime, a pod causes 8 puts, 1 delete and 5 Kubernetes
+/// events.
 const WEIGHTS: [u32; 4] = [500, 17, 889, 494];
 
-/// One write of an existing pod in this many deletes it.
+/// The odds that a write to an existing pod is a delete: one in this many.
 const DELETE_ONE_IN: u32 = 8;
 
 const EVENT_TTL_SECONDS: i64 = 3660;
 const EVENTS_PER_LEASE: u32 = 1000;
 
-/// Writes in flight, unless `--clients` says otherwise.
+/// The number of writes in flight if `--clients` is not set.
 const DEFAULT_CLIENTS: usize = 256;
 
-/// Tags below these are indexes into `ApiServers::writes`.
+/// The request tags of watches and lease grants. Lower tags are indexes into `ApiServers::writes`.
 const WATCH_TAG: u32 = u32::MAX;
 const LEASE_TAG: u32 = u32::MAX - 1;
 
-/// What the measured writes came to.
+/// The totals of the measured writes.
 pub(super) struct Tally {
     /// Bytes of the keys and values that were put.
     pub(super) bytes: u64,
-    /// From when a write was due to its response.
+    /// The time from a write's scheduled send time to its response.
     pub(super) latency: Histogram<u64>,
-    /// From a write's response to its event.
+    /// The time from a write's response to the arrival of its watch event.
     pub(super) watch_lag: Histogram<u64>,
 }
 
@@ -56,7 +57,7 @@ impl Tally {
     }
 }
 
-/// An object as the API servers know it. Its revision and version are 0 while it does not exist.
+/// The state of an object that the API servers last saw. The revision and version are 0 while the object does not exist.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
     revision: i64,
@@ -80,14 +81,14 @@ pub(super) struct ApiServers {
     tally: Arc<Mutex<Tally>>,
     stop: Arc<AtomicBool>,
     random: fastrand::Rng,
-    /// By resource; events are written once and forgotten.
+    /// The objects of each resource. Kubernetes events are written only once, so they are not tracked.
     known: [Vec<Known>; 4],
-    /// By resource, the object whose turn is next.
+    /// For each resource, the position of the next object to write.
     next: [u32; 4],
-    /// By tag.
+    /// The writes in flight, indexed by request tag.
     writes: Vec<Option<Write>>,
     free_tags: Vec<u32>,
-    /// `None` while the objects are created.
+    /// The schedule of the measurement; `None` while the objects are being created.
     schedule: Option<Schedule>,
     rate: Option<f64>,
     timeout: Nanos,
@@ -163,13 +164,14 @@ impl ApiServers {
         let number = match resource {
             Resource::Events => return Some((resource, self.next[index])),
             Resource::Pods => self.random.u32(..count),
-            // Nodes report at a fixed interval, in an order that has nothing to do with their names.
+            // Nodes report at a fixed interval, in an order that is unrelated to their key order.
             _ => (u64::from(self.next[index]) * 2_654_435_761 % u64::from(count)) as u32,
         };
         (!self.known[index][number as usize].is_being_written).then_some((resource, number))
     }
 
-    /// Sends the API server's transaction: if the object is at the revision it knows, put or delete; else get.
+    /// Sends the transaction that an API server would send: if the key still has the last seen revision, put or delete it;
+    /// otherwise get it.
     fn send(
         &mut self,
         links: &mut Links,
@@ -188,7 +190,7 @@ impl ApiServers {
             generation: known.generation,
         };
         let is_pod = resource == Resource::Pods && known.version > 0;
-        // An object is also replaced before its version would overflow.
+        // An object is also deleted and recreated before its version would overflow.
         let deletes =
             (is_pod && self.random.u32(..DELETE_ONE_IN) == 0) || known.version == u16::MAX;
         let (key, value) = (&mut self.key, &mut self.value);
@@ -278,7 +280,7 @@ impl ApiServers {
         self.watches = Some(Watches::new(watchers, self.revision + 1));
     }
 
-    /// Sends the writes that are due; returns when the next one is.
+    /// Sends the writes that are due, and returns the time at which the next write is due.
     fn send_due(&mut self, links: &mut Links, schedule: &Schedule, now: Nanos) -> Nanos {
         while let Some(&tag) = self.free_tags.last() {
             let offset = self
@@ -288,7 +290,7 @@ impl ApiServers {
             if due > now {
                 return due.min(schedule.end);
             }
-            // A tiny cluster may have no object without a write in flight; a response wakes the driver again.
+            // In a tiny cluster, every object may have a write in flight. The next response wakes the driver again.
             let Some(object) = (0..16).find_map(|_| self.next_to_change()) else {
                 break;
             };
@@ -341,7 +343,7 @@ impl Driver for ApiServers {
         self.fail(reason.to_owned());
     }
 
-    /// A schedule without an end creates the objects; the next one is measured.
+    /// Called twice: first with a schedule that has no end, to create the objects, and then with the schedule of the measurement.
     fn start(&mut self, schedule: Schedule) {
         self.schedule = (schedule.end != Nanos::MAX).then_some(schedule);
         (self.sent, self.last_response) = (0, schedule.start);

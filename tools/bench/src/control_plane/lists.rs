@@ -1,4 +1,4 @@
-//! Full lists of the pods, as an API server makes them at its start and to check its cache.
+//! Lists all pods, as an API server does at startup and to check its cache.
 
 use super::objects::{Objects, Resource};
 use super::options::ListMethod;
@@ -10,14 +10,14 @@ use crate::servers::Servers;
 /// The API server's page size.
 const PAGE_KEYS: i64 = 10_000;
 
-/// What lists have returned.
+/// The totals of the lists so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Listed {
     pub(super) lists: u64,
-    /// Lists that were given up because their revision was compacted.
+    /// Lists that were abandoned because their revision was compacted.
     pub(super) compacted: u64,
     pub(super) keys: u64,
-    /// Of keys and values.
+    /// The total size of the returned keys and values.
     pub(super) bytes: u64,
 }
 
@@ -36,13 +36,13 @@ pub(super) struct Lister<'a> {
     lists: u64,
 }
 
-/// One list while it is read.
+/// The state of a list in progress.
 struct Reading<'a> {
     objects: &'a Objects,
     checked_one_in: u64,
     listed: Listed,
     last_key: Vec<u8>,
-    /// Of the last response.
+    /// The `more` field of the last response.
     more: bool,
     count: i64,
     revision: i64,
@@ -79,14 +79,14 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Lists all pods, and checks their order, their count and one value in `checked_one_in`.
+    /// Lists all pods. Checks their order and their count, and verifies one out of every `checked_one_in` values.
     pub(super) fn list(&mut self, checked_one_in: u64) -> BenchResult<Listed> {
         let streams = match self.method {
             ListMethod::Both => self.lists % 2 == 1,
             method => method == ListMethod::Stream,
         };
         self.lists += 1;
-        // Servers close a connection that stays silent before its first request.
+        // Connect only now, because servers close a connection that stays idle before its first request.
         let mut client = self.servers.client()?;
         let (mut start, end) = self.objects.keys_of(Resource::Pods);
         let mut reading = Reading {
@@ -102,7 +102,7 @@ impl<'a> Lister<'a> {
             revision: 0,
             violation: None,
         };
-        // Each page counts the keys from its own start to the end.
+        // The `count` of each page covers the keys from the start of that page to the end of the range.
         let (mut totals, mut revision) = (Vec::new(), 0);
         while reading.more {
             let before = reading.listed.keys.cast_signed();

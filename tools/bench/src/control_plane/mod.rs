@@ -1,9 +1,9 @@
-//! `reeve-bench kubernetes --nodes N`: the requests that the API servers of a Kubernetes cluster send.
+//! `reeve-bench kubernetes --nodes N`: simulates the requests that the API servers of a Kubernetes cluster send.
 //!
-//! One thread plays all API servers, each with a connection per resource that carries its guarded writes and its watch
-//! ([`api_servers`]). Beside it, one thread lists all pods again and again ([`lists`]) and one compacts. Responses are checked:
-//! every guarded write has to succeed, every watch has to deliver every event in order, and values are compared with what was
-//! written.
+//! One thread simulates all API servers ([`api_servers`]). Each API server has one connection per resource, which carries its watch
+//! and its guarded writes (transactions that compare the key's mod revision). A second thread lists all pods repeatedly
+//! ([`lists`]), and a third compacts. Responses are checked: every guarded write must succeed, every watch must deliver every event
+//! in order, and values must match what was written.
 
 mod api_servers;
 mod lists;
@@ -34,7 +34,7 @@ use lists::{Listed, Lister};
 use objects::{Objects, Resource};
 use report::{Report, Usage};
 
-/// How often background threads look whether the run is over, and the servers' memory is sampled.
+/// The interval at which background threads check for the end of the run, and at which the servers' memory is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Loads the cluster's objects, runs the workload and prints the result. With `--no-load` it only checks the stored pods.
@@ -68,7 +68,7 @@ pub(crate) fn run(
     json.map_or(Ok(()), |path| write(path, &to_json(&report)?))
 }
 
-/// Creates the objects, then measures the writes with lists and compaction beside them.
+/// Creates the objects, then measures the writes while lists and compactions run concurrently.
 fn write_load(
     options: &ControlPlaneOptions,
     run: &RunOptions,
@@ -117,7 +117,7 @@ fn write_load(
     Ok(report)
 }
 
-/// Sleeps until `time`; false if the run is over before.
+/// Sleeps until `time`. Returns false if the run ends earlier.
 fn sleep_until(time: Nanos, is_over: &AtomicBool) -> bool {
     while now() < time && !is_over.load(Ordering::Relaxed) {
         std::thread::sleep(POLL_INTERVAL);
@@ -138,7 +138,7 @@ fn list_repeatedly(
     let mut next = now() + nanos(options.list_every) / 2;
     while !options.heartbeats_only && sleep_until(next, is_over) {
         match lister.list(CHECKED_ONE_IN) {
-            // A compaction has overtaken the list. An API server gives such a list up, too.
+            // The list's revision was compacted before the list finished. An API server also abandons such a list.
             Err(BenchError::Refused { status, .. }) if status.code == Code::OUT_OF_RANGE => {
                 total.compacted += 1;
             }
@@ -149,7 +149,7 @@ fn list_repeatedly(
     Ok(total)
 }
 
-/// As the API server does: puts a marker key, then compacts to the revision of the round before.
+/// Compacts periodically as the API server does: puts a marker key, then compacts to the revision of the previous round.
 fn compact_repeatedly(
     run: &RunOptions,
     servers: &Servers,

@@ -1,15 +1,15 @@
-//! Keys and values of the modelled cluster. A value follows from its key and version, so that any response can be checked.
+//! Keys and values of the simulated cluster. Each value is derived from its key and version, so that any response can be checked.
 //!
-//! The files in `objects/` are what kube-apiserver 1.34 stored for made-up objects. The pod was chosen to compress no better than
-//! Kubernetes' own example pod, and none of them was used to train the server's compression dictionary. Each object gets its own
-//! UIDs, container IDs and digests.
+//! The templates in `objects/` are the values that kube-apiserver 1.34 stored for fictional objects. The pod was chosen to compress
+//! no better than Kubernetes' own example pod, and no template was used to train the server's compression dictionary. Each object
+//! gets its own UIDs, container IDs and digests.
 
 use std::io::Write;
 use std::ops::Range;
 
 use crate::messages::responses::KeyValue;
 
-/// Runs of hexadecimal digits and dashes from this length on are identifiers.
+/// A sequence of hexadecimal digits and dashes counts as an identifier if it has at least this length.
 const IDENTIFIER_BYTES: usize = 32;
 
 /// A key ends with the object's number and generation: 8 digits, a dash and 8 digits.
@@ -48,7 +48,7 @@ impl Resource {
     }
 }
 
-/// One object. A pod that replaces a deleted one has its number and the next generation.
+/// Identifies an object. A pod that replaces a deleted pod has the same number and the next generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name {
     pub(super) resource: Resource,
@@ -59,7 +59,7 @@ pub(super) struct Name {
 pub(super) struct Objects {
     prefix: String,
     incompressible: bool,
-    /// Where each resource's template has identifiers.
+    /// The byte ranges of the identifiers in each resource's template.
     identifiers: [Vec<Range<usize>>; 4],
 }
 
@@ -101,7 +101,7 @@ impl Objects {
         }
         let identifiers = &self.identifiers[name.resource as usize];
         for (index, place) in identifiers.iter().enumerate() {
-            // An identifier that occurs twice stays equal. The last one changes with every version.
+            // Identifiers that are equal in the template stay equal. The last identifier changes with every version.
             let original = &template[place.clone()];
             let seed = if index + 1 == identifiers.len() {
                 changed
@@ -164,7 +164,8 @@ fn identifiers(template: &[u8]) -> Vec<Range<usize>> {
     let runs = template.split(|byte| !is_digit(byte)).map(|run| {
         let place = start..start + run.len();
         start = place.end + 1;
-        // The byte after an identifier is a protobuf tag, and some of those are digits.
+        // Trim the match to the length of a UUID or digest, because the protobuf tag after an identifier can look like a
+        // hexadecimal digit.
         let length = if run.contains(&b'-') {
             36
         } else {

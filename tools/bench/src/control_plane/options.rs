@@ -8,7 +8,7 @@ use crate::clock::parse_duration;
 use crate::error::{BenchError, BenchResult};
 use crate::options::RunOptions;
 
-/// The API server's default.
+/// The API server's default compaction interval.
 pub(super) const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
 
 const PODS_PER_NODE: u32 = 20;
@@ -32,7 +32,7 @@ pub(crate) enum ListMethod {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Control plane")]
 pub(crate) struct ControlPlaneOptions {
-    /// Model a cluster of this many nodes, with realistic objects. Without it, a mix of small objects runs
+    /// Model a cluster of this many nodes, with realistic objects [default: a generic mix of small objects]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=MAX_OBJECTS))]
     pub(crate) nodes: Option<u32>,
     /// Number of pods, 10 KB each [default: 20 per node]

@@ -1,4 +1,4 @@
-//! The figures of a run.
+//! The results of a `kubernetes --nodes` run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,10 +13,10 @@ use crate::process::ProcessSample;
 use crate::report::number::number;
 use crate::servers::Servers;
 
-/// What the server processes on this machine have used, together.
+/// The total resource usage of the local server processes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
-    /// No server process was found if this is 0.
+    /// The number of server processes that were found.
     processes: usize,
     cpu_seconds: f64,
     written_bytes: u64,
@@ -44,7 +44,7 @@ impl Usage {
     }
 }
 
-/// Figures by name. One that could not be measured, such as the CPU time of a remote server, is absent.
+/// Results by name. A result that could not be measured, such as the CPU time of a remote server, is omitted.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Report(BTreeMap<&'static str, f64>);
 

@@ -1,4 +1,4 @@
-//! Checking the watch streams, and measuring how far they lag behind the write responses.
+//! Checks the watch streams, and measures how far they lag behind the write responses.
 
 use hdrhistogram::Histogram;
 
@@ -10,7 +10,7 @@ use crate::messages::responses::{self, KeyValue};
 /// Field `events` of a watch response.
 const EVENTS: u32 = 11;
 
-/// Values are compared in one event of this many.
+/// The value is verified in one out of this many events.
 const CHECKED_ONE_IN: u64 = 64;
 
 /// One API server's watch of one resource.
@@ -27,12 +27,12 @@ pub(super) struct Watches {
     /// Acknowledged writes by resource.
     writes: [u64; 4],
     first_revision: i64,
-    /// When the write of each revision from the first on was acknowledged; 0 if it was not yet.
+    /// The time at which each write was acknowledged, indexed by its revision minus `first_revision`; 0 if not yet acknowledged.
     acknowledged: Vec<Nanos>,
 }
 
 impl Watches {
-    /// The watches of this many API servers, from `first_revision` on.
+    /// Tracks the watches of `api_servers` API servers, starting at `first_revision`.
     pub(super) fn new(api_servers: usize, first_revision: i64) -> Self {
         Self {
             watches: vec![Watch::default(); api_servers * Resource::ALL.len()],

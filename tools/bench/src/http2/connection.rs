@@ -157,7 +157,7 @@ impl Connection {
         self.headers.set_token(token);
     }
 
-    /// Bytes to be written to the peer; the caller drains them.
+    /// The bytes to send to the peer. The caller removes the bytes that it has written.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.out
     }

@@ -243,7 +243,7 @@ fn sending_respects_windows_and_frame_size() {
     assert_eq!(
         data_lengths(connection.output()),
         [(3, 10)],
-        "stream 1 waits for its own window"
+        "stream 1 must be blocked by its stream window"
     );
     connection.output().clear();
     connection.next_event(&update(1, 50_000), &mut 0).unwrap();

@@ -13,7 +13,7 @@ struct Blocked {
     end: bool,
 }
 
-/// The connection's send window, the peer's limits, and the data that they block.
+/// The connection's send window, the peer's limits, and the data that is waiting for window space.
 pub(super) struct SendFlow {
     /// Bytes that may be sent on the connection.
     pub(super) window: i64,
@@ -85,7 +85,7 @@ impl SendFlow {
     }
 }
 
-/// Writes DATA frames of `blocked` until it is done (true) or a window is used up (false).
+/// Writes DATA frames from `blocked`. Returns true if all its data was written, or false if a window was exhausted first.
 fn write_some(
     out: &mut Vec<u8>,
     blocked: &mut Blocked,

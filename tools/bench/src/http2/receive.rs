@@ -1,4 +1,4 @@
-//! The receiving half of a connection: frames in, events out.
+//! The receiving half of a connection, which turns frames into events.
 
 use std::borrow::Cow;
 
@@ -166,7 +166,7 @@ impl Connection {
         }
     }
 
-    /// Counts received bytes against both windows and replenishes them.
+    /// Counts received bytes against the stream and connection windows, and replenishes those windows.
     fn count_received(&mut self, head: FrameHeader) {
         let length = head.length as u32;
         self.received += length;

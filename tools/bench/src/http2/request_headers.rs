@@ -1,8 +1,8 @@
 //! Request header blocks, encoded once per method and connection.
 //!
-//! Every field a request carries enters the peer's dynamic table with the first request that needs
-//! it; afterwards a whole block is eight or nine one-byte indexes. Indexes shift by one with each
-//! insertion, so a cached block is valid only for the insertion count it was made for.
+//! Each header field is added to the peer's HPACK dynamic table by the first request that uses it. After that, a header block is
+//! eight or nine one-byte indexes. Every insertion shifts the indexes by one, so a cached block is valid only until the next
+//! insertion.
 
 use reeve_http2::hpack::{STATIC_TABLE, write_integer, write_string};
 
@@ -45,7 +45,7 @@ pub(super) struct RequestHeaders {
     insertions: usize,
     /// Table space used by paths. Entries are never evicted.
     path_bytes: usize,
-    /// The peer's table is smaller than we need: announce zero and send literals.
+    /// The peer's table is too small, so the encoder announces a table size of zero and sends literals.
     without_table: bool,
     announce_zero: bool,
     /// The peer's table contains an old token and must be cleared.

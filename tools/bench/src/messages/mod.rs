@@ -19,7 +19,7 @@ pub fn varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Appends integer field `number`; zero, the default, is left out.
+/// Appends integer field `number`, unless the value is the default, zero.
 pub fn integer(out: &mut Vec<u8>, number: u32, value: i64) {
     if value != 0 {
         varint(out, u64::from(number) << 3);
@@ -27,12 +27,12 @@ pub fn integer(out: &mut Vec<u8>, number: u32, value: i64) {
     }
 }
 
-/// Appends boolean field `number`; false, the default, is left out.
+/// Appends boolean field `number`, unless the value is the default, false.
 pub fn boolean(out: &mut Vec<u8>, number: u32, value: bool) {
     integer(out, number, i64::from(value));
 }
 
-/// Appends bytes field `number`; empty ones, the default, are left out.
+/// Appends bytes field `number`, unless the value is empty.
 pub fn bytes(out: &mut Vec<u8>, number: u32, value: &[u8]) {
     if !value.is_empty() {
         varint(out, u64::from(number) << 3 | 2);
@@ -41,7 +41,7 @@ pub fn bytes(out: &mut Vec<u8>, number: u32, value: &[u8]) {
     }
 }
 
-/// Appends bytes field `number` of `length` bytes that `write` appends.
+/// Appends bytes field `number`. `write` must append exactly `length` bytes of content.
 pub fn written(out: &mut Vec<u8>, number: u32, length: usize, write: impl FnOnce(&mut Vec<u8>)) {
     varint(out, u64::from(number) << 3 | 2);
     varint(out, length as u64);

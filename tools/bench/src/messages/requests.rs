@@ -3,7 +3,7 @@
 
 use super::{boolean, bytes, integer, nested};
 
-/// A range request; the default reads one key at the current revision, linearizably.
+/// A range request. The default is a linearizable read of one key at the current revision.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Range<'a> {
     /// First key.
@@ -103,7 +103,7 @@ impl Txn<'_> {
     }
 }
 
-/// Creates a watcher; `start` is the first revision wanted, 0 for "from now on".
+/// Appends a request to create a watcher. `start` is the start revision; 0 watches future changes only.
 pub fn watch_create(out: &mut Vec<u8>, key: &[u8], end: &[u8], start: i64, previous: bool) {
     nested(out, 1, |out| {
         bytes(out, 1, key);

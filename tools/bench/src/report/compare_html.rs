@@ -26,7 +26,7 @@ const RATE_BY_ROUND: Axes<'_> = Axes {
 /// The page of a comparison.
 #[must_use]
 pub fn comparison(comparison: &Comparison) -> String {
-    let Some((a, b)) = typical(comparison) else {
+    let Some((a, b)) = median_round(comparison) else {
         return page("nothing was compared", "");
     };
     let mut body = String::new();
@@ -49,7 +49,7 @@ pub fn comparison(comparison: &Comparison) -> String {
 }
 
 /// The round whose ratio of rates is the median.
-fn typical(comparison: &Comparison) -> Option<(&RunResult, &RunResult)> {
+fn median_round(comparison: &Comparison) -> Option<(&RunResult, &RunResult)> {
     let mut rounds: Vec<_> = comparison.rounds.iter().collect();
     let ratio = |(a, b): &(RunResult, RunResult)| b.total_rate() / a.total_rate().max(1e-9);
     rounds.sort_by(|one, other| ratio(one).total_cmp(&ratio(other)));

@@ -7,7 +7,7 @@ pub fn number(value: f64) -> String {
         v if v >= 99.95 => grouped(value),
         v if v >= 9.995 => format!("{value:.1}"),
         v if (1e-9..0.0995).contains(&v) => {
-            // Two digits after the zeros.
+            // Keep two significant digits after the leading zeros.
             let zeros = -v.log10().floor();
             format!("{value:.*}", zeros as usize + 1)
         }

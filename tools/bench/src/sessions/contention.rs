@@ -52,8 +52,8 @@ impl ContentionSession {
     /// Operation index of the release.
     pub const RELEASE: usize = 2;
 
-    /// `clients` clients that compete for `names` (client `c` for name `c % names`), with leases of
-    /// `ttl` seconds.
+    /// Creates `clients` clients that compete for `names`, with leases of `ttl` seconds. Client `c` competes for name `c %
+    /// names.len()`.
     #[must_use]
     pub fn new(contest: Contest, names: Vec<Vec<u8>>, ttl: i64, clients: usize) -> Self {
         assert!(!names.is_empty(), "at least one name is required");

@@ -23,7 +23,7 @@ impl KeepAliveSession {
     /// Operation index of the renewal.
     pub const KEEP_ALIVE: usize = 1;
 
-    /// `clients` clients on `links` connections, with leases of `ttl` seconds.
+    /// Creates `clients` clients on `links` connections, with leases of `ttl` seconds.
     #[must_use]
     pub fn new(ttl: i64, clients: usize, links: usize) -> Self {
         Self {

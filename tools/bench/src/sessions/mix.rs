@@ -31,7 +31,7 @@ pub enum Action {
     },
     /// Reads a range that starts at a chosen key.
     Scan,
-    /// Reads the whole key space page by page, each page one operation.
+    /// Reads the whole key space page by page. Each page counts as one operation.
     Pages {
         /// Read all pages at the revision of the first.
         pinned: bool,
@@ -101,7 +101,7 @@ struct Client {
     step: u8,
     /// The chosen key.
     index: u64,
-    /// Modification revision read, or the revision pages are pinned to.
+    /// The mod revision that was read or, for a paginated read, the revision at which all pages are read.
     revision: i64,
     lease: i64,
     /// The granted TTL, which may exceed the requested one.
@@ -127,7 +127,7 @@ pub struct MixSession {
 }
 
 impl MixSession {
-    /// `clients` clients that draw from `entries`, which must not be empty.
+    /// Creates `clients` clients that choose their operations from `entries`, which must not be empty.
     #[must_use]
     pub fn new(entries: Vec<Entry>, clients: usize, seed: u64) -> Self {
         assert!(!entries.is_empty(), "a mix has at least one operation");

@@ -21,8 +21,7 @@ pub enum Call {
     },
     /// Delete the key.
     Delete,
-    /// Put `value` if the key's modification revision is `expected` (0: it does not exist); else
-    /// read it.
+    /// Put `value` if the key's mod revision is `expected` (0 if the key must not exist). Otherwise read the key.
     Swap {
         /// The revision expected.
         expected: i64,
@@ -85,7 +84,7 @@ impl Operation {
         !matches!(self.call, Call::Get { .. })
     }
 
-    /// Whether it must be ordered with all others by real time.
+    /// Whether the operation must respect real-time order relative to all other operations.
     #[must_use]
     pub fn is_linearizable(&self) -> bool {
         !matches!(self.call, Call::Get { serializable: true })

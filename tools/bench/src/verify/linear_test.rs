@@ -244,7 +244,7 @@ fn the_search_agrees_with_brute_force() {
     }
     assert!(
         (300..2_700).contains(&wrong),
-        "{wrong} of 3,000 histories are wrong: poor mix"
+        "unbalanced sample: {wrong} of 3,000 are invalid"
     );
 }
 

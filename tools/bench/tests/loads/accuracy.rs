@@ -88,7 +88,7 @@ fn run_suspended(time: Duration) -> RunResult {
     while server.revision() < 5 && generator.try_wait().unwrap().is_none() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    // Suspend it between two puts. A pending response would wake it up to send the next one.
+    // Suspend the generator between two puts. Otherwise a pending response would wake it up to send the next put.
     std::thread::sleep(Duration::from_millis(8));
     let id = Pid::from_raw(generator.id().try_into().unwrap());
     kill(id, Signal::SIGSTOP).unwrap();
@@ -108,7 +108,7 @@ fn requests_due_during_a_suspension_are_still_sent() {
 
 #[test]
 fn requests_past_the_deadline_are_reported() {
-    // Responses are recorded for 10 s after the end, and read for 2 s more.
+    // Responses are recorded for 10 s after the end of the run, and read for another 2 s.
     let runs = [13, 15]
         .map(|seconds| std::thread::spawn(move || run_suspended(Duration::from_secs(seconds))));
     for run in runs {
@@ -239,7 +239,7 @@ fn a_comparison_keeps_its_rounds_when_a_server_dies() {
 }
 
 #[test]
-fn steps_are_kept_when_the_server_dies() {
+fn completed_rate_steps_are_kept_when_the_server_dies() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("steps.json");
     let server = Fake::start(Fault::Dies);

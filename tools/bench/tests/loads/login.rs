@@ -47,7 +47,8 @@ fn an_expired_token_is_renewed_during_a_run() {
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (2000, 0), "{:?}", result.errors);
     let again = result.counters[AGAIN];
-    // About seven times the requests in flight. On a busy machine, concurrent logins can invalidate each other's tokens.
+    // Expect about seven times the number of requests in flight. The bound is loose, because on a busy machine concurrent logins
+    // can invalidate each other's tokens.
     assert!((1..2000).contains(&again), "{again}");
     let open = [
         "put",
@@ -82,7 +83,7 @@ fn a_login_that_is_refused_later_ends_the_run() {
     );
     assert!(
         result.seconds < 10.0,
-        "it ended at once: {}",
+        "the run ended immediately: {}",
         result.seconds
     );
 }
@@ -142,7 +143,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         &key,
         "--auth-token",
         &token,
-        // At the default cost a login on a busy machine can take longer than its token is valid.
+        // At the default bcrypt cost, a login on a busy machine can take longer than the token's TTL.
         "--bcrypt-cost=4",
     ];
     let tls = TlsFiles {

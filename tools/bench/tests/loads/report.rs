@@ -41,7 +41,7 @@ fn chromium() -> Option<&'static str> {
 }
 
 #[test]
-fn the_report_refers_to_nothing_outside() {
+fn the_report_has_no_external_references() {
     let directory = tempfile::tempdir().unwrap();
     let text = std::fs::read_to_string(report(directory.path())).unwrap();
     for mark in [

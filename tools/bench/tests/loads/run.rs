@@ -24,7 +24,7 @@ fn errors(output: &Output) -> String {
 }
 
 #[test]
-fn a_put_run_reports_what_it_did() {
+fn a_put_run_reports_its_results() {
     let directory = tempfile::tempdir().unwrap();
     let server = Fake::start(Fault::None);
     let json = directory.path().join("put.json");
@@ -137,7 +137,7 @@ fn reads_are_loaded_and_find_their_keys() {
 }
 
 #[test]
-fn an_open_loop_counts_from_the_due_time() {
+fn open_loop_latency_counts_from_the_scheduled_time() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("open.json");
     let server = Fake::start(Fault::Slow);
@@ -190,7 +190,7 @@ fn history_is_compacted_during_a_run() {
     let result = read_result(&json);
     let compactions = result.counters["compactions"];
     assert!((1..=3).contains(&compactions), "{compactions} in 300 ms");
-    assert!(server.compacted() > 1, "not at the current revision");
+    assert!(server.compacted() > 1, "compacted an old revision");
 }
 
 #[test]
@@ -508,7 +508,7 @@ fn tls_and_authentication_work() {
     let output = bench(&[&put[..], &ca, &["--user", "root:wrong"]].concat());
     assert_eq!(output.status.code(), Some(1), "{}", errors(&output));
     let output = bench(&[&put[..], &ca].concat());
-    assert_eq!(output.status.code(), Some(1), "no user was needed");
+    assert_eq!(output.status.code(), Some(1), "ran without credentials");
     assert!(errors(&output).contains("--user"), "{}", errors(&output));
 }
 

@@ -11,7 +11,8 @@ fn verify(fault: Fault) -> (Output, String) {
     verify_at(&server.endpoint(), fault)
 }
 
-/// Retries a faulty server with a longer run if nothing was found, because a busy machine completes few operations in a second.
+/// Runs `verify`. If it finds no violation on a faulty server, retries with a longer run, because a busy machine completes few
+/// operations in a second.
 fn verify_at(endpoint: &str, fault: Fault) -> (Output, String) {
     // The final read of each key is retried for 5 s if the server is down.
     let keys = if fault == Fault::Dies { "1" } else { "3" };
@@ -79,7 +80,7 @@ fn a_stale_read_is_found_by_its_revision() {
 }
 
 #[test]
-fn a_stale_read_is_found_by_its_state() {
+fn a_stale_read_with_a_current_header_is_found() {
     let rule = "a read shows every write up to its revision";
     assert_violation(Fault::StaleReadUnderFreshHeader, rule, "linearizable get");
 }
@@ -127,7 +128,7 @@ fn assert_faulty_proxies_are_detected(endpoint: &str) {
         STALE,
         "linearizable get verify/",
     );
-    // The revision that the proxy invents belongs to another write, and the value is never read.
+    // The proxy acknowledges a dropped put with the revision of another write, and no read ever returns the dropped value.
     let mut dropped = proxied(Fault::DroppedWrite);
     // Without revisions, a lost write is detected only if the key happens to be read before its next write.
     for _ in 0..12 {

@@ -1,7 +1,7 @@
 //! `cp` and `mv`: copy or rename keys without losing concurrent writes.
 //!
-//! Each transaction compares the mod revisions of both the source and the destination keys. If either has changed, they are read
-//! again.
+//! Each transaction compares the mod revisions of both the source and the destination keys. If any of them has changed, the keys
+//! are read again and the transaction is retried.
 
 use super::Context;
 use super::pages::{Pages, count, size};
@@ -18,19 +18,20 @@ use reeve_api::mvccpb::KeyValue;
 use reeve_cli::join_all;
 use std::cell::RefCell;
 
-/// Keys per transaction. Each needs two comparisons and up to two operations, and etcd allows 128 of either.
+/// Keys per transaction. Each key needs two comparisons and up to two operations, and etcd allows 128 comparisons and 128
+/// operations.
 const BATCH_KEYS: usize = 64;
 
-/// Bytes per transaction, unless a single key-value is larger.
+/// The maximum bytes per transaction. A larger key-value gets a transaction of its own.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Concurrent transactions, so that they can share fsyncs.
+/// The number of concurrent transactions. Concurrency lets them share fsyncs.
 const CONCURRENT_TXNS: usize = 16;
 
 /// The maximum attempts for a batch whose keys keep changing.
 const MAX_ATTEMPTS: usize = 100;
 
-/// The maximum passes to pick up keys that are created during a move.
+/// The maximum number of passes over the source keys. Later passes move the keys that were created during the previous pass.
 const MAX_PASSES: usize = 10;
 
 pub(super) async fn copy(context: &Context, copy: Copy) -> Result<(), Failure> {
@@ -383,7 +384,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_are_bounded_and_miss_nothing() {
+    fn batches_are_bounded_and_cover_every_key() {
         let pair = |bytes: usize| KeyValue {
             value: vec![0; bytes].into(),
             ..KeyValue::default()

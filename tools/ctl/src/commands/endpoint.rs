@@ -206,7 +206,8 @@ fn write_health(format: Format, all: &[Health], text: &mut Text) -> Result<(), (
     Ok(())
 }
 
-/// Sends a request to one endpoint. The outer error is a client setup failure; the inner one is the request's.
+/// Sends a request to one endpoint. The outer error means that the client could not be set up, and the inner error that the request
+/// failed.
 async fn call_endpoint(
     context: &Context,
     endpoint: &str,
@@ -317,7 +318,7 @@ fn status_row(endpoint: &str, status: &pb::StatusResponse) -> Vec<String> {
         bytes(status.db_size),
         bytes(status.db_size_in_use),
         format!("{}%", 100 - used),
-        // Without a quota it is -1, which etcdctl shows as 18 EB.
+        // The quota is -1 if it is disabled, which etcdctl shows as 18 EB.
         human_bytes(status.db_size_quota.cast_unsigned()),
         (status.leader == member).to_string(),
         status.is_learner.to_string(),
@@ -433,7 +434,10 @@ pub(super) async fn leader(context: &Context) -> Result<Option<(Client, u64)>, F
 }
 
 /// Like [`leader`], for the given endpoints, skipping those that are unreachable.
-pub(super) async fn leader_of(context: &Context, endpoints: &[String]) -> Option<(Client, u64)> {
+pub(super) async fn find_leader_among(
+    context: &Context,
+    endpoints: &[String],
+) -> Option<(Client, u64)> {
     for endpoint in endpoints {
         let Ok(client) = client(context, endpoint).await else {
             continue;

@@ -21,8 +21,8 @@ impl Groups {
         }
     }
 
-    /// The length of the prefix that a key is grouped under. A key with fewer segments than the depth is grouped under its last
-    /// separator.
+    /// The length of the prefix that a key is grouped under. If the key has fewer segments than the depth, the prefix ends at its
+    /// last separator.
     pub(super) fn length(&self, key: &[u8]) -> usize {
         let mut end = self.prefix.min(key.len());
         if key[end..].starts_with(&self.separator) {

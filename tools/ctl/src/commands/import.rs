@@ -19,10 +19,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tonic::Status;
 
-/// Bytes per transaction, unless a single key-value is larger.
+/// The maximum bytes per transaction. A larger key-value gets a transaction of its own.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Concurrent transactions, so that they can share fsyncs.
+/// The number of concurrent transactions. Concurrency lets them share fsyncs.
 const CONCURRENT_TXNS: usize = 16;
 
 /// The maximum number of leases whose existence is cached.
@@ -122,7 +122,7 @@ struct Importer<'a> {
     keys: HashSet<Bytes>,
     /// Whether a lease exists, by its ID.
     leases: HashMap<i64, bool>,
-    /// Keys from the output of etcdctl whose lease does not exist.
+    /// The number of keys, in input from `etcdctl get -w json`, whose lease does not exist in this cluster.
     without_lease: u64,
     written: u64,
     progress: Progress,
@@ -251,7 +251,7 @@ impl Importer<'_> {
         self.ready.push(std::mem::take(&mut self.batch));
     }
 
-    /// Writes all complete batches. Batches after a failed one count as not written.
+    /// Writes all complete batches. If one fails, all later batches are reported as not written.
     async fn send(&mut self) -> Result<(), Failure> {
         self.keys.clear();
         let batches = std::mem::take(&mut self.ready);

@@ -73,7 +73,7 @@ fn show(
                 fields.iter().for_each(|field| text.line(field));
             }
             Format::Json => text.line(json(object(own_header)).to_string()),
-            // In etcdctl, the header is the only protobuf message in these responses.
+            // etcdctl prints only the header in this format, because the rest of its lease responses is not a protobuf message.
             Format::Protobuf => text
                 .0
                 .extend(own_header.unwrap_or_default().encode_to_vec()),

@@ -1,4 +1,4 @@
-//! Reads ranges of any size in pages of bounded memory.
+//! Reads ranges of any size in pages, so that memory use is bounded.
 
 use crate::client::Client;
 use crate::failure::Failure;

@@ -1,9 +1,10 @@
-//! The input of `import` as a stream of records. It is one of
-//! - JSON Lines as `export` writes them, with LF, CRLF or CR line ends;
+//! Reads the input of `import` as a stream of records. The input is one of
+//! - JSON Lines as `export` writes them, with LF, CRLF or CR line endings;
 //! - the same objects in a JSON array, or pretty-printed one after the other;
 //! - the output of `etcdctl get -w json`.
 //!
-//! Only one record is in memory at a time, so the brackets around the records are read here and each record by serde.
+//! To keep only one record in memory at a time, this module parses the brackets around the records itself, and uses serde only for
+//! each record.
 
 use super::lines::Line;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -12,7 +13,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::io::{self, BufRead, Cursor, Read as _, Take};
 
-/// The largest value that a server may accept, in base64, and its key.
+/// The maximum size of a record: enough for a key and the base64 encoding of the largest value that a server can accept.
 const MAX_RECORD_BYTES: u64 = 48 << 20;
 
 /// The format is detected from this much of the input.
@@ -26,14 +27,14 @@ pub(super) struct Record {
     pub(super) lease: Lease,
 }
 
-/// The lease of a key, by its ID. An ID of zero is no lease, or a new one.
+/// The lease of a key, by its ID. An ID of zero means no lease, except in `Granted`, where it requests a new lease.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Lease {
-    /// It must exist.
+    /// The lease must exist.
     Existing(i64),
-    /// It is granted with this TTL if it does not exist.
+    /// The lease is granted with this TTL if it does not exist.
     Granted { id: i64, ttl: i64 },
-    /// It is used if it exists. etcdctl does not print the TTL that is needed to grant it.
+    /// The lease is used if it exists. It cannot be granted, because etcdctl's output does not include its TTL.
     IfExisting(i64),
 }
 
@@ -72,12 +73,13 @@ struct KeyValue {
 }
 
 pub(super) struct Records {
-    /// The limit counts the bytes that were read.
+    /// The input. The remaining limit of the `Take` is used to count the bytes read.
     input: Take<Box<dyn BufRead>>,
     format: Format,
     is_in_array: bool,
     line: Vec<u8>,
-    /// The number of the last record or blank line, from 1. At the end it is one more than their count.
+    /// The number of the last record or blank line that was read, counting from 1. At the end of the input, it is one more than the
+    /// total.
     pub(super) number: u64,
 }
 
@@ -103,7 +105,7 @@ impl Records {
         })
     }
 
-    /// What [`Records::number`] counts.
+    /// The unit that [`Records::number`] counts in: lines or records.
     pub(super) fn unit(&self) -> &'static str {
         if self.format == Format::Lines {
             "line"
@@ -137,7 +139,7 @@ impl Records {
         }
     }
 
-    /// Reads a line without its end; `false` at the end of the input.
+    /// Reads a line without its line ending. Returns `false` at the end of the input.
     fn read_line(&mut self) -> Result<bool, RecordError> {
         self.line.clear();
         loop {
@@ -197,7 +199,7 @@ impl Records {
             match &*name {
                 "kvs" => return self.expect(b"[").map(|_| true),
                 "header" => drop(self.parse::<IgnoredAny>()?),
-                // serde would consume the byte after a number.
+                // Skip these values by hand, because serde would consume the byte that follows a number.
                 "count" | "more" => {
                     while self
                         .peek()?

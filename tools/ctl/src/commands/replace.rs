@@ -234,7 +234,7 @@ async fn remove(
         .iter()
         .flat_map(|member| member.client_ur_ls.clone())
         .collect();
-    if let Some((leader, id)) = endpoint::leader_of(context, &urls).await
+    if let Some((leader, id)) = endpoint::find_leader_among(context, &urls).await
         && id == old.id
     {
         let request = pb::MoveLeaderRequest { target_id: new };
@@ -250,7 +250,7 @@ async fn remove(
             )),
         }
     }
-    // The configured endpoints may belong to the old member.
+    // Send the removal to the other members, because the configured endpoints may belong to the old member.
     let others = all.iter().filter(|member| member.id != old.id);
     let urls: Vec<String> = others
         .flat_map(|member| member.client_ur_ls.clone())

@@ -1,4 +1,5 @@
-//! The `lock` and `elect` commands. Both hold a key in a queue, attached to a lease that they keep alive.
+//! The `lock` and `elect` commands. Each puts a key into the queue of the lock or election, attached to a lease that the command
+//! keeps alive.
 
 use super::Context;
 use super::lease::renew;
@@ -40,17 +41,17 @@ async fn grant(client: &Client, ttl: i64) -> Result<i64, Failure> {
     Ok(response.read::<pb::LeaseGrantResponse>()?.id)
 }
 
-/// Renews a lease until it expires. It also returns when the TTL passes without a renewal, because another client may then hold the
-/// lock.
+/// Keeps renewing a lease. Returns an error if the lease expires or no renewal succeeds within the TTL, because another client may
+/// then hold the lock.
 async fn keep_alive(client: &Client, lease: i64, ttl: i64) -> Failure {
-    let life = |ttl: i64| Duration::from_secs(ttl.unsigned_abs());
-    let mut end = Instant::now() + life(ttl);
+    let ttl_duration = |ttl: i64| Duration::from_secs(ttl.unsigned_abs());
+    let mut end = Instant::now() + ttl_duration(ttl);
     loop {
         let sent = Instant::now();
         match timeout_at(end, renew(client, lease)).await {
             Ok(Ok(response)) if response.ttl > 0 => {
-                end = sent + life(response.ttl);
-                sleep(life(ttl) / 3).await;
+                end = sent + ttl_duration(response.ttl);
+                sleep(ttl_duration(ttl) / 3).await;
             }
             Ok(Err(_)) if Instant::now() < end => sleep(Duration::from_millis(500)).await,
             _ => return Failure::error("session expired"),
@@ -92,7 +93,7 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
         let text = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::arguments(text));
     };
-    // The default of etcd's client.
+    // Without a positive TTL, use the default session TTL of etcd's client.
     let ttl = if ttl > 0 { ttl } else { ELECTION_TTL };
     let (client, display) = context.connect().await?;
     let lease = grant(&client, ttl).await?;
@@ -120,7 +121,7 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
                 // The command keeps running after the lock is lost, as with etcdctl.
                 _ = &mut expired => ran.await,
             };
-            // The command's error takes precedence; the lease would expire anyway.
+            // The command's error takes precedence over an unlock error, because the lease would expire anyway.
             let unlocked = within_ttl(ttl, unlock(&client, locked.key.clone())).await;
             return ran.and(unlocked);
         }

@@ -44,7 +44,7 @@ impl Usage {
 struct Sums {
     groups: Groups,
     limit: usize,
-    /// The prefixes of the latest key, longest last. No other prefix can receive further keys.
+    /// The group prefixes of the latest key, longest last. Keys arrive in order, so all other prefixes are complete.
     open: Vec<(Bytes, Usage)>,
     largest: BinaryHeap<Reverse<(Usage, Bytes)>>,
     /// The number and total usage of the prefixes that get no row.

@@ -1,4 +1,4 @@
-//! Keeps other local users and other sites away from the credentials of this process.
+//! Prevents other local users and other websites from using the credentials of this process.
 //!
 //! The printed link holds a token that can be exchanged once for a session secret. A copy of the link in a terminal log or in the
 //! browser's history is therefore useless.
@@ -16,7 +16,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    /// Returns the one-time token as well.
+    /// Generates the secrets. Also returns the one-time token for the link.
     pub(super) fn new() -> Result<(Self, String), Failure> {
         let token = random_secret()?;
         let access = Access {

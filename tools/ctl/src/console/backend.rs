@@ -1,4 +1,5 @@
-//! The console's access to the cluster, with the credentials from the flags or with the token of a login in the browser.
+//! The console's access to the cluster. It uses the credentials from the flags, or the auth token of the user who logged in through
+//! the browser.
 
 use crate::client::Client;
 use crate::context::Context;
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-/// Clients that are kept for reuse, one for each pair of token and endpoints.
+/// The maximum number of cached clients. There is one client for each combination of token and endpoints.
 const MAX_CLIENTS: usize = 64;
 
 /// How long a read is retried on other endpoints before the page reports the cluster as unreachable.
@@ -32,17 +33,18 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 type ClientKey = (Option<String>, Vec<String>);
 
-/// The connections of the process.
+/// The cluster connections that all requests share.
 #[derive(Clone)]
 pub(super) struct Cluster {
     globals: Rc<Globals>,
     user: Option<String>,
     clients: Rc<RefCell<HashMap<ClientKey, Rc<client::Client>>>>,
-    /// The configured endpoint of each member. It is preferred to the advertised URL, which a tunnel or container may hide.
+    /// The configured endpoint of each member. It is preferred to the advertised URL, which may be unreachable through a tunnel or
+    /// from outside a container.
     endpoints: Rc<RefCell<HashMap<u64, String>>>,
 }
 
-/// The cluster as seen by one request.
+/// The cluster connections together with the credentials of one browser request.
 #[derive(Clone)]
 pub(super) struct Caller {
     cluster: Cluster,
@@ -50,7 +52,7 @@ pub(super) struct Caller {
 }
 
 impl Cluster {
-    /// Fails early on invalid flags or a wrong password.
+    /// Connects to the cluster, so that invalid flags or a wrong password are reported at startup.
     pub(super) async fn connect(context: &Context) -> Result<Self, Failure> {
         let globals = &context.globals;
         context.connect().await?;
@@ -66,7 +68,7 @@ impl Cluster {
         })
     }
 
-    /// The user that the flags name.
+    /// The user name from `--user`.
     pub(super) fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
@@ -169,7 +171,8 @@ impl Backend for Caller {
         )
         .await
         {
-            // The cluster uses this code too, for revisions that are out of range.
+            // `OutOfRange` means that the response exceeded the size limit, unless it comes from the server, which uses that code
+            // for compacted and future revisions.
             Ok(Err(status))
                 if status.code() == Code::OutOfRange
                     && !status.message().starts_with("etcdserver") =>
@@ -182,7 +185,7 @@ impl Backend for Caller {
     }
 
     async fn picture(&self) -> Result<ClusterState, ApiError> {
-        // Without this, a denial would make every member look unreachable.
+        // Check the permission for Status first. Otherwise a permission error would make every member look unreachable.
         self.call(maintenance_methods::STATUS, Bytes::new()).await?;
         let list = self
             .call(cluster_methods::MEMBER_LIST, Bytes::new())
@@ -198,7 +201,7 @@ impl Backend for Caller {
         let lookups: Vec<_> = unknown
             .map(|endpoint| spawn_local(self.clone().identify(endpoint.clone())))
             .collect();
-        // Later surveys do not wait for endpoints that are down.
+        // Wait for the lookups only while no endpoint is known, so that endpoints that are down do not delay later requests.
         for lookup in lookups.into_iter().filter(|_| known.is_empty()) {
             lookup.await.map_err(|_| ApiError::BadResponse)?;
         }

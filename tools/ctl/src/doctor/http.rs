@@ -99,7 +99,7 @@ impl Http {
     }
 }
 
-/// Runs a TLS handshake. Unlike [`TlsConnector`], it leaves the session with the caller if the handshake fails.
+/// Runs a TLS handshake. Unlike with [`TlsConnector`], the caller keeps the session if the handshake fails.
 async fn handshake(session: &mut ClientConnection, mut stream: impl Stream) -> io::Result<()> {
     let mut input = vec![0; 16 << 10];
     loop {

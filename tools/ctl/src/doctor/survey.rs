@@ -111,7 +111,8 @@ pub(crate) async fn read_pages(
     }
 }
 
-/// The offset of a remote clock, which reported `reported` (truncated to seconds) at some point during the request.
+/// Estimates the offset of a member's clock. The member read the time `reported`, truncated to seconds, at some point during a
+/// request that was sent at `sent` and lasted `took`.
 fn clock_offset(reported: SystemTime, sent: SystemTime, took: Duration) -> f64 {
     let middle = sent + took / 2;
     let reported = reported + Duration::from_millis(500);

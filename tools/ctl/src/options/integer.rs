@@ -1,9 +1,9 @@
-//! Integer flags as Go's `strconv.ParseInt` reads them with base 0: `0x1f`, `0o17`, `017`, `0b11` and `1_000`.
+//! Parses integer flags like Go's `strconv.ParseInt` with base 0: `0x1f`, `0o17`, `017`, `0b11` and `1_000`.
 
 use std::any::TypeId;
 use std::num::ParseIntError;
 
-/// Gives a flag of type `i64` Go's syntax. These are the flags that etcdctl has too: revisions, limits and TTLs.
+/// Makes a flag of type `i64` accept Go's integer syntax. Those are the flags shared with etcdctl: revisions, limits and TTLs.
 pub(super) fn with_go_conventions(flag: clap::Arg) -> clap::Arg {
     if flag.get_value_parser().type_id() == TypeId::of::<i64>() {
         flag.value_parser(parse)
@@ -22,7 +22,7 @@ fn parse(text: &str) -> Result<i64, ParseIntError> {
         _ => (10, unsigned),
     };
     if unsigned.split('_').any(str::is_empty) || digits.contains(['+', '-']) {
-        // Not a decimal number either: this yields the error.
+        // The text is not a valid decimal number either, so parsing it as one produces the error to return.
         return text.parse();
     }
     i64::from_str_radix(&format!("{sign}{}", digits.replace('_', "")), radix)

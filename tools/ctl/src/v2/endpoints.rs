@@ -56,7 +56,7 @@ impl Endpoints {
             .await
     }
 
-    /// Only a failed connection leads to the next endpoint: a write that was sent may have been applied.
+    /// Tries the next endpoint only if connecting fails, because a write that was already sent may have been applied.
     pub(super) async fn send_without_timeout(
         &self,
         method: &str,

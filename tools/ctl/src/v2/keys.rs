@@ -9,7 +9,7 @@ use reeve_v2::client::{ClientError, encode_key};
 use std::io::Read as _;
 use std::time::Duration;
 
-/// The limit on a value from standard input; no server accepts more.
+/// The maximum size of a value read from stdin. No server accepts a larger value.
 const MAX_VALUE_BYTES: u64 = 32 << 20;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
@@ -27,7 +27,7 @@ pub(super) fn must_exist(must_exist: bool) -> Fields {
     vec![field("prevExist", must_exist)]
 }
 
-/// An empty value and index 0 match anything.
+/// The compare fields of a conditional write. An empty value and an index of 0 are omitted, so they match anything.
 pub(super) fn condition(value: String, index: u64) -> Fields {
     let value = (!value.is_empty()).then(|| field("prevValue", value));
     let index = (index != 0).then(|| field("prevIndex", index));
@@ -146,7 +146,7 @@ impl Keys<'_> {
             fields.extend((after != 0).then(|| field("waitIndex", after.saturating_add(1))));
             let reply = self.endpoints.send_without_timeout("GET", &path, &fields);
             let reply = match reply.await {
-                // Resuming on another endpoint is safe only if the position is known.
+                // Retry only if the index to resume from is known. Otherwise events could be missed.
                 Err(ClientError::Transport(_)) if after != 0 => {
                     tokio::time::sleep(RECONNECT_DELAY).await;
                     continue;

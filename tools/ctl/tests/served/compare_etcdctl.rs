@@ -30,7 +30,7 @@ const KNOWN_DIFFERENCES: [(&str, &str); 1] = [(
 struct Case {
     words: String,
     input: String,
-    /// Setup commands to run before each client's turn.
+    /// Setup commands that run before each of the two clients.
     before: Vec<String>,
     formats: Vec<&'static str>,
     is_first: bool,
@@ -153,8 +153,8 @@ impl MaskedOutput {
     }
 }
 
-/// Whether two messages are equal apart from revisions and IDs. These also occur after the header, so only that part's length is
-/// compared.
+/// Whether two protobuf responses are equal apart from revisions and IDs. The headers are compared without their revision. The rest
+/// can contain revisions and IDs too, so only its length is compared.
 fn are_alike(one: &[u8], other: &[u8]) -> bool {
     let (one, other) = (message(one), message(other));
     one.0 == other.0 && one.1.abs_diff(other.1) <= 4
@@ -218,7 +218,7 @@ impl Pair<'_> {
         if line == "no leases" {
             let leases = self.server.run(&["lease", "list"]);
             for lease in leases.stdout.lines().skip(1) {
-                // It may have expired meanwhile.
+                // Ignore the result, because the lease may already have expired.
                 self.server.run(&["lease", "revoke", lease]);
             }
             return leases;

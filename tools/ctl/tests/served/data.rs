@@ -178,7 +178,7 @@ fn cp_and_mv_copy_and_rename_keys() {
         assert!(shown.starts_with("a/000 -> b/000\n"), "{shown}");
         assert!(shown.ends_with("150 keys would be moved\n"), "{shown}");
         assert_eq!(server.ctl("cp a/ b/ --prefix"), "150 keys copied\n");
-        // Run it again, as after an interruption.
+        // Run the copy again, as after an interruption.
         server.ctl("del b/007");
         assert_eq!(
             server.ctl("cp a/ b/ --prefix"),

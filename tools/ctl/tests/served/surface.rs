@@ -118,7 +118,7 @@ fn table(program: &Path, etcds: &Commands, ours: &Commands) -> String {
 }
 
 #[test]
-fn surface_of_the_tools_is_that_of_etcds() {
+fn the_tools_have_all_commands_and_flags_of_etcds_tools() {
     for (etcd_tool, tool) in [("etcdctl", "reevectl"), ("etcdutl", "reeveutl")] {
         let (Some(etcd_program), Some(program)) = (oracle(etcd_tool), workspace_binary(tool))
         else {

@@ -18,7 +18,7 @@ pub(super) enum WatchUpdate {
         /// Whether the last event completes its revision, that is, the response is not a fragment.
         ends_revision: bool,
     },
-    /// The next revision was compacted before it was sent.
+    /// The next revision was compacted before etcd sent it.
     Compacted,
 }
 

@@ -21,7 +21,7 @@ pub(super) struct CopiedStore<'a> {
     /// The last complete revision.
     revision: i64,
     compacted: i64,
-    /// The last change of a revision that may not be complete yet.
+    /// The main and sub revision of the last applied change, while more changes of the same revision may follow.
     open: Option<Revision>,
     /// The last change received from the current watch.
     last_received: Revision,
@@ -45,8 +45,8 @@ impl<'a> CopiedStore<'a> {
         Self::of(store)
     }
 
-    /// Whether an import into this file has finished, which is when the applied index is written. In a corrupt file the store may
-    /// fall back to the previous checkpoint, which can be from the middle of the import.
+    /// Whether an import into this file has finished. The import writes the applied index last. The check is needed because a store
+    /// with a corrupt file may fall back to its previous checkpoint, which can be from the middle of the import.
     pub(super) fn is_imported(disk: &mut FileDisk, pages: &Path) -> Result<bool, Failure> {
         let mut store = NewStore::open(disk, pages)?;
         let state = store.read(State::load)?;
@@ -92,7 +92,8 @@ impl<'a> CopiedStore<'a> {
         self.compacted
     }
 
-    /// Applies the next event. Returns false without applying it if a revision is missing, since etcd has no empty revisions.
+    /// Applies the next event. Returns false without applying it if the event skips a revision. Every etcd revision has at least
+    /// one event, so a gap means that events were missed.
     pub(super) fn apply(&mut self, event: &Event) -> Result<bool, Failure> {
         let pair = event.kv.clone().unwrap_or_default();
         let main = pair.mod_revision;
@@ -228,7 +229,7 @@ mod tests {
     use reeve_engine::wal::Identity;
 
     #[test]
-    fn a_partial_import_does_not_count() {
+    fn a_partial_import_is_not_reported_as_imported() {
         let directory = tempfile::tempdir().unwrap();
         let pages = directory.path().join("pages");
         let mut disk = disk().unwrap();

@@ -1,4 +1,5 @@
-//! The cut-over: fetches the state that a watch does not deliver (leases, users and roles) and compares both sides' hashes.
+//! The cut-over: fetches the state that a watch does not deliver (leases, users and roles), and compares the hashes of etcd and the
+//! copy.
 
 use super::source::is_compacted_error;
 use super::{FollowError, Replication};
@@ -10,7 +11,7 @@ use std::fmt::{self, Display, Formatter};
 /// The message printed while the cut-over is not yet possible.
 pub(super) const STILL_WRITING: &str = "etcd is still receiving writes or expiring leases, and later changes would be lost: stop its clients";
 
-/// The state on which both sides agree.
+/// The state that was verified to be equal in etcd and the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct VerifiedState {
     revision: i64,
@@ -57,7 +58,7 @@ impl Replication<'_, '_> {
         }))
     }
 
-    /// Returns the hash that both sides have at `revision`, or `None` if etcd has moved past it.
+    /// Returns the hash that etcd and the copy share at `revision`, or `None` if etcd has moved past that revision.
     async fn compare(&mut self, revision: i64) -> Result<Option<u32>, FollowError> {
         match self.source.hash(revision).await {
             Ok(theirs) => {
@@ -90,7 +91,7 @@ impl Replication<'_, '_> {
         Err(Failure::at(self.staging.directory.staging(), what).into())
     }
 
-    /// The hash of the copy after compacting it like etcd.
+    /// Compacts the copy to etcd's compaction revision, and returns its hash.
     fn own_hash(&mut self, compacted: i64) -> Result<KvHash, Failure> {
         self.copy.compact(compacted)?;
         self.copy.hash()
@@ -100,7 +101,8 @@ impl Replication<'_, '_> {
     async fn sync_auth(&mut self) -> Result<(), FollowError> {
         let is_unchanged = match self.source.auth_state().await? {
             Some(state) => state == self.copy.auth_state()?,
-            // Without `AuthStatus`, changes cannot be detected, unless neither side has users or roles.
+            // Without `AuthStatus`, changes cannot be detected, so assume a change unless neither etcd nor the copy has users or
+            // roles.
             None => !self.copy.has_users_or_roles()? && !self.source.has_users_or_roles().await?,
         };
         if is_unchanged {
@@ -113,8 +115,8 @@ impl Replication<'_, '_> {
         Ok(())
     }
 
-    /// Whether the copy has everything that etcd has. `leases` are the copied lease IDs, sorted; any that have expired since are
-    /// harmless.
+    /// Whether the copy has everything that etcd has. `leases` are the sorted IDs of the copied leases. A copied lease that has
+    /// since expired in etcd is harmless.
     async fn is_caught_up(&mut self, leases: &[i64]) -> Result<bool, FollowError> {
         let (revision, head) = (self.copy.revision(), self.source.head().await?);
         let auth_matches = match self.source.auth_state().await? {

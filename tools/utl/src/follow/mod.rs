@@ -2,7 +2,7 @@
 //!
 //! The migration imports a snapshot, then watches all keys and writes each change into the new store at its etcd revision, until
 //! the user cuts over. At that point it fetches what a watch does not deliver: leases, and users and roles if they have changed.
-//! Both sides must then have the same hash, at a revision that is still etcd's current one afterwards.
+//! etcd and the copy must then have the same hash, at a revision that is still etcd's current one afterwards.
 //!
 //! The store is written directly rather than through a server, which would expire leases on its own and need a Raft round for each
 //! revision. Until it is complete, it is in `member.migrating` in the data directory:
@@ -54,7 +54,7 @@ enum End {
     Interrupted,
     /// etcd has compacted the next revision.
     Compacted,
-    /// The cut-over verified that both sides are equal.
+    /// The cut-over verified that the copy equals etcd.
     Equal(VerifiedState),
 }
 
@@ -386,7 +386,8 @@ impl Replication<'_, '_> {
         }
     }
 
-    /// Rejects a different cluster, or one that is behind the copy. The copy may then be the only remaining data.
+    /// Fails if the endpoints belong to a different cluster, or if etcd's revision is lower than the copy's. The copy may then be
+    /// the only remaining data.
     async fn check_identity(&self) -> Result<(), FollowError> {
         let (revision, head) = (self.copy.revision(), self.source.head().await?);
         let what = if head.cluster != self.staging.cluster {
@@ -418,7 +419,7 @@ impl Replication<'_, '_> {
                 return Ok(false);
             }
         }
-        // An empty response does not complete a revision that an earlier watch started.
+        // An empty response does not complete a revision of which an earlier watch delivered only a part.
         if ends_revision && !events.is_empty() {
             self.copy.close()?;
         }
@@ -426,7 +427,7 @@ impl Replication<'_, '_> {
         Ok(true)
     }
 
-    /// Periodically compacts the copy like etcd, and saves it.
+    /// Periodically compacts the copy to etcd's compaction revision, and saves it.
     async fn save_if_due(&mut self) -> Result<(), FollowError> {
         if self.last_save.elapsed() < SAVE_INTERVAL || self.copy.is_open() {
             return Ok(());

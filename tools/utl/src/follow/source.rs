@@ -17,7 +17,7 @@ const CONCURRENT_REQUESTS: usize = 64;
 /// A key for reads whose only purpose is the response header.
 const PROBE_KEY: &[u8] = &[0];
 
-/// A cluster's identity and position.
+/// A cluster's ID and current revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     /// The cluster ID.
@@ -86,8 +86,8 @@ impl Source {
         }
     }
 
-    /// Finds the compaction revision between the previous one, `before`, and `up_to`. No RPC returns it without reading the whole
-    /// history, so this uses binary search: at most about 30 requests, and usually one.
+    /// Finds the compaction revision, which is between the previous compaction revision `before` and `up_to`. No RPC returns it
+    /// without reading the whole history, so this uses binary search. That takes at most about 30 requests, and usually one.
     pub(super) async fn compacted(&self, before: i64, up_to: i64) -> Result<i64, Status> {
         let (mut unreadable, mut readable) = (before.max(1), up_to);
         if unreadable >= readable || !self.is_compacted(unreadable).await? {
@@ -155,7 +155,7 @@ impl Source {
         Ok(listed.leases.iter().map(|lease| lease.id).collect())
     }
 
-    /// Those of the leases that still exist, with their granted TTLs.
+    /// The leases in `ids` that still exist, with their granted TTLs.
     pub(super) async fn leases(&self, ids: &[i64]) -> Result<Vec<(i64, LeaseRow)>, Status> {
         let mut leases = Vec::with_capacity(ids.len());
         for chunk in ids.chunks(CONCURRENT_REQUESTS) {
@@ -179,8 +179,8 @@ impl Source {
             ttl: lease.granted_ttl,
             remaining: 0,
         };
-        // An expired lease that is not yet revoked has a negative TTL but still has keys. It must be copied, or they would never
-        // expire.
+        // An expired lease that is not yet revoked has a negative TTL but still has keys. The lease must be copied, or its keys
+        // would never expire.
         Ok((lease.granted_ttl > 0).then_some((id, row)))
     }
 

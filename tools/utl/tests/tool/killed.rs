@@ -42,7 +42,8 @@ fn the_wal_of_a_killed_etcd_is_replayed() {
     etcd.restart(&[]);
     compare(&etcd, &reeve);
 
-    // Replayed requests are authorized as they originally were. etcd commits auth changes immediately, but not the users' writes.
+    // Replayed requests must get the same authorization result as originally. etcd commits auth changes to its database
+    // immediately, so only the two puts are replayed.
     etcd.ctl("auth enable");
     etcd.ctl("--user root:root put later 1");
     etcd.fails("--user app:app put later 2");

@@ -61,7 +61,7 @@ fn contents(server: &Server) -> Vec<String> {
         "user list",
     ] {
         let response = server.ctl(command);
-        // Lines that describe the member rather than the data.
+        // Filter out the lines that describe the member rather than the data.
         let is_own = |line: &&str| {
             let own = [
                 "\"ClusterID\"",

@@ -10,7 +10,7 @@ fn hash(server: &Server) -> String {
 }
 
 #[test]
-fn a_bumped_revision_keeps_the_hash_of_etcd() {
+fn a_restore_with_a_bumped_revision_has_the_same_hash_as_etcd() {
     let Some(oracle) = Oracle::find() else { return };
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
@@ -53,7 +53,7 @@ fn a_bumped_revision_keeps_the_hash_of_etcd() {
         reeve.ctl(command);
     }
     assert_eq!(hash(&reeve), hash(&etcd));
-    // The record is in Reeve's snapshots too.
+    // A Reeve snapshot of the bumped store must also have the same hash as etcd's.
     reeve.ctl(&format!("snapshot save {}", text("back")));
     let theirs = oracle
         .utl(&["hashkv", &text("back"), "-w", "fields"])

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long each stage writes. Use minutes to search for rare failures.
+/// The duration of the writes in each stage of the test. Set it to several minutes to search for rare failures.
 pub fn stage() -> Duration {
     let seconds = std::env::var("REEVE_MIGRATION_SECONDS").ok();
     seconds.map_or(Duration::from_millis(400), |text| {
@@ -161,7 +161,7 @@ fn wait_for(process: &mut Child, text: &str) {
     while !message.ends_with(text.as_bytes()) {
         let length = output.read(&mut character).unwrap();
         let output_so_far = String::from_utf8_lossy(&message);
-        assert!(length > 0, "it ended before {text:?}: {output_so_far}");
+        assert!(length > 0, "exited before {text:?}: {output_so_far}");
         message.push(character[0]);
     }
 }
@@ -211,7 +211,7 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
     sleep(stage());
     killed.kill().unwrap();
     killed.wait().unwrap();
-    // The copy already has this revision.
+    // Compact a revision that the copy already has, so the migration can resume.
     etcd.ctl(&format!("compaction {started}"));
     let mut second = follow(&[]);
     wait_for(&mut second, "resuming from revision");
@@ -233,7 +233,7 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
         etcd.ctl(command);
     }
     sleep(stage());
-    // The copy does not have this revision.
+    // Compact a revision that the copy does not have, so the migration needs another snapshot.
     etcd.ctl(&format!("compaction {}", revision(etcd)));
     let mut too_early = follow(&["--cut-over"]);
     wait_for(&mut too_early, "another snapshot is needed");

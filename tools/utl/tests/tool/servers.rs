@@ -51,7 +51,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// If they are missing, the test is skipped with a message, or fails when skipping is forbidden.
+    /// Finds the binaries. If one is missing, prints a skip notice and returns `None`, or panics if skipping is not allowed.
     pub fn find() -> Option<Oracle> {
         let own = Path::new(env!("CARGO_BIN_EXE_reeveutl"));
         let beside = own.with_file_name("reeve");
@@ -144,7 +144,7 @@ impl Server {
     /// Waits until the server is ready.
     pub fn wait(&mut self) {
         let end = Instant::now() + TIMEOUT;
-        // With authentication enabled, the check needs a login.
+        // With authentication enabled, the health check needs credentials.
         let checks = ["endpoint health", "--user=root:root endpoint health"];
         while !checks
             .iter()

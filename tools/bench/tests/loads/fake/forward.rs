@@ -16,7 +16,7 @@ use super::{Fault, Out, Request, Shared, reply, write_message};
 
 /// Age of a stale response, in reads of the same key.
 const STALE_BY: usize = 20;
-/// The fault affects one request in this many.
+/// The fault affects one out of this many requests.
 const EVERY: u64 = 50;
 
 /// The server behind the proxy.
