@@ -294,7 +294,7 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
     assert_eq!(run(names(&first.endpoint())), ["m1"]);
 }
 
-/// A member that has the discovery token as its cluster token, but bootstraps from `--initial-cluster`.
+/// The launch settings of a member with `--initial-cluster` instead of the discovery flags.
 fn static_bootstrap_launch(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
     let pairs: Vec<String> = (0..at.len())
         .map(|member| format!("{}=http://127.0.0.1:{}", name(member), at[member].1))
