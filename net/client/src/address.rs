@@ -41,7 +41,7 @@ impl Address {
         })
     }
 
-    /// Accepts `path`, `//path` and `///path`. The last form is always absolute.
+    /// Parses a Unix socket endpoint after its scheme: `path`, `//path` or `///path`. The last form is always absolute.
     fn socket(path: &str, is_secure: bool) -> Result<Self, String> {
         let path = path.strip_prefix("//").unwrap_or(path);
         let name = path.rsplit('/').next().unwrap_or_default();
@@ -62,7 +62,7 @@ impl Address {
     pub fn host(&self) -> &str {
         let authority = &*self.authority;
         let host = match authority.rsplit_once(':') {
-            // Otherwise the colon is part of an IPv6 address.
+            // If the text after the last colon ends with `]`, that colon is part of an IPv6 address.
             Some((host, port)) if !port.ends_with(']') => host,
             _ => authority,
         };

@@ -43,12 +43,12 @@ fn client(endpoints: &[String], waits_for_server: bool) -> Client {
     Client::new(&connection, endpoints).unwrap()
 }
 
-async fn ask(client: &Client) -> Result<Bytes, Status> {
+async fn send_range(client: &Client) -> Result<Bytes, Status> {
     let request = RangeRequest::default();
     client.call(kv_methods::RANGE, &request).await
 }
 
-/// A server that sends the HTTP/2 preface but never responds to a request. Returns its address and connection count.
+/// A server that sends the HTTP/2 preface but never responds to a request. Returns its address and a counter of its connections.
 fn unresponsive_server() -> (String, Arc<AtomicU32>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, clients) = (address(&listener), Arc::new(AtomicU32::new(0)));
@@ -70,7 +70,7 @@ async fn fails_over_after_a_timeout() {
     let both = [unresponsive_server(), unresponsive_server()];
     let client = client(&both.each_ref().map(|server| server.0.clone()), false);
     for _ in 0..2 {
-        let status = ask(&client).await.unwrap_err();
+        let status = send_range(&client).await.unwrap_err();
         assert_eq!(status.code(), Code::DeadlineExceeded);
         assert_eq!(status.message(), "no response within 200ms");
     }
@@ -87,7 +87,7 @@ async fn a_hung_server_does_not_block_other_endpoints() {
     std::thread::spawn(move || serve(serving.accept().unwrap().0, |_| Ok(Vec::new())));
     let client = Client::new(&Connection::default(), &endpoints).unwrap();
     client.current.set(0);
-    ask(&client).await.unwrap();
+    send_range(&client).await.unwrap();
     assert_eq!(client.current.get(), 2);
     assert!(was_dialed(&silent));
 }
@@ -95,7 +95,9 @@ async fn a_hung_server_does_not_block_other_endpoints() {
 #[tokio::test]
 async fn error_names_the_unreachable_endpoint() {
     let silent = silent();
-    let status = ask(&client(&[address(&silent)], true)).await.unwrap_err();
+    let status = send_range(&client(&[address(&silent)], true))
+        .await
+        .unwrap_err();
     let expected = format!(
         "context deadline exceeded ({}: i/o timeout)",
         address(&silent)
@@ -108,7 +110,7 @@ async fn tries_the_next_endpoint_when_one_refuses() {
     let (refusing, silent) = (silent(), silent());
     let client = client(&[address(&refusing), address(&silent)], false);
     drop(refusing);
-    let status = ask(&client).await.unwrap_err();
+    let status = send_range(&client).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
     assert!(was_dialed(&silent));
 }
@@ -116,9 +118,9 @@ async fn tries_the_next_endpoint_when_one_refuses() {
 #[tokio::test]
 async fn waits_for_a_server_only_if_configured() {
     let closed_port = [address(&silent())];
-    let status = ask(&client(&closed_port, false)).await.unwrap_err();
+    let status = send_range(&client(&closed_port, false)).await.unwrap_err();
     assert_eq!(status.code(), Code::Unavailable);
-    let status = ask(&client(&closed_port, true)).await.unwrap_err();
+    let status = send_range(&client(&closed_port, true)).await.unwrap_err();
     let expected = format!(
         "context deadline exceeded ({}: connection refused)",
         closed_port[0]
@@ -128,7 +130,7 @@ async fn waits_for_a_server_only_if_configured() {
 }
 
 #[tokio::test]
-async fn logs_in_again_when_the_token_expires() {
+async fn authenticates_again_when_the_token_expires() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints = [address(&listener)];
     let logins = Arc::new(AtomicU32::new(0));
@@ -144,7 +146,7 @@ async fn logs_in_again_when_the_token_expires() {
             }
             requests += 1;
             let token = head.find(FieldKind::Token).unwrap().value();
-            // The first token is valid for one request.
+            // The first token expires after one request.
             if token == b"1" || requests == 1 {
                 Ok(Vec::new())
             } else {
@@ -158,7 +160,7 @@ async fn logs_in_again_when_the_token_expires() {
     };
     let client = Client::new(&connection, &endpoints).unwrap();
     for _ in 0..3 {
-        ask(&client).await.unwrap();
+        send_range(&client).await.unwrap();
     }
     assert_eq!(logins.load(Ordering::Relaxed), 2);
 }
@@ -208,6 +210,6 @@ async fn socket_file_name_is_the_authority() {
         };
         let endpoint = format!("{scheme}://{}", path.display());
         let client = Client::new(&connection, &[endpoint]).unwrap();
-        assert_eq!(ask(&client).await.unwrap(), name);
+        assert_eq!(send_range(&client).await.unwrap(), name);
     }
 }

@@ -50,7 +50,8 @@ impl Endpoint {
         let refused = |reason: String| ConnectError::Settings(format!("{text}: {reason}"));
         let unusable = |error: transport::Error| refused(root_cause(&error).to_string());
         let address = Address::read(text, connection.is_secure).map_err(refused)?;
-        // The connector does the TLS handshake, so tonic sees `https` only as the scheme of requests.
+        // The custom connector does the TLS handshake. tonic is configured for plaintext, and uses `https` only as the `:scheme` of
+        // requests.
         let mut settings =
             transport::Endpoint::from_shared(format!("http://{}", address.authority))
                 .map_err(unusable)?
@@ -92,8 +93,8 @@ impl Endpoint {
         let connected = self.settings.connect_with_connector(connect).await;
         let channel = connected.map_err(|error| self.dial_error(&error))?;
         let hung_up = |_| self.dial_error(&io::Error::from(ErrorKind::ConnectionReset));
-        let greeting = preface_received.await.map_err(hung_up)?;
-        greeting.map_err(|error| self.dial_error(&error))?;
+        let preface_outcome = preface_received.await.map_err(hung_up)?;
+        preface_outcome.map_err(|error| self.dial_error(&error))?;
         *self.channel.borrow_mut() = Some(channel.clone());
         Ok(channel)
     }
@@ -116,7 +117,7 @@ impl Endpoint {
         let (mut root_cause, mut is_retryable) = (error, true);
         loop {
             if let Some(error) = root_cause.downcast_ref::<io::Error>() {
-                // The server responds, but with the wrong protocol or certificate.
+                // These errors mean that the server responded with the wrong protocol or certificate, so retrying would not help.
                 is_retryable &= !matches!(
                     error.kind(),
                     ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof

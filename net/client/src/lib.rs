@@ -43,7 +43,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
 
-/// How long [`Client::call_with_retry`] retries a cluster that has responded before.
+/// How long [`Client::call_with_retry`] keeps retrying. It retries only if the cluster has responded to this client before.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Delay between connection attempts.
@@ -52,7 +52,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A timeout that never expires in practice.
 pub const UNLIMITED: Duration = Duration::from_secs(1 << 30);
 
-/// etcd's response to a login while authentication is disabled.
+/// etcd's error for an Authenticate request while authentication is disabled.
 const NO_LOGIN_NEEDED: &str = "authentication is not enabled";
 
 /// A client of one cluster. It connects on first use and reconnects when a connection fails.
@@ -65,7 +65,7 @@ pub struct Client {
     waits_for_server: bool,
     /// User name and password.
     login: Option<(String, String)>,
-    /// Whether the login succeeded or the server does not require one.
+    /// Whether the client has authenticated, or has learned that authentication is disabled.
     is_logged_in: Cell<bool>,
     token: RefCell<Option<String>>,
     limit: Duration,
@@ -76,7 +76,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client that connects and logs in on the first request.
+    /// Creates a client that connects and authenticates on the first request.
     ///
     /// # Errors
     /// [`ConnectError`] for invalid settings. An unreachable endpoint is not an error here.
@@ -87,7 +87,7 @@ impl Client {
         let all = endpoints
             .iter()
             .map(|endpoint| Endpoint::new(endpoint, connection));
-        // As in etcd's client, a login needs both a name and a password, and a token takes precedence.
+        // As in etcd's client, authentication needs both a user name and a password, and a configured token takes precedence.
         let is_usable = |(name, password): &(String, String)| {
             !name.is_empty() && !password.is_empty() && connection.token.is_none()
         };
@@ -109,7 +109,7 @@ impl Client {
         })
     }
 
-    /// Like [`Client::new`], but logs in immediately if a user is configured.
+    /// Like [`Client::new`], but authenticates immediately if a user is configured.
     ///
     /// # Errors
     /// [`ConnectError`].
@@ -122,7 +122,7 @@ impl Client {
         Ok(client)
     }
 
-    /// Obtains a token if a user is configured and not yet logged in.
+    /// Obtains a token if a user is configured and has not been authenticated yet.
     async fn log_in(&self) -> Result<(), Status> {
         let Some((name, password)) = self.login.clone() else {
             return Ok(());
@@ -176,8 +176,9 @@ impl Client {
         self.call_up_to(path, request, self.largest_answer).await
     }
 
-    /// Like [`Client::call`], but retries while a cluster that has responded before is unavailable. Use it for idempotent requests
-    /// in long-running jobs. A response over the size limit fails with [`Code::OutOfRange`] before it is buffered.
+    /// Like [`Client::call`], but retries while the cluster is unavailable, provided that it has responded to this client before.
+    /// Use it for idempotent requests in long-running jobs. A response over the size limit fails with [`Code::OutOfRange`] before
+    /// it is buffered.
     ///
     /// # Errors
     /// See [`Client::call`].
@@ -241,7 +242,7 @@ impl Client {
                 grpc.max_decoding_message_size(max_response_bytes.min(self.largest_answer));
             let exchange = grpc.unary(self.request(request.clone())?, method.clone(), Raw);
             match self.await_response(index, end, exchange).await {
-                // Reconnecting failed, so the server has not seen the request.
+                // Reconnecting failed, so the server has not seen the request and it is safe to retry.
                 Err(status) if is_unsent(&status) && Instant::now() < end => {}
                 Err(status) => return Err(status),
                 Ok(response) => {
@@ -280,7 +281,7 @@ impl Client {
         let opened = grpc.streaming(request, PathAndQuery::from_static(path), Raw);
         let response = self.await_response(index, end, opened).await;
         if response.as_ref().is_err_and(needs_login) {
-            // The request stream is consumed and cannot be retried, but the next stream logs in again.
+            // The request stream has been consumed, so this call cannot be retried. The next call authenticates again.
             self.is_logged_in.set(false);
         }
         Ok(response?.into_inner())
@@ -381,7 +382,7 @@ fn is_unsent(status: &Status) -> bool {
     is_caused_by::<tonic::ConnectError>(status)
 }
 
-/// Whether the client must log in again, because its token expired or authentication was enabled in the meantime.
+/// Whether the client must authenticate again, because its token expired or authentication was enabled in the meantime.
 fn needs_login(rejection: &Status) -> bool {
     let texts = [
         "etcdserver: user name is empty",

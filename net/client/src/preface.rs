@@ -24,12 +24,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// A connection that reports when the server's first bytes arrive.
 pub(crate) struct PrefaceStream {
     stream: Box<dyn Stream>,
-    /// Receives the outcome of the first read. In TLS 1.3, that is where the rejection of a client certificate arrives.
+    /// Receives the outcome of the first read. With TLS 1.3, a rejection of the client certificate arrives in that read.
     preface_sender: Option<Sender<io::Result<()>>>,
 }
 
 impl PrefaceStream {
-    /// Connects to this socket, or else to the host of `uri` within `limit`. Then performs the TLS handshake, if any.
+    /// Connects to the Unix `socket` if there is one, and otherwise to the host of `uri` with the timeout `limit`. Then performs
+    /// the TLS handshake, if any.
     pub(crate) async fn new(
         uri: Uri,
         socket: Option<&Path>,
@@ -75,7 +76,7 @@ impl AsyncRead for PrefaceStream {
             _ => return Poll::Ready(read),
         };
         if let Some(preface_sender) = self.preface_sender.take() {
-            // The caller may have moved on to another endpoint.
+            // Sending fails if the caller has moved on to another endpoint, which is harmless.
             let _ = preface_sender.send(outcome);
         }
         Poll::Ready(read)

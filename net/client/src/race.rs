@@ -68,7 +68,8 @@ mod tests {
                 }
             })
         };
-        // A failure starts the next attempt at once, a slow attempt after the head start. No attempt starts unnecessarily.
+        // The next attempt starts immediately after a failure, or `HEAD_START` after a slow attempt began. None starts after a
+        // success.
         let won = first(attempts(&[
             (1, false),
             (60_000, true),

@@ -1,6 +1,6 @@
-//! Sizes for messages and tables.
+//! Formats byte sizes for messages and tables.
 
-/// Formats a size in SI units, with one decimal below 10.
+/// Formats a size in SI units. Values below 10 get one decimal place, as in `1.5 kB`.
 #[must_use]
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];

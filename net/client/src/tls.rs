@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-/// A configuration that accepts any server certificate. It presents the certificate and key in these files, if given.
+/// A configuration that accepts any server certificate. `identity` gives the files of a client certificate and its key.
 ///
 /// # Errors
 /// A file cannot be used.

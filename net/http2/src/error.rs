@@ -69,8 +69,8 @@ impl fmt::Debug for ErrorCode {
 
 /// The reason why a connection was closed.
 ///
-/// The GOAWAY frame is already in the output. The host should write what it can without waiting long, and then close the socket.
-/// All streams are dropped, and the sending functions return `StreamClosed`.
+/// The GOAWAY frame is already in the output. The application should write what it can without waiting long, and then close the
+/// socket. All streams are dropped, and the sending functions return `StreamClosed`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{code}: {reason}")]
 pub struct ConnectionError {

@@ -50,7 +50,8 @@ pub const PREFIX_BYTES: usize = 5;
 /// prefix alone allocates nothing.
 const GROWTH_BYTES: usize = 64 * 1024;
 
-/// A message whose first piece is at most this large gets no spare capacity yet, because thousands may be waiting for a window.
+/// If the first piece of a message is at most this large, its buffer gets no spare capacity yet, because thousands of such messages
+/// may be waiting for flow-control window.
 const SMALL_START_BYTES: usize = 2 * 1024;
 
 /// The prefix of an uncompressed message of `length` bytes.
@@ -199,8 +200,8 @@ impl Messages {
         self.prefix_filled == 0
     }
 
-    /// The bytes still missing from the current message, or 0 if its prefix is incomplete. A host may have to
-    /// [`grant`](crate::Connection::grant) these beyond the window.
+    /// The bytes still missing from the current message, or 0 if its prefix is incomplete. If they exceed the stream's window, the
+    /// application may have to [`grant`](crate::Connection::grant) more.
     pub fn missing_bytes(&self) -> usize {
         match usize::from(self.prefix_filled) {
             PREFIX_BYTES => self.announced as usize - self.partial.len(),

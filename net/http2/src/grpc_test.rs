@@ -77,7 +77,7 @@ fn bad_messages_are_refused() {
         "grpc: received message larger than max (101 vs. 100)"
     );
     assert_eq!(error(&[2, 0, 0, 0, 5]), MessageError::BadFlag(2));
-    // The same applies when the prefix arrives in two pieces.
+    // The size limit also applies when the prefix arrives in two pieces.
     let mut splitter = Messages::default();
     assert_eq!(splitter.next(&mut &[0, 0][..], 100), Ok(None));
     assert_eq!(splitter.next(&mut &[0, 0, 101][..], 100), Err(too_large));
@@ -104,15 +104,19 @@ fn compressed_messages_are_marked() {
     }
 }
 
-/// grpc-java resets calls whose trailers are longer than 8 KiB together.
+/// grpc-java resets the stream if the trailers exceed 8 KiB in total.
 #[test]
-fn long_status_texts_are_cut_after_a_character() {
+fn long_status_messages_are_truncated_at_a_char_boundary() {
     for text in ["x", "ö", "%", "語", "\u{1f600}"] {
         let mut encoded = Vec::new();
         percent_encode(&text.repeat(10_000), &mut encoded);
         let mut one = Vec::new();
         percent_encode(text, &mut one);
         assert!(encoded.len() <= 7168 && encoded.len() + one.len() > 7168);
-        assert_eq!(encoded.len() % one.len(), 0, "{text} is cut in two");
+        assert_eq!(
+            encoded.len() % one.len(),
+            0,
+            "{text} was truncated mid-character"
+        );
     }
 }

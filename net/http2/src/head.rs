@@ -1,4 +1,4 @@
-//! Request heads: the validated fields of a header block, and a cache for repeated blocks.
+//! Request heads (the validated headers of a request), and a cache for repeated header blocks.
 
 use crate::{
     field::{Field, FieldKind},
@@ -8,9 +8,9 @@ use std::{cell::Cell, fmt, rc::Rc};
 
 /// Header blocks cached per connection. This is about the number of methods that a client alternates between.
 const CACHED_HEADS: usize = 4;
-/// Longer blocks are not worth comparing.
+/// Longer header blocks are not cached, because comparing them would not pay off.
 const CACHED_BLOCK_BYTES: usize = 512;
-/// Larger lists are not kept for the comparison with the next request.
+/// A header list above this size is not kept for comparison with the next request.
 const KEPT_LIST_BYTES: usize = 4 * 1024;
 
 /// The method of a request.
@@ -20,7 +20,7 @@ pub enum Method {
     Get,
     /// HEAD
     Head,
-    /// POST: all of gRPC.
+    /// POST, which all gRPC requests use.
     Post,
     /// OPTIONS
     Options,
@@ -112,7 +112,7 @@ impl RequestHead {
         self.content_length
     }
 
-    /// All other fields in order. `grpc-timeout` is not among them; it comes with the event.
+    /// All other fields, in order. `grpc-timeout` is not among them; it is a field of `Event::Request`.
     #[inline]
     pub fn metadata(&self) -> &[Rc<Field>] {
         &self.metadata
@@ -126,8 +126,8 @@ impl RequestHead {
             .map(|field| &**field)
     }
 
-    /// A number that the host can cache with the head, initially 0. All requests with this head share it, so it can hold the
-    /// handler for the path, for example.
+    /// A number that the application can cache with the head, initially 0. All requests with this head share the number, so it can
+    /// identify the handler for the path, for example.
     #[inline]
     pub fn memo(&self) -> u32 {
         self.memo.get()
@@ -431,7 +431,7 @@ impl HeadReader {
         }
     }
 
-    /// Drops the fields, and the memory of unusually long lists.
+    /// Drops the fields, and frees the memory of an unusually long list.
     fn clear_list(&mut self) {
         self.list.clear();
         self.list.fields.shrink_to(32);

@@ -1,13 +1,13 @@
 //! The server side of HTTP/2 (RFC 9113, RFC 7541), designed for gRPC, as a state machine without I/O.
 //!
-//! A [`Connection`] represents one client connection. The host, which is the code that owns the socket, passes the bytes that it
+//! A [`Connection`] represents one client connection. The application (the code that owns the socket) passes the bytes that it
 //! reads and the current time to [`Connection::receive`]. It handles the [`Event`]s, responds through the sending functions, and
-//! writes [`Connection::output`] to the socket once per turn. Then it calls [`Connection::resume`] to learn which streams may send
-//! more:
+//! writes [`Connection::output`] to the socket once per iteration of its event loop. Then it calls [`Connection::resume`] to learn
+//! which streams may send more:
 //!
 //! ```text
 //!            bytes, time                    events
-//!   socket -------------> Connection::receive ----> host
+//!   socket -------------> Connection::receive ----> application
 //!      ^                                             |  respond_unary, send_headers, send_data, send_trailers, ...
 //!      '------ output (one vectored write) <---------'
 //! ```

@@ -1,7 +1,7 @@
 //! The limits on the resources that one connection can use, each with the attack that it prevents.
 //!
-//! Rates are token buckets, with a burst size and a refill per second of the time that the host passes in. Useful work earns tokens
-//! back, so a busy but well-behaved client never reaches them.
+//! Rate limits are token buckets, with a burst size and a refill rate. They use the time that the application passes in. Useful
+//! work earns tokens back, so a busy but well-behaved client never reaches these limits.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ pub const MAX_FRAME_BYTES: usize = 16_384;
 /// Size of the HPACK table that a client may fill, in bytes as RFC 7541 counts them: the protocol's default.
 pub const HEADER_TABLE_BYTES: usize = 4_096;
 
-/// Largest header list, in bytes as RFC 7541 counts them (32 more than its text for each field). Announced to the client
-/// as SETTINGS_MAX_HEADER_LIST_SIZE. With shared fields it bounds the HPACK bomb (CVE-2016-6581): one byte that names a
-/// table entry never copies the entry.
+/// Largest header list, in bytes as RFC 7541 counts them (name, value and 32 bytes per field). Announced to the client as
+/// SETTINGS_MAX_HEADER_LIST_SIZE. This limit also defuses the HPACK bomb (CVE-2016-6581), together with the fact that a reference
+/// to a table entry shares the entry instead of copying it.
 pub const MAX_HEADER_LIST_BYTES: usize = 64 * 1024;
 
 /// Most fields in one header list. This bounds the cost of many tiny fields.
@@ -120,7 +120,7 @@ impl Bucket {
         }
     }
 
-    /// Takes one token; the error is the reason of the rate.
+    /// Takes one token. If the bucket is empty, returns the GOAWAY debug data of its [`Rate`].
     #[inline]
     pub(crate) fn take(&mut self, now: Duration) -> Result<(), &'static str> {
         if self.tokens == 0 {

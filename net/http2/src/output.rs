@@ -10,7 +10,7 @@ const KEPT_BYTES: usize = 16 * 1024;
 /// The copy buffer is compacted once more than this many bytes at its front have been written.
 const COMPACT_BYTES: usize = 64 * 1024;
 
-/// The bytes that the host must write to the socket, in order.
+/// The bytes that the application must write to the socket, in order.
 ///
 /// Small pieces are copied into one buffer, and large ones are kept as shared [`Bytes`].
 #[derive(Debug, Default)]

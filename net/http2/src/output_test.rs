@@ -11,7 +11,7 @@ fn gathered(output: &Output) -> Vec<u8> {
 }
 
 #[test]
-fn pieces_come_out_in_order_however_they_are_written() {
+fn output_order_is_preserved_for_any_write_size() {
     for step in [1, 7, 100, 2_049, 5_000, 1 << 20] {
         let mut output = Output::default();
         let mut expected = Vec::new();
@@ -66,7 +66,7 @@ fn written_bytes_are_freed_under_a_steady_backlog() {
 
 #[test]
 #[should_panic(expected = "more was written than there was")]
-fn nothing_is_written_twice() {
+fn consuming_more_than_the_length_panics() {
     let mut output = Output::default();
     output.buffer().push(1);
     output.written(2);

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 /// Identifies one stream of a connection.
 ///
-/// The slot is small and reused, so the host can use it to index its own table. The ID is never reused, so a handle that outlives
-/// its stream is detected.
+/// The slot is small and reused, so the application can use it to index its own table. The ID is never reused, so a handle that
+/// outlives its stream is detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StreamHandle {
     slot: u32,
@@ -51,11 +51,11 @@ pub(crate) struct Stream {
     pub(crate) receive_window: i64,
     /// Consumed bytes for which no WINDOW_UPDATE has been sent yet.
     pub(crate) receive_owed: u32,
-    /// The bytes of connection window and output space that are reserved for it until the next turn.
+    /// The bytes of connection window and output space that the scheduler has reserved for this stream.
     pub(crate) grant: usize,
     /// The body bytes still expected according to `content-length`.
     pub(crate) content_left: Option<u64>,
-    /// Memory that is held for the head of this stream alone.
+    /// The memory for this stream's request headers, unless they are shared with an earlier request.
     pub(crate) head_bytes: usize,
 }
 

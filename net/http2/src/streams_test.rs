@@ -6,7 +6,7 @@ fn stream(id: u32) -> Stream {
 }
 
 #[test]
-fn agrees_with_a_map() {
+fn the_stream_table_agrees_with_a_btree_map() {
     let mut streams = Streams::default();
     let mut model = BTreeMap::new();
     let mut ended = Vec::new();
@@ -52,7 +52,7 @@ fn agrees_with_a_map() {
 }
 
 #[test]
-fn a_long_lived_stream_costs_nothing_for_those_after_it() {
+fn a_long_lived_stream_does_not_make_the_index_grow() {
     let mut streams = Streams::default();
     let watch = streams.open(stream(1));
     for id in (3..100_001).step_by(2) {

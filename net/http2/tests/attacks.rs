@@ -1,4 +1,4 @@
-//! Known attacks on HTTP/2 servers. Each is stopped at its limit, and well-behaved clients do not reach that limit.
+//! Known attacks on HTTP/2 servers. Each attack must be stopped at its limit, and well-behaved clients must not reach that limit.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use crate::support::*;
@@ -9,10 +9,10 @@ use std::time::Duration;
 /// Repeats `attack`, reading all output, until the connection closes. Returns the number of rounds and the reason.
 fn until_closed(
     client: &mut Client,
-    most: u32,
+    max_rounds: u32,
     mut attack: impl FnMut(u32) -> Vec<u8>,
 ) -> (u32, ConnectionError) {
-    for round in 0..most {
+    for round in 0..max_rounds {
         let bytes = attack(round);
         if let Err(error) = client.send(&bytes) {
             assert_eq!(error.code, ErrorCode::ENHANCE_YOUR_CALM);
@@ -27,11 +27,11 @@ fn until_closed(
         client.events.clear();
         client.output();
     }
-    panic!("not closed after {most} rounds");
+    panic!("not closed after {max_rounds} rounds");
 }
 
-/// Checks that `attack` is tolerated for an hour at this rate.
-fn is_tolerated(per_second: u32, mut attack: impl FnMut(u32) -> Vec<u8>) {
+/// Checks that the connection survives `attack` for an hour at `per_second` repetitions per second.
+fn assert_tolerated(per_second: u32, mut attack: impl FnMut(u32) -> Vec<u8>) {
     let mut client = Client::new();
     for round in 0..3_600 * per_second.min(5) {
         client.now += Duration::from_secs(1) / per_second.min(5);
@@ -54,7 +54,7 @@ fn rapid_reset() {
         (rounds, error.reason),
         (limits::PEER_RESETS.burst, "too_many_resets")
     );
-    is_tolerated(50, attack);
+    assert_tolerated(50, attack);
 }
 
 #[test]
@@ -97,16 +97,16 @@ fn resetting_many_answered_calls_at_once_is_allowed() {
 fn made_you_reset() {
     type Fault = fn(u32) -> Vec<u8>;
     let faults: [(&str, Fault); 6] = [
-        ("window of 0", |stream| {
+        ("WINDOW_UPDATE of 0", |stream| {
             frame(WINDOW_UPDATE, 0, stream, &[0; 4])
         }),
         ("window overflow", |stream| {
             frame(WINDOW_UPDATE, 0, stream, &[0x7f, 255, 255, 255])
         }),
-        ("DATA after the end", |stream| {
+        ("DATA after END_STREAM", |stream| {
             frame(DATA, 0, stream, &[0; 9])
         }),
-        ("HEADERS after the end", |stream| {
+        ("HEADERS after END_STREAM", |stream| {
             frame(HEADERS, END_HEADERS, stream, &block(&[]))
         }),
         ("PRIORITY of 4 bytes", |stream| {
@@ -175,7 +175,7 @@ fn settings_flood() {
     let (rounds, error) = until_closed(&mut Client::new(), 10_000, attack);
     assert!(rounds <= limits::SETTINGS_FRAMES.burst);
     assert_eq!(error.reason, "too_many_settings");
-    is_tolerated(1, attack);
+    assert_tolerated(1, attack);
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn hpack_bomb() {
         head.metadata()
             .iter()
             .all(|copy| std::rc::Rc::ptr_eq(copy, &field)),
-        "no copies"
+        "references to a table entry must share it instead of copying it"
     );
 
     bomb.extend([0xbe; 10_000]);
@@ -306,7 +306,7 @@ fn too_many_fields() {
 }
 
 #[test]
-fn held_heads_are_bounded_and_repeated_ones_free() {
+fn header_memory_is_bounded_and_identical_headers_are_shared() {
     let value = "v".repeat(1_000);
     let mut client = Client::new();
     let mut refused = 0;
@@ -324,7 +324,7 @@ fn held_heads_are_bounded_and_repeated_ones_free() {
     assert_eq!(open + refused, 600);
     assert!(
         (300..500).contains(&open),
-        "512 KiB of about 1.3 KiB each: {open}"
+        "expected about 400 open streams (512 KiB limit, 1.3 KiB of headers each), got {open}"
     );
 
     let mut client = Client::new();
@@ -348,7 +348,7 @@ fn too_many_streams_are_refused() {
     assert_eq!(client.resets(&fourth), ErrorCode::REFUSED_STREAM);
     assert!(
         client.ok(&frame(DATA, END_STREAM, 7, &[0; 9])).is_empty(),
-        "no fault"
+        "DATA on a refused stream must be ignored"
     );
     assert_eq!(client.connection.respond_unary(first, &[]), Ok(true));
     client.call(9, true);
@@ -358,7 +358,7 @@ fn too_many_streams_are_refused() {
 }
 
 #[test]
-fn zero_windows_hold_no_output_and_are_reported() {
+fn a_zero_window_buffers_nothing_and_is_reported_as_a_stall() {
     let mut client = Client::with(Config::default(), &[(4, 0)]);
     let mut payload = Bytes::from(vec![0; 1 << 20]);
     for round in 0..1_000 {
@@ -380,7 +380,7 @@ fn zero_windows_hold_no_output_and_are_reported() {
         client.connection.stalled_since(),
         Some(start + Duration::from_secs(1))
     );
-    // A trickle counts as progress. The host can detect it by the memory that it still holds.
+    // Opening the window by a single byte must not reset the stall time, because no data has been sent yet.
     client.ok(&frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1]));
     assert_eq!(
         client.connection.stalled_since(),
@@ -389,7 +389,7 @@ fn zero_windows_hold_no_output_and_are_reported() {
 }
 
 #[test]
-fn pings_that_are_not_read_end_the_connection() {
+fn unread_ping_acks_end_the_connection() {
     let config = Config {
         min_ping_interval: Duration::ZERO,
         permit_ping_without_stream: true,
@@ -397,21 +397,21 @@ fn pings_that_are_not_read_end_the_connection() {
     };
     let mut client = Client::with(config, &[]);
     let pings = frame(PING, 0, 0, &[1; 8]).repeat(1_000);
-    let mut cut = None;
+    let mut close_reason = None;
     for _ in 0..1_000 {
         client.now += Duration::from_secs(1);
         if let Err(error) = client.send(&pings) {
-            cut = Some(error.reason);
+            close_reason = Some(error.reason);
             break;
         }
     }
-    assert_eq!(cut, Some("responses_not_read"));
+    assert_eq!(close_reason, Some("responses_not_read"));
     let held = client.connection.output().len();
     assert!(held <= limits::OUTPUT_LIMIT_BYTES + 20_000, "{held}");
 }
 
 #[test]
-fn compressed_floods_of_table_changes_stay_within_the_table() {
+fn hpack_table_churn_stays_within_the_size_limit() {
     let mut client = Client::new();
     for round in 0..2_000_u32 {
         let mut fields = vec![0x3f, 0xe1, 0x1f, 0x20, 0x3f, 0xe1, 0x1f];

@@ -31,11 +31,11 @@ enum Kind {
     Repeat,
     /// A status without a message.
     Fail,
-    /// Headers at once, then a status before the request has ended.
+    /// Sends headers and a status immediately, before the request has ended.
     Early,
-    /// A reset.
+    /// Resets the stream.
     Reset,
-    /// A plain response with a body.
+    /// Sends a non-gRPC response with a body.
     Plain,
 }
 
@@ -105,7 +105,11 @@ impl Server {
                     self.progress(stream, end_stream);
                 }
                 Event::Reset { stream, code } => {
-                    assert_eq!(code, ErrorCode::CANCEL, "this client breaks no rule");
+                    assert_eq!(
+                        code,
+                        ErrorCode::CANCEL,
+                        "a valid client must cause no stream errors"
+                    );
                     self.calls.remove(&stream);
                 }
                 Event::WindowOpened { stream } => self.send_rest(stream),

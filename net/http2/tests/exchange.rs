@@ -10,7 +10,7 @@ fn unary(stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn a_unary_call_is_two_events_and_one_write() {
+fn a_unary_call_produces_two_events_and_three_response_frames() {
     let mut client = Client::new();
     let events = client.ok(&unary(1, b"question"));
     let [
@@ -92,13 +92,17 @@ fn input_may_be_split_anywhere() {
                 }
             }
         }
-        assert_eq!((requests, ends), (2, 2), "cut into {size}");
+        assert_eq!(
+            (requests, ends),
+            (2, 2),
+            "input split into {size}-byte chunks"
+        );
         assert_eq!(bodies, [message(b"one"), message(b"two")]);
     }
 }
 
 #[test]
-fn the_second_response_is_one_byte_per_block() {
+fn later_responses_use_one_byte_per_header_field() {
     let mut client = Client::new();
     for (stream, lengths) in [(1, (19, 15)), (3, (2, 1)), (5, (2, 1))] {
         let handle = client.call(stream, true);
@@ -130,13 +134,13 @@ fn equal_requests_share_one_head_whatever_their_timeout() {
         head.set_memo(head.memo() + 1);
         heads.push(head.clone());
     }
-    assert_eq!(heads[0].memo(), 3, "the memo is shared as well");
+    assert_eq!(heads[0].memo(), 3, "the requests must share one memo");
     assert!(std::rc::Rc::ptr_eq(&heads[0], &heads[1]));
     assert!(std::rc::Rc::ptr_eq(&heads[0], &heads[2]));
 }
 
 #[test]
-fn a_failure_without_headers_is_one_block() {
+fn an_immediate_failure_is_a_trailers_only_response() {
     let mut client = Client::new();
     let handle = client.call(1, true);
     client
@@ -253,7 +257,7 @@ fn an_early_response_resets_the_request() {
 }
 
 #[test]
-fn trailers_of_a_request_end_it() {
+fn request_trailers_end_the_request() {
     let mut client = Client::new();
     let handle = client.call(1, false);
     let trailers = block(&[("x-checksum", "1")]);
@@ -273,7 +277,7 @@ fn trailers_of_a_request_end_it() {
 }
 
 #[test]
-fn padding_is_invisible_and_costs_no_window() {
+fn padding_is_stripped_and_its_window_is_returned() {
     let mut client = Client::new();
     let handle = client.call(1, false);
     let mut payload = vec![200];

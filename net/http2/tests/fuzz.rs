@@ -20,8 +20,8 @@ static ALLOCATOR: PeakAlloc = PeakAlloc;
 
 const FIXED_BYTES: usize = 64 * 1024;
 
-/// A host whose actions are chosen by the input.
-struct Host {
+/// An application whose responses are chosen at random.
+struct Application {
     connection: Connection,
     open: Vec<StreamHandle>,
     written: usize,
@@ -29,7 +29,7 @@ struct Host {
     unchecked: Vec<u8>,
 }
 
-impl Host {
+impl Application {
     fn act(&mut self, stream: StreamHandle, choice: u8) {
         static PAYLOAD: [u8; 5_000] = [3; 5_000];
         let connection = &mut self.connection;
@@ -59,7 +59,7 @@ impl Host {
         if sent.is_err() {
             assert!(!connection.is_open(stream));
         }
-        // Headers can be sent only once, so `respond_unary` is no longer allowed on this stream.
+        // These actions have sent the headers, so end the stream now: a later `respond_unary` on it would panic.
         if matches!(choice % 11, 2 | 3 | 9) && connection.is_open(stream) {
             let _ = connection.send_trailers(stream, 0, "");
         }
@@ -128,7 +128,7 @@ fn drive(input: &[u8], seed: u64) -> usize {
     ALLOCATOR.reset_peak_usage();
     let before = ALLOCATOR.current_usage();
     let connection = Connection::new(config, Duration::ZERO);
-    let mut host = Host {
+    let mut application = Application {
         connection,
         open: Vec::new(),
         written: 0,
@@ -144,17 +144,23 @@ fn drive(input: &[u8], seed: u64) -> usize {
         let piece = &input[at..at + size];
         at += size;
         now += Duration::from_millis(random.below(50) as u64);
-        alive = host.connection.receive(now, piece, &mut events).is_ok();
-        host.handle(piece, &mut events, &mut random);
-        host.write(random.below(4) * 10_000);
-        host.connection.resume(&mut events);
-        host.handle(&[], &mut events, &mut random);
-        alive &= host.connection.tick(now).is_ok();
+        alive = application
+            .connection
+            .receive(now, piece, &mut events)
+            .is_ok();
+        application.handle(piece, &mut events, &mut random);
+        application.write(random.below(4) * 10_000);
+        application.connection.resume(&mut events);
+        application.handle(&[], &mut events, &mut random);
+        alive &= application.connection.tick(now).is_ok();
     }
-    host.write(usize::MAX);
-    assert!(host.unchecked.is_empty(), "output ends inside a frame");
-    // The output that the host produces and copies does not count against the connection.
-    let allowed = 4 * input.len() + FIXED_BYTES + 3 * host.written;
+    application.write(usize::MAX);
+    assert!(
+        application.unchecked.is_empty(),
+        "output ends inside a frame"
+    );
+    // The output that the application produces and copies does not count against the connection.
+    let allowed = 4 * input.len() + FIXED_BYTES + 3 * application.written;
     let held = ALLOCATOR.peak_usage() - before;
     assert!(
         held <= allowed,
@@ -165,7 +171,7 @@ fn drive(input: &[u8], seed: u64) -> usize {
 }
 
 /// The preface and SETTINGS that complete the handshake.
-fn hello() -> Vec<u8> {
+fn handshake() -> Vec<u8> {
     [
         PREFACE,
         &frame(SETTINGS, 0, 0, &setting(4, 100_000)),
@@ -292,7 +298,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 fn arbitrary_bytes() {
     let seconds = Duration::from_secs(number("REEVE_FUZZ_SECONDS", 1));
     let first = number("REEVE_FUZZ_SEED", 1);
-    let (mut runs, mut whole, mut total) = (0, 0, 0);
+    let (mut runs, mut fully_consumed, mut total) = (0, 0, 0);
     let begin = Instant::now();
     while begin.elapsed() < seconds {
         let seed = first + runs;
@@ -302,21 +308,21 @@ fn arbitrary_bytes() {
         let mut input = if random.below(50) == 0 {
             Vec::new()
         } else {
-            hello()
+            handshake()
         };
         input.extend(frames.concat());
-        let came = std::panic::catch_unwind(|| drive(&input, seed));
-        let Ok(came) = came else {
+        let consumed_bytes = std::panic::catch_unwind(|| drive(&input, seed));
+        let Ok(consumed_bytes) = consumed_bytes else {
             panic!("REEVE_FUZZ_SEED={seed} fails")
         };
         runs += 1;
-        whole += u64::from(came == input.len());
+        fully_consumed += u64::from(consumed_bytes == input.len());
         total += input.len();
     }
-    println!("{runs} runs from REEVE_FUZZ_SEED={first}, {whole} of them to the end");
+    println!("{runs} runs from REEVE_FUZZ_SEED={first}, {fully_consumed} of them to the end");
     assert!(
-        whole * 10 > runs,
-        "the driver must come past the first frames: {whole} of {runs}"
+        fully_consumed * 10 > runs,
+        "too few runs consumed their whole input: {fully_consumed} of {runs}"
     );
     assert!(total as u64 > runs * 1_000);
 }

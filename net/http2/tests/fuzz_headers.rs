@@ -19,7 +19,7 @@ use support::*;
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// The memory that one connection may hold for headers: twice the table, the header list and the cached heads.
+/// The memory that one connection may use for headers. It covers the HPACK table, the current header list and the cached requests.
 const HELD_BYTES: usize = 4 * limits::MAX_HEADER_LIST_BYTES;
 
 /// A valid block with both repeated and unique fields.
@@ -64,7 +64,8 @@ fn corrupt(random: &mut Random, block: &mut Vec<u8>) {
     }
 }
 
-/// Decodes a block with the reference decoder. That decoder does not tolerate corrupt input, so it gets only accepted blocks.
+/// Decodes a block with the reference decoder. That decoder does not tolerate corrupt input, so it is given only the blocks that
+/// the server has accepted.
 fn decode_with_reference(decoder: &mut Decoder<'_>, block: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut fields = Vec::new();
     decoder.decode(&mut block.to_vec(), &mut fields).unwrap();

@@ -21,7 +21,7 @@ fn ping(client: &mut Client, after: Duration) -> bool {
 }
 
 #[test]
-fn fast_pings_with_a_stream_are_two_strikes() {
+fn the_third_early_ping_closes_the_connection() {
     let mut client = Client::new();
     client.call(1, false);
     for alive in [true, true, true, false] {
@@ -39,7 +39,7 @@ fn slow_pings_with_a_stream_are_fine() {
 }
 
 #[test]
-fn pings_without_a_stream_are_strikes_unless_permitted() {
+fn pings_without_a_stream_are_violations_unless_permitted() {
     let mut client = Client::new();
     for alive in [true, true, true, false] {
         assert_eq!(ping(&mut client, SECOND * 3_600), alive);
@@ -59,7 +59,7 @@ fn pings_without_a_stream_are_strikes_unless_permitted() {
 }
 
 #[test]
-fn responses_clear_the_strikes() {
+fn responses_reset_the_ping_violation_count() {
     let mut client = Client::new();
     let handle = client.call(1, false);
     for _ in 0..100 {
@@ -106,7 +106,10 @@ fn a_silent_client_is_pinged_and_disconnected() {
         );
         client.now += SECOND * 19;
         client.connection.tick(client.now).unwrap();
-        assert!(client.output().is_empty(), "one ping at a time");
+        assert!(
+            client.output().is_empty(),
+            "only one ping may be outstanding"
+        );
         if answers {
             assert!(
                 client
@@ -133,7 +136,7 @@ fn keepalive_pings_can_be_disabled() {
 }
 
 #[test]
-fn the_host_may_close_at_once() {
+fn close_sends_goaway_and_fails_all_later_calls() {
     let mut client = Client::new();
     let handle = client.call(7, false);
     let error = client

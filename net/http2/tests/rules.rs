@@ -74,7 +74,7 @@ fn connection_errors_close_the_connection() {
             PROTOCOL,
         ),
         (
-            "HEADERS with half a priority",
+            "HEADERS with a truncated priority",
             frame(HEADERS, WITH_PRIORITY, 5, &[0; 4]),
             SIZE,
         ),
@@ -154,12 +154,12 @@ fn connection_errors_close_the_connection() {
             PROTOCOL,
         ),
         (
-            "WINDOW_UPDATE too far",
+            "window overflow",
             frame(WINDOW_UPDATE, 0, 0, &[0x7f, 255, 255, 255]),
             FLOW,
         ),
         (
-            "CONTINUATION alone",
+            "CONTINUATION without HEADERS",
             frame(CONTINUATION, END_HEADERS, 1, &[]),
             PROTOCOL,
         ),
@@ -169,22 +169,22 @@ fn connection_errors_close_the_connection() {
             COMPRESSION,
         ),
         (
-            "table index beyond",
+            "table index out of range",
             frame(HEADERS, END_HEADERS, 5, &[0xbe]),
             COMPRESSION,
         ),
         (
-            "block ends in a field",
+            "block ends inside a field",
             frame(HEADERS, END_HEADERS, 5, &[0, 5, b'a']),
             COMPRESSION,
         ),
         (
-            "table size over ours",
+            "table size above the advertised size",
             frame(HEADERS, END_HEADERS, 5, &[0x3f, 0xe2, 0x1f]),
             COMPRESSION,
         ),
         (
-            "table size at the end",
+            "table size update after a field",
             frame(HEADERS, END_HEADERS, 5, &[0x83, 0x20]),
             COMPRESSION,
         ),
@@ -210,7 +210,7 @@ fn data_padding_is_checked() {
 }
 
 #[test]
-fn stream_numbers_only_grow() {
+fn stream_ids_must_increase() {
     let mut client = Client::new();
     client.call(5, false);
     let late = frame(HEADERS, END_HEADERS, 3, &block(&CALL));
@@ -226,7 +226,7 @@ fn stream_errors_reset_only_their_stream() {
             PROTOCOL,
         ),
         (
-            "WINDOW_UPDATE too far",
+            "window overflow",
             frame(WINDOW_UPDATE, 0, 1, &[0x7f, 255, 255, 255]),
             FLOW,
         ),
@@ -241,7 +241,7 @@ fn stream_errors_reset_only_their_stream() {
             SIZE,
         ),
         (
-            "second HEADERS without the end",
+            "trailers without END_STREAM",
             frame(HEADERS, END_HEADERS, 1, &block(&[])),
             PROTOCOL,
         ),
@@ -377,7 +377,7 @@ fn padding_and_priority_of_headers_are_stripped() {
     let mut client = Client::new();
     let events = client.ok(&frame(HEADERS, flags, 1, &payload));
     assert!(matches!(events[..], [Event::Request { .. }]), "{events:?}");
-    // The same frame on a stream that depends on itself.
+    // The same payload on stream 11 makes that stream depend on itself.
     assert_eq!(
         client.resets(&frame(HEADERS, flags, 11, &payload)),
         PROTOCOL
@@ -460,9 +460,9 @@ fn malformed_requests_are_reset() {
     for (name, fields) in cases {
         let mut client = Client::new();
         assert_eq!(client.resets(&request(&fields)), PROTOCOL, "{name}");
-        assert!(client.events.is_empty(), "{name} is not delivered");
+        assert!(client.events.is_empty(), "{name}: unexpected event");
     }
-    // A path without a slash passed authorization in grpc-go (CVE-2026-33186).
+    // In grpc-go, a path without a leading slash bypassed authorization (CVE-2026-33186).
     for (method, path) in [
         ("POST", "etcdserverpb.KV/Put"),
         ("POST", ""),
@@ -569,22 +569,22 @@ fn the_server_sends_settings_first() {
 }
 
 #[test]
-fn a_client_that_shrinks_its_table_is_obeyed() {
-    let sizes_after = |client: &mut Client, stream: u32| {
+fn the_encoder_follows_the_clients_hpack_table_size() {
+    let response_block = |client: &mut Client, stream: u32| {
         let handle = client.call(stream, true);
         client.connection.respond_unary(handle, &[]).unwrap();
         client.output()[0].payload.clone()
     };
     let mut client = Client::new();
-    sizes_after(&mut client, 1);
-    assert_eq!(sizes_after(&mut client, 3), [0x88, 0xbf]);
+    response_block(&mut client, 1);
+    assert_eq!(response_block(&mut client, 3), [0x88, 0xbf]);
     // Size zero: expect a size update, and literals without indexing.
     client.ok(&frame(SETTINGS, 0, 0, &setting(1, 0)));
     client.output();
-    let block = sizes_after(&mut client, 5);
+    let block = response_block(&mut client, 5);
     assert_eq!(block[..4], [0x20, 0x88, 0x0f, 31 - 15]);
-    assert_eq!(sizes_after(&mut client, 7)[..3], [0x88, 0x0f, 31 - 15]);
-    // Shrinking and growing within one turn: expect both size updates, and the fields indexed again.
+    assert_eq!(response_block(&mut client, 7)[..3], [0x88, 0x0f, 31 - 15]);
+    // The table shrinks and grows again in one SETTINGS frame: expect both size updates, and the fields indexed again.
     client.ok(&frame(
         SETTINGS,
         0,
@@ -592,7 +592,7 @@ fn a_client_that_shrinks_its_table_is_obeyed() {
         &[setting(1, 50), setting(1, 1 << 20)].concat(),
     ));
     client.output();
-    let block = sizes_after(&mut client, 9);
+    let block = response_block(&mut client, 9);
     assert_eq!(block[..7], [0x3f, 19, 0x3f, 0xe1, 0x1f, 0x88, 0x5f]);
-    assert_eq!(sizes_after(&mut client, 11), [0x88, 0xbf]);
+    assert_eq!(response_block(&mut client, 11), [0x88, 0xbf]);
 }

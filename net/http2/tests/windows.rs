@@ -6,7 +6,7 @@ use bytes::Bytes;
 use reeve_http2::{Config, ErrorCode, Event, StreamHandle, limits};
 use std::{collections::VecDeque, io::IoSlice};
 
-/// Handles the events of a turn by sending from each stream's cursor.
+/// Handles `WindowOpened` events by sending each stream's remaining data. Returns the number of bytes sent.
 fn continue_sending(
     client: &mut Client,
     events: Vec<Event>,
@@ -22,7 +22,10 @@ fn continue_sending(
             .find(|(handle, _)| *handle == stream)
             .unwrap();
         let accepted = client.connection.send_data(stream, data, true).unwrap();
-        assert!(accepted > 0, "a turn must allow some data");
+        assert!(
+            accepted > 0,
+            "a stream must be able to send after WindowOpened"
+        );
         sent += accepted;
     }
     sent
@@ -62,7 +65,7 @@ fn data_is_sent_as_windows_allow() {
     );
     assert_eq!(client.connection.send_data(handle, &mut data, true), Ok(6));
     client.output();
-    // A smaller one makes the window negative, and it must become positive before more is sent.
+    // A smaller initial window makes the stream's window negative. It must become positive before more is sent.
     assert!(client.ok(&frame(SETTINGS, 0, 0, &setting(4, 1))).is_empty());
     assert!(client.ok(&window_update(1, 15)).is_empty());
     let events = client.ok(&window_update(1, 100));
@@ -77,7 +80,7 @@ fn data_is_sent_as_windows_allow() {
 }
 
 #[test]
-fn initial_window_overflow_is_found() {
+fn initial_window_overflow_is_a_connection_error() {
     let mut client = Client::new();
     client.call(1, true);
     client.ok(&window_update(1, (1 << 31) - 1 - 65_535));
@@ -86,7 +89,7 @@ fn initial_window_overflow_is_found() {
 }
 
 #[test]
-fn frames_respect_the_clients_size() {
+fn frames_respect_the_clients_max_frame_size() {
     for (announced, largest) in [(16_384, 16_384), (20_000, 20_000), (1 << 20, 65_536)] {
         let settings = [(4, 1 << 20), (5, announced)];
         let mut client = Client::with(Config::default(), &settings);
@@ -129,9 +132,9 @@ fn a_huge_response_takes_turns_with_small_ones() {
     assert_eq!(
         body(&client.output()).len(),
         65_535,
-        "the whole connection window"
+        "the response must use up the connection window"
     );
-    // A small response comes later. It must wait, but not until the huge one is complete.
+    // A small response starts later. It must wait, but not until the huge response is complete.
     let handle = client.call(3, true);
     assert_eq!(
         client.connection.respond_unary(handle, &[b"small"]),
@@ -189,13 +192,13 @@ fn many_huge_responses_share_equally() {
 }
 
 #[test]
-fn an_unused_turn_goes_to_the_next() {
+fn an_unused_grant_goes_to_the_next_stream() {
     let mut client = Client::with(Config::default(), &[(4, 1 << 30)]);
     let first = begin(&mut client, 1, 1 << 20);
     let second = begin(&mut client, 3, 1 << 20);
     let events = client.ok(&window_update(0, 10_000));
     assert!(matches!(events[..], [Event::WindowOpened { stream }] if stream == first.0));
-    // The host does not use the grant.
+    // The application does not use the first stream's grant.
     let events = client.turn();
     assert!(matches!(events[..], [Event::WindowOpened { stream }] if stream == second.0));
     let mut data = second.1;
@@ -305,7 +308,7 @@ fn large_payloads_are_not_copied() {
     assert_eq!(
         (shared, count),
         (3, 6),
-        "three frames, each a header and a shared slice"
+        "expected three frames, each with a copied header and a shared payload"
     );
     assert_eq!(body(&client.output()), payload);
 }
@@ -410,7 +413,7 @@ fn the_connection_window_is_replenished_in_batches() {
 }
 
 #[test]
-fn holding_withholds_the_connection_window_until_released() {
+fn hold_receiving_withholds_the_connection_window() {
     let mut client = Client::new();
     client.connection.hold_receiving(true);
     for stream in 0..12 {
@@ -426,7 +429,7 @@ fn holding_withholds_the_connection_window_until_released() {
 }
 
 #[test]
-fn the_host_grants_stream_windows() {
+fn the_application_controls_stream_windows() {
     let mut client = Client::new();
     let handle = client.call(1, false);
     client.ok(&frame(DATA, 0, 1, &[0; 16_000]));

@@ -10,8 +10,8 @@ const MAX_DIGITS: usize = 20;
 /// The integer value of a token; `None` if it is not a number, not integral, or out of range.
 pub(super) fn integer<T: FromStr>(token: &Token<'_>) -> Option<T> {
     match token {
-        Token::Number(text) => whole(text)?.parse().ok(),
-        Token::Text(text) if is_number(text) => whole(text)?.parse().ok(),
+        Token::Number(text) => to_plain_digits(text)?.parse().ok(),
+        Token::Text(text) if is_number(text) => to_plain_digits(text)?.parse().ok(),
         _ => None,
     }
 }
@@ -25,7 +25,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// Rewrites a JSON number as plain digits; `None` if it is not integral or is too long.
-fn whole(text: &str) -> Option<String> {
+fn to_plain_digits(text: &str) -> Option<String> {
     let (sign, text) = match text.strip_prefix('-') {
         Some(rest) => ("-", rest),
         None => ("", text),

@@ -19,7 +19,8 @@ pub(super) struct Output {
 struct Length {
     /// Its position in `bytes`.
     at: usize,
-    /// The message's length. While the message is open, this holds `length_bytes` as of its start.
+    /// The message's length. While the message is open, this temporarily holds the value that `length_bytes` had when the message
+    /// started.
     value: usize,
 }
 

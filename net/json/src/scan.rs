@@ -1,5 +1,5 @@
-//! Finds the boundaries and syntax errors of JSON values in a byte stream. The messages are those of Go's `encoding/json`, which is
-//! the first parser that a request meets in etcd.
+//! Finds the boundaries and syntax errors of JSON values in a byte stream. The error messages are those of Go's `encoding/json`,
+//! which etcd runs on a request before `protojson`.
 
 /// The nesting limit for objects and arrays.
 const MAX_DEPTH: usize = 10_000;

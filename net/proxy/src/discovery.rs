@@ -9,8 +9,8 @@ use tokio::time::timeout;
 /// Timeout for connecting to a discovered member.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the members listed for `domain`, or none if it is empty. Unless `insecure` is set, only reachable TLS endpoints are
-/// returned.
+/// Returns the members in the SRV records of `domain`, or none if `domain` is empty. Unless `insecure` is set, only reachable TLS
+/// endpoints are returned.
 pub(crate) async fn discover(
     domain: &str,
     suffix: &str,

@@ -216,7 +216,8 @@ fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-/// Applies Go's flag conventions: `--flag` or `--flag=false`, values that start with a dash, and the last occurrence wins.
+/// Applies Go's flag conventions: a boolean is `--flag` or `--flag=false`, a value may start with a dash, and the last occurrence
+/// of a flag wins.
 fn with_go_conventions(command: clap::Command) -> clap::Command {
     let command = command
         .args_override_self(true)
@@ -246,7 +247,7 @@ fn with_go_conventions(command: clap::Command) -> clap::Command {
 pub(crate) fn read(args: &[String]) -> Result<Options, clap::Error> {
     let program = with_go_conventions(Options::command());
     let mut args = args.to_vec();
-    // Go's cobra also accepts the flags of `start` in front of it.
+    // Like Go's cobra, also accept the flags of `start` before the word `start`.
     if let Some(index) = find_start(&program, &args) {
         args[2..=index].rotate_right(1);
     }

@@ -173,7 +173,7 @@ fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[test]
-fn both_protocols_share_a_port() {
+fn grpc_and_http1_share_a_port() {
     let server = start(Limits::default());
     let mut client = server.client();
     let response = client.call(1, "/t.T/Echo", b"hello");
@@ -215,7 +215,7 @@ fn a_second_server_on_the_port_fails() {
 }
 
 #[test]
-fn unix_sockets_serve_and_leave_nothing_behind() {
+fn a_unix_socket_is_served_and_removed_on_shutdown() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("client.sock");
     // A stale socket of a killed server is replaced, but that of a running server is not.
@@ -240,7 +240,7 @@ fn unix_sockets_serve_and_leave_nothing_behind() {
 }
 
 #[test]
-fn messages_over_the_limit_are_refused_and_large_ones_pass() {
+fn the_message_size_limit_is_enforced_exactly() {
     let server = start(Limits {
         max_message_bytes: LARGE,
         ..Limits::default()
@@ -272,22 +272,22 @@ fn deadlines_and_resets_drop_the_handler() {
         (&*response.status, &*response.message),
         ("4", "context deadline exceeded")
     );
-    eventually("dropped at the deadline", || {
+    eventually("handler not dropped at the deadline", || {
         server.cancelled.load(Ordering::SeqCst) == 1
     });
     client.headers(3, "/t.T/Never", &[]);
     client.message(3, b"", true);
-    // Otherwise the call would be reset before its handler starts.
+    // Wait, so that the handler starts before the call is reset.
     sleep(Duration::from_millis(100));
     client.frame(3, 0, 3, &8_u32.to_be_bytes());
-    eventually("dropped by the reset", || {
+    eventually("handler not dropped after the reset", || {
         server.cancelled.load(Ordering::SeqCst) == 2
     });
     client.headers(5, "/t.T/Never", &[]);
     client.message(5, b"", true);
     assert_eq!(client.call(7, "/t.T/Echo", b"x").status, "0");
     drop(client);
-    eventually("dropped with its connection", || {
+    eventually("handler not dropped after the disconnect", || {
         server.cancelled.load(Ordering::SeqCst) == 3
     });
 }
@@ -338,7 +338,7 @@ fn bidirectional_streaming_works() {
 }
 
 #[test]
-fn stopping_lets_unary_calls_end_and_ends_streams() {
+fn shutdown_finishes_unary_calls_and_aborts_streams() {
     let mut server = start(Limits::default());
     let mut busy = server.client();
     busy.headers(1, "/t.T/Slow", &[]);
@@ -402,7 +402,7 @@ fn connections_are_spread_and_capped() {
 }
 
 #[test]
-fn silent_connections_are_cut_off() {
+fn silent_connections_time_out() {
     let brief = Duration::from_millis(200);
     let limits = Limits {
         handshake_timeout: brief,
@@ -438,7 +438,7 @@ fn too_many_pings_end_the_connection() {
 }
 
 #[test]
-fn a_dead_client_is_found_by_ping() {
+fn keepalive_pings_detect_a_dead_client() {
     let brief = Duration::from_millis(100);
     let limits = Limits {
         ping_after_idle: brief,

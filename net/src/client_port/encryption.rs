@@ -119,7 +119,7 @@ impl TlsAcceptor {
             (Ok(settings), _) => settings,
             (Err(error), None) => return Err(error),
             (Err(error), Some(known)) => {
-                if let Some(repeated) = self.rejections.tell(error.clone()) {
+                if let Some(repeated) = self.rejections.should_log(error.clone()) {
                     crate::warn!(
                         "changed TLS files cannot be used; keeping the previous ones",
                         "error" => error,
@@ -145,7 +145,7 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    /// The connection is closed after `timeout`, or when the server stops.
+    /// Tracks a new handshake. The connection is closed after `timeout`, or when the server stops.
     pub(super) fn new(socket: &Rc<Socket>, timeout: Duration) -> Rc<Self> {
         let now = Instant::now();
         Rc::new(Handshake {
@@ -155,8 +155,8 @@ impl Handshake {
         })
     }
 
-    /// Restarts the timeout when the handshake begins to run, so that time spent in the queue does not count during a reconnect
-    /// storm. Returns false if it has already timed out, in which case signing would waste CPU time.
+    /// Restarts the timeout when the handshake starts running, so that time spent queued during a reconnect storm does not count.
+    /// Returns false if the handshake has already timed out, so that no CPU time is wasted on it.
     fn begin(&self) -> bool {
         let now = Instant::now();
         let is_open = now < self.deadline.get();

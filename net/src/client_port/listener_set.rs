@@ -6,7 +6,8 @@ use crate::transport::{Acceptor, Arrival, Placement, UrlListener};
 use std::rc::Rc;
 use std::sync::Mutex;
 
-/// The capacity of the queues of accepted connections: in total, and the minimum per reactor.
+/// The total capacity of the queues of accepted connections, which is divided among the reactors. Each reactor's queue holds at
+/// least [`MIN_ARRIVALS_PER_REACTOR`].
 const ARRIVALS: usize = 8192;
 const MIN_ARRIVALS_PER_REACTOR: usize = 512;
 

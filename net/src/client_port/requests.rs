@@ -35,11 +35,11 @@ impl Requests {
 
     /// The response of an operational endpoint; `None` if the request is not for one.
     async fn try_endpoints(&self, request: &Request) -> Option<Response> {
-        let asker = ClientInfo {
+        let client_info = ClientInfo {
             is_encrypted: self.is_encrypted,
             certificate_name: self.info.certificate_name.as_deref(),
         };
-        self.server.endpoints.answer(request, asker).await
+        self.server.endpoints.answer(request, client_info).await
     }
 }
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// New connections that are started per turn.
+/// The number of new connections that are started before the task may yield.
 const ARRIVALS_PER_TURN: usize = 64;
 
 /// The configuration of a [`Server`].

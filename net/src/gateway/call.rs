@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 /// Each gateway call has its own carrier, so a constant ID is enough.
-const ONLY: CallId = CallId::of_single_call();
+const CALL_ID: CallId = CallId::of_single_call();
 
 /// The most bytes of a message that are returned in one event.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -62,7 +62,7 @@ impl GatewayCall {
         });
         (
             Rc::clone(&call) as Rc<dyn Carrier>,
-            ONLY,
+            CALL_ID,
             ResponseReceiver(call),
         )
     }
@@ -119,7 +119,7 @@ impl ResponseReceiver {
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
         let event = match state.events.front_mut() {
-            // Split large pieces, because their JSON is held in memory in addition to them.
+            // Split large pieces, because a piece and its JSON form are in memory at the same time.
             Some(ResponseEvent::More(bytes)) if bytes.len() > PIECE_BYTES => {
                 Some(ResponseEvent::More(bytes.split_to(PIECE_BYTES)))
             }
@@ -131,16 +131,16 @@ impl ResponseReceiver {
         };
         state.unsent -= event.bytes();
         let unsent = state.unsent;
-        let enough = state
+        let unblocked = state
             .space_waker
             .take_if(|(threshold, _)| unsent < *threshold);
-        if let Some((_, waker)) = enough {
+        if let Some((_, waker)) = unblocked {
             waker.wake();
         }
         Poll::Ready(event)
     }
 
-    /// Takes the current message in one piece, if it is small, complete and the last one.
+    /// Takes the current message in one piece, provided that it is small, has arrived completely and is the call's last message.
     pub(super) fn take_last(&self, length: usize) -> Option<Bytes> {
         if length > WHOLE_BYTES {
             return None;
@@ -165,7 +165,7 @@ impl ResponseReceiver {
         let call: Weak<GatewayCall> = Rc::downgrade(&self.0);
         reactor::spawn(async move {
             let left = deadline.saturating_duration_since(Instant::now());
-            // A deadline that is decades away is effectively no deadline.
+            // Cap the sleep to avoid an overflow. A deadline that is decades away never expires in practice.
             reactor::sleep(left.min(Duration::from_secs(1 << 30))).await;
             if let Some(call) = call.upgrade() {
                 call.abort(Status::deadline_exceeded());
@@ -262,7 +262,7 @@ impl Carrier for GatewayCall {
     }
 
     fn poll_response_slot(&self, _: CallId, _: &mut Context<'_>) -> Poll<()> {
-        // No limit is needed: HTTP/1 has one response at a time, and HTTP/2 limits the number of such requests.
+        // No limit is needed: HTTP/1 has one response at a time, and the HTTP/2 server limits the number of open gateway requests.
         Poll::Ready(())
     }
 

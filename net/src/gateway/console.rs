@@ -57,7 +57,7 @@ impl Caller<'_> {
         let message = message.unwrap_or_default();
         if let Route::Rpc(method) = route {
             let responses = self.start(method.path, Requests::Known(Some(message)))?;
-            return Ok(response::single(responses, method.response).await);
+            return Ok(response::unary(responses, method.response).await);
         }
         let json = route.answer(self, message).await?;
         Ok(Response::new(200, "application/json", json))
@@ -75,7 +75,7 @@ impl Caller<'_> {
 
 impl Backend for Caller<'_> {
     async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
-        // A scan makes many calls, and each may complete without waiting.
+        // Yield here, because a keyspace scan makes many calls, and each may complete without waiting.
         yield_if_needed().await;
         let responses = self.start(method, Requests::Known(Some(request)))?;
         let mut message = BytesMut::new();

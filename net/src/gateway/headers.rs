@@ -5,7 +5,8 @@ use crate::http::Request;
 use crate::transport::RemoteAddress;
 use std::time::Duration;
 
-/// Headers that IANA lists as permanent. They are forwarded with a prefix, so that they cannot be mistaken for gRPC's own.
+/// The headers in IANA's permanent registry that grpc-gateway forwards. They get the prefix `grpcgateway-`, so that they cannot be
+/// mistaken for gRPC's own headers.
 const PERMANENT: [&str; 24] = [
     "accept",
     "accept-charset",

@@ -104,7 +104,7 @@ impl Gateway {
         Ok(if method.streams_responses {
             response::stream(receiver, method.response).await
         } else {
-            response::single(receiver, method.response).await
+            response::unary(receiver, method.response).await
         })
     }
 

@@ -48,7 +48,7 @@ pub(super) struct JsonRequests {
     text: BytesMut,
     /// Bytes of `text` that the scanner has seen.
     seen: usize,
-    /// The connection's total of buffered JSON, and this call's part of it.
+    /// The total bytes of JSON that the connection has buffered. `counted` is this call's part of the total.
     held: HeldText,
     counted: usize,
 }

@@ -16,7 +16,7 @@ const JSON: &str = "application/json";
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// The HTTP response for a unary method.
-pub(super) async fn single(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
+pub(super) async fn unary(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
     let length = match poll_fn(|cx| receiver.poll_next(cx)).await {
         ResponseEvent::Begin(length) => length,
         ResponseEvent::End(Err(status)) => return failure(&status),

@@ -73,8 +73,8 @@ pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> 
     }
 }
 
-/// The HTTP request that the messages are the body of. Browsers cannot set headers on a WebSocket, so the token arrives as a
-/// subprotocol name or in a cookie.
+/// Builds the HTTP request whose body is the WebSocket messages. Browsers cannot set headers on a WebSocket, so the auth token
+/// arrives as a subprotocol name or in a cookie.
 fn inner_request(request: &Request) -> Request {
     let protocol = request.header("sec-websocket-protocol").unwrap_or_default();
     let by_protocol = protocol.split_once("Bearer,").map(|(_, token)| token);

@@ -15,13 +15,15 @@ const STRICT_PIECE_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=64 * 1024
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) bytes: usize,
-    /// The budget is exhausted and `bytes` is what the client accepts right now. The rest of a larger value must be read again
-    /// later instead of being held. This way clients that read never wait for memory held by clients that do not.
+    /// Whether the memory budget is exhausted. `bytes` is then based on the client's flow-control window, and the rest of a larger
+    /// value must be read again later instead of being buffered. That way, a client that does not read cannot hold memory that
+    /// other clients need.
     pub(crate) is_strict: bool,
 }
 
 impl Allowance {
-    /// Waits until less than `threshold` bytes of the call are unsent and other requests have had their turn.
+    /// Waits until fewer than `threshold` bytes of the call are unsent, yields to other requests, and returns the size of the next
+    /// piece.
     pub(super) async fn wait(
         carrier: &dyn Carrier,
         call: CallId,
@@ -36,7 +38,7 @@ impl Allowance {
             });
         }
         poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
-        // Many calls may have been woken together, and the first ones use up the capacity.
+        // Many calls may have been woken together. Yield and check again, because the first ones may use up the capacity.
         yield_to_requests().await;
         let capacity = poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
         Ok(Allowance {

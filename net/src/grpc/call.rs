@@ -69,8 +69,8 @@ pub(crate) trait Carrier {
     fn poll_closed(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
     /// Whether nothing can be sent on this call any more.
     fn is_closed(&self, call: CallId) -> bool;
-    /// Acquires a slot for building a response. Ready when the client is reading its responses and not too many are in progress.
-    /// Also ready when the call has ended, so that the handler does not wait forever.
+    /// Acquires a response slot, which is the permission to build one response. Ready when the client is reading its responses and
+    /// the connection has a free slot. Also ready when the call has ended, so that the handler does not wait forever.
     fn poll_response_slot(&self, call: CallId, cx: &mut Context<'_>) -> Poll<()>;
     /// Releases a slot acquired by `poll_response_slot`.
     fn release_response_slot(&self);
@@ -83,7 +83,7 @@ pub(crate) trait Carrier {
         self.poll_unsent_below(call, 1, cx)
             .map_ok(|()| SINK_HIGH_WATER)
     }
-    /// The handler of a unary call no longer holds its request. This may be long after the client has reset the call.
+    /// Records that the handler of a unary call has released its request. This may happen long after the client has reset the call.
     fn release_request(&self, _bytes: usize) {}
 }
 
@@ -197,7 +197,7 @@ impl Responder {
     pub fn begin(mut self, length: u32) -> MessageWriter {
         self.stop_timer(CallOutcome::Pieces(length as usize));
         if let Some(carrier) = &self.carrier {
-            // The next write detects a disconnected client.
+            // The error is ignored, because the next write detects a disconnected client.
             let _ = carrier.send(self.call, Some(message_prefix(length)), Bytes::new());
             self.counts.end_with_message(length as usize);
         }
@@ -327,7 +327,7 @@ pub struct RequestStream {
     carrier: Rc<dyn Carrier>,
     call: CallId,
     counts: MethodCounts,
-    /// The cost of the messages taken since the handler last offered to yield.
+    /// The cost, in bytes, of the messages received since the last yield point.
     taken: usize,
 }
 
@@ -361,7 +361,7 @@ impl RequestStream {
         message
     }
 
-    /// The one message of a call whose request is not a stream.
+    /// Reads the only request message of a call that is not client-streaming.
     pub async fn single(mut self) -> Result<Bytes, Status> {
         let Some(message) = self.next().await? else {
             return Err(Status::internal(
@@ -398,8 +398,8 @@ impl ResponseSink {
         self.push(message)
     }
 
-    /// Queues `message` immediately, regardless of how much is unsent. A message too long for the length prefix fails like a broken
-    /// connection.
+    /// Queues `message` immediately, regardless of how much is unsent. Returns [`Disconnected`] if the message is too long for the
+    /// length prefix.
     pub fn push(&self, message: Bytes) -> Result<(), Disconnected> {
         let length = u32::try_from(message.len()).map_err(|_| Disconnected)?;
         self.counts.sent(message.len());
@@ -416,7 +416,7 @@ impl ResponseSink {
         Ok(self.carrier.send(self.call, Some(prefix), first)?)
     }
 
-    /// Queues a part of the announced message without copying it.
+    /// Queues a further piece of the message that [`begin`](Self::begin) started, without copying it.
     pub(crate) fn push_piece(&self, piece: Bytes) -> Result<(), Disconnected> {
         self.carrier.send(self.call, None, piece)
     }

@@ -72,9 +72,9 @@ mod tests {
         let message = b"some words, and again ".repeat(100);
         let compressed = compress(&message).unwrap();
         assert!(compressed.len() < 200);
-        let back = |limit| decompress(&compressed, Some(GZIP), limit);
-        assert_eq!(back(message.len()).unwrap(), message);
-        let refused = back(message.len() - 1).unwrap_err();
+        let decompress_with_limit = |limit| decompress(&compressed, Some(GZIP), limit);
+        assert_eq!(decompress_with_limit(message.len()).unwrap(), message);
+        let refused = decompress_with_limit(message.len() - 1).unwrap_err();
         assert_eq!(refused.code, Code::ResourceExhausted);
         assert!(compress(b"short").is_none());
     }

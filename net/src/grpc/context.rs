@@ -24,7 +24,7 @@ pub struct RequestContext {
     pub(crate) metadata: Metadata,
     pub(crate) deadline: Option<Instant>,
     pub(crate) connection: Rc<ConnectionInfo>,
-    /// Counts the messages and the outcome.
+    /// The method's metrics, which count messages and status codes.
     pub(crate) counts: MethodCounts,
 }
 

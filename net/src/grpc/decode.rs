@@ -1,4 +1,5 @@
-//! Decoding requests as Go does: a field with a known number but the wrong wire type counts as unknown and is skipped.
+//! Decodes requests as Go's protobuf library does: a field with a known number but the wrong wire type is treated as unknown and
+//! skipped.
 
 use super::Status;
 use crate::metrics::count_failed_stream;
@@ -7,7 +8,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use prost::{DecodeError, Message};
 use reeve_api::schema::{self, Field, Kind};
 
-/// The nesting depth up to which such fields are dropped. It equals prost's recursion limit.
+/// The nesting depth up to which fields with the wrong wire type are dropped. It equals prost's recursion limit.
 const DEPTH: u32 = 100;
 
 /// Decodes a request.
@@ -38,7 +39,8 @@ fn is_wrong_wire_type(error: &DecodeError) -> bool {
     error.to_string().contains("invalid wire type: ")
 }
 
-/// The schema of a request, or of a message directly within one. Generated types are named like their messages.
+/// The schema of `M`, which is a request or the type of one of a request's fields. It is found by name, because generated types are
+/// named like their messages.
 fn schema_of<M>() -> Option<&'static schema::Message> {
     let name = std::any::type_name::<M>().rsplit("::").next()?;
     let requests = schema::METHODS.iter().map(|method| method.request);
@@ -99,7 +101,7 @@ fn copy_valid_fields(
     Ok(())
 }
 
-/// Replaces a varint by a smaller or equal one, padded to the same width.
+/// Overwrites a varint with a value that is not larger, padded to the same width.
 fn overwrite_varint(mut value: usize, varint: &mut [u8]) {
     for byte in varint {
         *byte = *byte & 0x80 | (value & 0x7f) as u8;
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nested_message_may_shrink_to_a_shorter_length() {
+    fn skipping_fields_updates_the_length_of_a_nested_message() {
         let inner = [[0x10, 7].repeat(20_000), put(b"kept").encode_to_vec()].concat();
         let decoded: RequestOp = decode(wrap(&[0x12], &inner).into()).unwrap();
         assert_eq!(decoded.request, Some(Request::RequestPut(put(b"kept"))));

@@ -1,4 +1,4 @@
-//! Arbitrary bytes as the DATA of a call, and as its timeout.
+//! Fuzzes gRPC message framing and the `grpc-timeout` parser with arbitrary bytes.
 
 use super::parse_timeout;
 use crate::fuzz;
@@ -7,12 +7,12 @@ use reeve_http2::grpc::Messages;
 const LIMIT: usize = 1 << 16;
 
 /// Splits `bytes` into messages, feeding `piece` bytes at a time. Returns the messages and whether an error occurred.
-fn cut(bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
-    let mut cutter = Messages::default();
+fn split_messages(bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
+    let mut splitter = Messages::default();
     let mut messages = Vec::new();
     for mut input in bytes.chunks(piece) {
         loop {
-            match cutter.next(&mut input, LIMIT) {
+            match splitter.next(&mut input, LIMIT) {
                 Ok(Some(message)) => messages.push(message.as_slice().to_vec()),
                 Ok(None) => break,
                 Err(_) => return (messages, true),
@@ -20,8 +20,8 @@ fn cut(bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, bool) {
         }
         assert!(input.is_empty(), "all input must be consumed");
         assert!(
-            cutter.held_bytes() <= 2 * LIMIT,
-            "a message beyond the limit is held"
+            splitter.held_bytes() <= 2 * LIMIT,
+            "more bytes are buffered than the message size limit allows"
         );
     }
     (messages, false)
@@ -35,9 +35,13 @@ fn fuzz_framing() {
         vec![0, 0xff, 0xff, 0xff, 0xff],
     ];
     fuzz::run("grpc framing", &seeds, |bytes| {
-        let whole = cut(bytes, bytes.len().max(1));
+        let whole = split_messages(bytes, bytes.len().max(1));
         for piece in [1, 4, 7] {
-            assert_eq!(cut(bytes, piece), whole, "in pieces of {piece} bytes");
+            assert_eq!(
+                split_messages(bytes, piece),
+                whole,
+                "in pieces of {piece} bytes"
+            );
         }
         whole.0.len() as u64 * 2 + u64::from(whole.1)
     });

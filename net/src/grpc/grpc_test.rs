@@ -38,7 +38,7 @@ fn framing_errors_match_grpc_go() {
 }
 
 #[test]
-fn unknown_methods_are_named() {
+fn errors_name_the_unknown_method_or_service() {
     let mut router = Router::new();
     router.unary(
         "/etcdserverpb.KV/Put",

@@ -13,20 +13,20 @@ pub struct Metadata {
 
 #[derive(Clone, Debug)]
 enum Source {
-    /// The head of an HTTP/2 request.
+    /// The headers of an HTTP/2 request.
     Head(Rc<RequestHead>),
     /// The names and values of a request from another transport, such as the JSON gateway.
     Fields(Rc<[(String, Vec<u8>)]>),
 }
 
 impl Metadata {
-    /// The metadata in the head of a request.
+    /// The metadata in the headers of an HTTP/2 request.
     pub(crate) fn of(head: Rc<RequestHead>) -> Self {
         let source = Source::Head(head);
         Metadata { source }
     }
 
-    /// Metadata with these names, which must be in lower case, and values.
+    /// Creates metadata from pairs of name and value. Names must be in lower case.
     pub(crate) fn of_fields(fields: Vec<(String, Vec<u8>)>) -> Self {
         let source = Source::Fields(fields.into());
         Metadata { source }

@@ -26,7 +26,7 @@ type StreamingHandler = Box<dyn Fn(RequestContext, RequestStream, ResponseSink) 
 pub(crate) enum Method {
     /// One request, one response.
     Unary(UnaryHandler),
-    /// Either side may be a stream.
+    /// The request, the response or both are streams.
     Streaming(StreamingHandler),
 }
 
@@ -94,8 +94,8 @@ impl Router {
             let handler = Rc::clone(&handler);
             async move {
                 let request: Q = decode(message)?;
-                let answer = handler(context, request).await?;
-                Ok(Bytes::from(answer.encode_to_vec()))
+                let response = handler(context, request).await?;
+                Ok(Bytes::from(response.encode_to_vec()))
             }
         });
     }

@@ -16,7 +16,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Creates a connection that its supervisor closes after `timeout`, unless the deadline is extended.
+    /// Creates a connection that the reactor's timer task closes after `timeout`, unless the deadline is extended.
     pub(crate) fn new(stream: &Rc<TransportStream>, timeout: Duration) -> Rc<Self> {
         let connection = Connection {
             stream: Rc::clone(stream),

@@ -15,7 +15,7 @@ fn fuzz_request() {
     fuzz::run("http request", &seeds, |bytes| {
         match Request::parse(bytes) {
             Ok((request, length)) => {
-                assert!(length <= bytes.len(), "more was parsed than is there");
+                assert!(length <= bytes.len(), "the parsed length exceeds the input");
                 1 + request.query.len() as u64
             }
             Err(error) => 1000 + error as u64,

@@ -13,10 +13,11 @@ pub(crate) trait Handler {
         false
     }
 
-    /// The response, if it is quick and does not need the request body. It is sent even if the client has closed its write side.
+    /// Responds immediately if the request can be served quickly and without its body; otherwise returns `None`. This response is
+    /// sent even if the client has closed its write side.
     fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>>;
 
-    /// The response to any other request.
+    /// Responds to a request for which [`respond_to_head`](Self::respond_to_head) returned `None`.
     fn respond<'a>(&'a self, request: &'a Request, body: BodyStream)
     -> HandlerFuture<'a, Response>;
 

@@ -1,4 +1,4 @@
-//! Tests of parsing and writing without a socket.
+//! Tests of HTTP/1 request parsing and response encoding, without a socket.
 
 use super::request::{Body, ParseError, Request};
 use super::response::Response;
@@ -42,11 +42,17 @@ fn an_absolute_url_is_accepted_as_the_target() {
         let host = request.header("host").map(str::to_owned);
         (request.path, host.unwrap(), request.query.len())
     };
-    let whole = |path: &str, host: &str, pairs| (path.to_owned(), host.to_owned(), pairs);
-    assert_eq!(parsed("/health?a=b"), whole("/health", "proxy", 1));
-    assert_eq!(parsed("http://a:1/health?a=b"), whole("/health", "a:1", 1));
-    assert_eq!(parsed("https://a"), whole("", "a", 0));
-    assert_eq!(parsed("/http://a/b"), whole("/http://a/b", "proxy", 0));
+    let expected_parts = |path: &str, host: &str, pairs| (path.to_owned(), host.to_owned(), pairs);
+    assert_eq!(parsed("/health?a=b"), expected_parts("/health", "proxy", 1));
+    assert_eq!(
+        parsed("http://a:1/health?a=b"),
+        expected_parts("/health", "a:1", 1)
+    );
+    assert_eq!(parsed("https://a"), expected_parts("", "a", 0));
+    assert_eq!(
+        parsed("/http://a/b"),
+        expected_parts("/http://a/b", "proxy", 0)
+    );
 }
 
 #[test]

@@ -47,7 +47,8 @@ pub(super) struct Inbox {
 struct State {
     bytes: BytesMut,
     body_state: BodyState,
-    /// The number of the current request, which keeps the body reader of an earlier request from reading a later one.
+    /// The sequence number of the current request. It keeps the body reader of an earlier request from reading a later request's
+    /// body.
     request: u64,
     /// The client has closed its side of the connection.
     has_ended: bool,
@@ -204,7 +205,7 @@ impl State {
 
     fn wake_filler(&mut self) {
         if self.bytes.is_empty() {
-            // An idle connection holds no memory.
+            // Free the buffer, so that an idle connection holds no memory.
             self.bytes = BytesMut::new();
         }
         if self.bytes.len() < BUFFER_LIMIT

@@ -6,7 +6,7 @@ use reeve_http2::RequestHead;
 use std::io;
 use std::pin::Pin;
 
-/// The size limit of a request head.
+/// The size limit of a request head (the request line and the headers).
 pub(super) const MAX_HEADER_BYTES: usize = 64 * 1024;
 
 /// The maximum number of headers in a request.
@@ -33,7 +33,7 @@ pub(super) enum Body {
     Rest,
 }
 
-/// The head of a request.
+/// The head of a request: its method, target and headers.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) method: String,
@@ -136,20 +136,21 @@ impl Request {
     pub(crate) fn of_head(head: &RequestHead, timeout: Option<&[u8]>) -> Request {
         let text = |bytes| String::from_utf8_lossy(bytes);
         let mut request = Request::for_target(&text(head.method_name()), &text(head.path()));
-        // These fields are stored separately from the head's metadata.
-        let apart = [
+        // `RequestHead` stores these headers separately from the other metadata.
+        let separate = [
             ("host", head.authority()),
             ("content-type", head.content_type()),
             ("grpc-timeout", timeout),
         ];
-        let apart = apart.into_iter();
-        let apart = apart.filter_map(|(name, value)| Some((name.to_owned(), value?.to_vec())));
+        let separate = separate.into_iter();
+        let separate =
+            separate.filter_map(|(name, value)| Some((name.to_owned(), value?.to_vec())));
         let others = head
             .metadata()
             .iter()
             .filter(|field| field.name() != b"host");
         let others = others.map(|field| (text(field.name()).into_owned(), field.value().to_vec()));
-        request.headers = apart.chain(others).collect();
+        request.headers = separate.chain(others).collect();
         request.rewrite_legacy_path();
         request
     }

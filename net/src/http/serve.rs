@@ -14,7 +14,7 @@ use std::net::Shutdown;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-/// A client must read this many bytes of a response within each timeout period.
+/// A client is disconnected unless it reads this many bytes of a response within each timeout period.
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// After responding to a request whose body was not fully read, the server discards input for up to this long and up to this many
@@ -93,8 +93,8 @@ impl Session<'_> {
         if response.pieces.is_none() && !request.expects_continue {
             self.finish_body(&request).await;
         }
-        let may_follow = request.keep_alive && self.inbox.is_at_boundary();
-        self.send(&request, response, may_follow).await
+        let is_reusable = request.keep_alive && self.inbox.is_at_boundary();
+        self.send(&request, response, is_reusable).await
     }
 
     /// Reads the next request head; `None` at the end of the connection.
@@ -178,9 +178,9 @@ impl Session<'_> {
         &self,
         request: &Request,
         mut response: Response,
-        may_follow: bool,
+        is_reusable: bool,
     ) -> io::Result<bool> {
-        let keep = may_follow && !self.connection.is_draining.get();
+        let keep = is_reusable && !self.connection.is_draining.get();
         let (head, now) = (request.method == "HEAD", SystemTime::now());
         // Without this header, an HTTP/1.0 client waits for the connection to close.
         if keep && !request.accepts_chunked && response.pieces.is_none() {
@@ -199,7 +199,7 @@ impl Session<'_> {
         let close = !keep && response.status != 101;
         self.write(&response.encode_head(framing, close, now))
             .await?;
-        // An endless stream must not delay shutdown.
+        // Mark an endless response as idle, so that shutdown closes its connection immediately.
         self.connection.is_idle.set(is_endless);
         if is_endless && self.connection.is_draining.get() {
             return Ok(false);

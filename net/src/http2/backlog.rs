@@ -10,10 +10,11 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Decoding a request of this size may take milliseconds.
+/// Requests of this size or larger are never started inline, because decoding them may take milliseconds.
 const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
-/// Calls from one read are started inline for this long. The clock is read once per [`CALLS_PER_CHECK`] calls.
+/// The calls of one socket read are started inline for up to this long, and the rest are queued. The clock is read once per
+/// [`CALLS_PER_CHECK`] calls.
 const DIRECT_TIME: Duration = Duration::from_millis(1);
 const CALLS_PER_CHECK: usize = 8;
 
@@ -23,7 +24,7 @@ const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The waiting calls of one connection.
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Calls that need no further memory. They overtake the others.
+    /// Calls that need no further memory. They may start before earlier calls that are still waiting for memory.
     runnable: RefCell<VecDeque<Ready>>,
     awaiting_memory: RefCell<VecDeque<Ready>>,
     has_task: Cell<bool>,
@@ -47,7 +48,7 @@ impl Connection {
             } else {
                 &backlog.runnable
             };
-            // Checked for each call: one read may bring a thousand, and each may have a large response.
+            // Check this for each call: one read may contain a thousand calls, and each may have a large response.
             let must_wait = is_late
                 || bytes >= LARGE_REQUEST_BYTES
                 || !queue.borrow().is_empty()
@@ -113,7 +114,8 @@ impl Connection {
             }
             _ => false,
         };
-        // Calls that wait for memory go first. That memory is limited, so they cannot starve the runnable calls.
+        // Calls that were waiting for memory go first. They cannot starve the runnable calls, because the memory budget limits how
+        // many can start.
         if may_start {
             return awaiting.pop_front();
         }

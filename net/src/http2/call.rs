@@ -13,7 +13,7 @@ use std::{collections::VecDeque, rc::Rc, task::Waker, time::Instant};
 pub(super) enum Purpose {
     /// The first message starts the unary handler.
     Unary(MethodIndex, RequestContext),
-    /// The unary handler has its message. Further messages are dropped, as in grpc-go.
+    /// The unary handler has received its message. Further messages are dropped, as in grpc-go.
     Served,
     /// The handler takes the messages one by one.
     Streaming,
@@ -46,11 +46,12 @@ pub(super) struct Incoming {
     waiting: VecDeque<(Bytes, bool)>,
     /// The memory used by `waiting`.
     pub(super) waiting_bytes: usize,
-    /// The memory of incomplete and queued messages that is included in the connection's total.
+    /// The bytes of this call's incomplete and queued messages that are currently counted in the connection's total.
     pub(super) held: usize,
-    /// Bytes reserved for the incomplete message, which may then arrive in spite of throttling.
+    /// The memory reserved for the incomplete message. With a reservation, the message can arrive even while the connection is
+    /// throttled.
     pub(super) reserved: usize,
-    /// Sweeps, about a second apart, since that reservation.
+    /// The number of timeout checks, which run about once a second, since the reservation was made.
     pub(super) reserved_sweeps: u32,
     /// The call is in the queue for a reservation.
     pub(super) awaits_reservation: bool,
@@ -76,7 +77,7 @@ impl Incoming {
 /// The sending side of a call.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
-    /// The response headers are sent.
+    /// The response headers have been sent.
     pub(super) begun: bool,
     /// Responses are compressed because the client compresses its requests. The response headers announce this.
     pub(super) compresses: bool,
@@ -84,13 +85,13 @@ pub(super) struct Outgoing {
     pub(super) queue: VecDeque<Bytes>,
     /// Bytes in `queue`.
     pub(super) unsent: usize,
-    /// For each announced message, the bytes that are not sent yet, with its prefix.
+    /// For each message whose length prefix has been queued, the number of bytes not sent yet, including the prefix.
     messages: VecDeque<usize>,
     /// The first of those messages is partly sent.
     is_mid_message: bool,
     /// The bytes of the last message that the handler has not supplied yet.
     pub(super) missing: usize,
-    /// This call's part of the connection's totals.
+    /// The amount that this call currently contributes to the connection's total of unsent data.
     pub(super) counted: Unsent,
     /// The call is waiting for a `WindowOpened` event.
     pub(super) is_queued: bool,
@@ -101,9 +102,9 @@ pub(super) struct Outgoing {
 /// The amount of data in send queues.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unsent {
-    /// Bytes, except those of streaming calls: their handlers pace themselves.
+    /// The number of bytes. Streaming calls are excluded, because their handlers limit their own queues.
     pub(super) bytes: usize,
-    /// Pieces, including those of streaming calls.
+    /// The number of queued buffers, including those of streaming calls.
     pub(super) pieces: usize,
 }
 
@@ -148,7 +149,7 @@ impl Outgoing {
     /// Drops all messages that have not started to be sent.
     pub(super) fn drop_unstarted(&mut self) {
         let rest = self.rest_of_message();
-        // A piece never spans two messages.
+        // Dropping whole buffers is exact, because a buffer never spans two messages.
         while self.unsent > rest
             && let Some(piece) = self.queue.pop_back()
         {

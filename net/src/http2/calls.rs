@@ -2,7 +2,8 @@
 //!
 //! [`reeve_http2::Connection`] handles frames, windows and limits. This module turns its streams into gRPC calls with messages,
 //! deadlines and waiting handlers. [`receive`](Calls::receive) processes one socket read and reports the calls that are ready to
-//! run. Responses accumulate in [`output`](Calls::output), which the driver writes to the socket once per turn.
+//! run. Responses accumulate in [`output`](Calls::output), which the driver (`serve`) writes to the socket once per iteration of
+//! the event loop.
 
 use super::call::{Call, CallTable, Purpose, Unsent};
 use super::debug_log;
@@ -53,7 +54,7 @@ pub(super) enum Ready {
 pub(super) struct Received {
     pub(super) message: Bytes,
     pub(super) is_compressed: bool,
-    /// Bytes that were reserved for serving it while it arrived, if any.
+    /// The memory that was reserved for this request while it was arriving, or 0.
     pub(super) reserved: usize,
 }
 
@@ -88,7 +89,7 @@ pub(super) struct Calls {
     /// The zero point of the times that are passed to `connection`.
     origin: Instant,
     pub(super) table: CallTable,
-    /// A reusable event buffer, empty between turns.
+    /// A reusable buffer for the events of `connection`. It is empty between uses.
     events: Vec<Event>,
     /// Accounts for the memory of requests.
     pub(super) inflow: Inflow,
@@ -149,12 +150,12 @@ impl Calls {
         self.connection.wants_input()
     }
 
-    /// Bytes of unary responses that wait for the client.
+    /// The bytes of unary responses that are queued and not yet sent.
     pub(super) fn unsent(&self) -> usize {
         self.unsent.bytes
     }
 
-    /// Whether the client leaves so many responses unread that its calls have to wait.
+    /// Whether the client has so many unread responses that its further calls must wait.
     pub(super) fn is_congested(&self) -> bool {
         self.unsent() >= UNSENT_LOW_WATER
             && (self.unsent() >= UNSENT_HIGH_WATER || self.budget.responses.is_exhausted())
@@ -186,35 +187,35 @@ impl Calls {
             events.clear();
             self.drop_calls();
         }
-        let mut turn = ReadContext {
+        let mut read_context = ReadContext {
             input,
             router,
             now,
             ready,
         };
         for event in events.drain(..) {
-            self.handle(event, &mut turn);
+            self.handle(event, &mut read_context);
         }
         self.events = events;
         self.regulate();
         self.resume();
     }
 
-    fn handle(&mut self, event: Event, turn: &mut ReadContext<'_>) {
+    fn handle(&mut self, event: Event, read_context: &mut ReadContext<'_>) {
         match event {
             Event::Request {
                 stream,
                 head,
                 timeout,
                 end_stream,
-            } => self.request(stream, head, timeout.as_deref(), end_stream, turn),
+            } => self.request(stream, head, timeout.as_deref(), end_stream, read_context),
             Event::Data {
                 stream,
                 piece,
                 end_stream,
             } => {
-                let body = turn.input.get(piece.range()).unwrap_or_default();
-                self.take_body(stream, body, end_stream, turn.ready);
+                let body = read_context.input.get(piece.range()).unwrap_or_default();
+                self.take_body(stream, body, end_stream, read_context.ready);
             }
             Event::Reset { stream, .. } => self.remove(stream),
             Event::WindowOpened { stream } => self.continue_sending(stream),
@@ -245,14 +246,14 @@ impl Calls {
         head: Rc<RequestHead>,
         timeout: Option<&Field>,
         complete: bool,
-        turn: &mut ReadContext<'_>,
+        read_context: &mut ReadContext<'_>,
     ) {
         debug_log::log_request(&head);
         if self.is_plain(&head) {
-            return self.start_plain(id, head, timeout, complete, turn.ready);
+            return self.start_plain(id, head, timeout, complete, read_context.ready);
         }
-        match admit(&head, timeout, turn.router) {
-            Ok(admitted) => self.start(id, head, admitted, complete, turn),
+        match admit(&head, timeout, read_context.router) {
+            Ok(admitted) => self.start(id, head, admitted, complete, read_context),
             Err(Refusal::Status(http, status)) => self.refuse(id, http, &status),
             Err(Refusal::Text(http, text)) => {
                 self.refuse_with_text(id, head, (http, text), complete);
@@ -283,20 +284,20 @@ impl Calls {
         head: Rc<RequestHead>,
         admitted: Admitted,
         complete: bool,
-        turn: &mut ReadContext<'_>,
+        read_context: &mut ReadContext<'_>,
     ) {
         let index = admitted.method;
         let deadline = admitted
             .timeout
-            .and_then(|timeout| turn.now.checked_add(timeout));
+            .and_then(|timeout| read_context.now.checked_add(timeout));
         self.note_deadline(deadline);
-        let (path, method) = turn.router.method(index);
+        let (path, method) = read_context.router.method(index);
         let context = RequestContext {
             path,
             metadata: Metadata::of(Rc::clone(&head)),
             deadline,
             connection: Rc::clone(&self.info),
-            counts: turn.router.counts(index),
+            counts: read_context.router.counts(index),
         };
         let streaming = matches!(method, Method::Streaming(_));
         let mut call = Call::new(id, head, Purpose::Streaming);
@@ -315,7 +316,7 @@ impl Calls {
         if self.draining.is_some() {
             return self.abort(id, server_stopped());
         }
-        turn.ready.push(Ready::Streaming {
+        read_context.ready.push(Ready::Streaming {
             call: id,
             method: index,
             context,
@@ -331,12 +332,12 @@ impl Calls {
         let limit = self.limits.max_message_bytes;
         let failure = split_messages(call, body, limit, &mut self.inflow, ready);
         self.inflow.recount(&mut call.incoming);
-        let cut = complete && !call.incoming.messages.at_boundary();
+        let is_truncated = complete && !call.incoming.messages.at_boundary();
         let empty = complete && matches!(call.purpose, Purpose::Unary(..));
         if complete {
             call.wake_message();
         }
-        let failure = failure.or_else(|| match (cut, empty) {
+        let failure = failure.or_else(|| match (is_truncated, empty) {
             (true, _) => Some(Status::internal("unexpected EOF")),
             (_, true) => Some(Status::internal("the request has no message")),
             _ => None,
@@ -350,8 +351,8 @@ impl Calls {
         }
     }
 
-    /// Decompresses a request message. This is put off until its handler is about to run, so that no waiting request is held at
-    /// its decompressed size.
+    /// Decompresses a request message. This happens only just before the handler runs, so that waiting requests stay compressed in
+    /// memory.
     pub(super) fn decompress(&mut self, id: CallId, message: &[u8]) -> Result<Bytes, Status> {
         let call = self.table.get(id).ok_or_else(Status::canceled)?;
         let message = decompress(message, call.encoding(), self.limits.max_message_bytes);
@@ -459,8 +460,8 @@ impl Calls {
     /// timeouts.
     pub(super) fn tick(&mut self, now: Instant, sweep: bool) {
         self.expire(now);
-        if let Some(asked) = self.draining
-            && now.saturating_duration_since(asked) >= DRAIN_TIMEOUT
+        if let Some(drain_started) = self.draining
+            && now.saturating_duration_since(drain_started) >= DRAIN_TIMEOUT
         {
             self.connection.finish_shutdown();
         }

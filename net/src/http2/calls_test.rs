@@ -58,16 +58,16 @@ fn compressed_requests_get_compressed_responses() {
     assert_eq!(host.fields(&frames[0]), headers);
     assert_eq!(body(&frames, 1), framed);
     assert_eq!(host.fields(frames.last().unwrap()), ["grpc-status: 0"]);
-    // The same applies to a stream, but a small message is not compressed.
+    // Responses on a stream are compressed too, except for small messages.
     host.headers(3, STREAMING, &[GRPC, ("grpc-encoding", "gzip")], 0);
     host.frame(DATA, 0, 3, &framed);
     let Some(Ready::Streaming { call, .. }) = host.ready.pop() else {
         panic!("a streaming call is ready")
     };
     assert!(host.poll_message(call) == Poll::Ready(Ok(Some(text.clone().into()))));
-    for answer in [Bytes::from(text), Bytes::from("short")] {
-        let before = Some(prefix(answer.len() as u32));
-        host.calls.send(call, before, answer).unwrap();
+    for response in [Bytes::from(text), Bytes::from("short")] {
+        let before = Some(prefix(response.len() as u32));
+        host.calls.send(call, before, response).unwrap();
     }
     let frames = host.written();
     assert_eq!(host.fields(&frames[0]), headers);
@@ -122,7 +122,7 @@ fn invalid_calls_get_the_errors_of_grpc_go() {
         &[GRPC],
         &[":status: 200", grpc, "grpc-status: 13", failure],
     );
-    // GET.
+    // A gRPC request with the method GET.
     let block = header_block(UNARY, &[GRPC]);
     let block = [&[0x82], &block[1..]].concat();
     host.frame(HEADERS, END_HEADERS | END_STREAM, stream, &block);
@@ -148,7 +148,7 @@ fn a_request_that_is_not_grpc_is_answered_when_it_is_complete() {
 
 #[test]
 fn rapid_reset_starts_no_handler_and_is_cut_off() {
-    // CVE-2023-44487.
+    // The HTTP/2 Rapid Reset attack, CVE-2023-44487.
     let mut host = Host::new();
     let mut rounds = 0;
     while !host.calls.is_over() {
@@ -171,11 +171,11 @@ fn rapid_reset_starts_no_handler_and_is_cut_off() {
 fn responses_wait_for_their_stream_window() {
     // CVE-2019-9517 and 9511: the client opens no window.
     let mut host = Host::with_window(0);
-    let answer = vec![7; 100_000];
+    let response = vec![7; 100_000];
     let calls: Vec<_> = (0..50).map(|call| host.call(2 * call + 1, UNARY)).collect();
     for call in calls {
         host.calls
-            .finish(call, Ok(Some(Bytes::from(answer.clone()))));
+            .finish(call, Ok(Some(Bytes::from(response.clone()))));
     }
     assert_eq!(host.calls.unsent(), 50 * 100_005);
     assert!(body(&host.written(), 1).is_empty());
@@ -187,7 +187,7 @@ fn responses_wait_for_their_stream_window() {
     host.frame(WINDOW_UPDATE, 0, 1, &1_000_000_u32.to_be_bytes());
     let frames = host.written();
     got.extend(body(&frames, 1));
-    assert_eq!(got, message(&answer));
+    assert_eq!(got, message(&response));
     assert_eq!(frames.last().unwrap().flags & END_STREAM, END_STREAM);
     assert_eq!(host.calls.unsent(), 49 * 100_005);
     // A reset discards the unsent data.
@@ -199,12 +199,12 @@ fn responses_wait_for_their_stream_window() {
 fn a_response_sent_in_pieces_arrives_complete() {
     let mut host = Host::with_window(1 << 20);
     let call = host.call(1, UNARY);
-    let answer: Vec<u8> = (0..300_000_u32).map(|byte| byte as u8).collect();
+    let response: Vec<u8> = (0..300_000_u32).map(|byte| byte as u8).collect();
     let begun = host
         .calls
-        .send(call, Some(prefix(answer.len() as u32)), Bytes::new());
+        .send(call, Some(prefix(response.len() as u32)), Bytes::new());
     begun.unwrap();
-    for piece in answer.chunks(70_001) {
+    for piece in response.chunks(70_001) {
         host.calls
             .send(call, None, Bytes::copy_from_slice(piece))
             .unwrap();
@@ -212,7 +212,7 @@ fn a_response_sent_in_pieces_arrives_complete() {
     assert!(host.calls.is_open(call));
     host.calls.finish(call, Ok(None));
     let frames = host.written();
-    assert_eq!(body(&frames, 1), message(&answer));
+    assert_eq!(body(&frames, 1), message(&response));
     assert_eq!(host.fields(frames.last().unwrap()), ["grpc-status: 0"]);
     assert!(host.calls.send(call, None, Bytes::new()).is_err());
 }
@@ -350,7 +350,7 @@ fn shutdown_serves_started_unary_calls_and_ends_streams() {
     );
     assert_eq!(host.fields(&frames[2])[2], "grpc-status: 14");
     assert!(!host.calls.is_open(streaming));
-    // Of the calls started before the client saw the GOAWAY, a unary one is served and a streaming one is not.
+    // Calls that start before the client has acknowledged the GOAWAY: a unary call is served, and a streaming call is aborted.
     let late = host.call(5, UNARY);
     host.headers(7, STREAMING, &[GRPC], 0);
     assert!(host.ready.is_empty());

@@ -1,5 +1,5 @@
-//! Logs request headers to stderr if `GODEBUG=http2debug=2` is set, as etcd does. This shows which authority proxies and resolvers
-//! send.
+//! Logs request headers to stderr if `GODEBUG=http2debug=2` is set, as etcd does. This shows the `:authority` that proxies and
+//! client resolvers send.
 
 use reeve_http2::RequestHead;
 use std::io::Write as _;

@@ -79,7 +79,7 @@ fn act(host: &mut Host, call: CallId, random: &mut Random) {
     }
 }
 
-/// Returns the number of calls.
+/// Runs one connection with random frames and handler actions. Returns the number of calls that were started.
 fn run_random_frames(seed: u64) -> usize {
     let mut random = Random(seed | 1);
     let window = random.below(200_000) as u32;
@@ -134,6 +134,6 @@ fn fuzz_calls() {
     println!("{runs} runs from REEVE_FUZZ_SEED={first}, {served} calls");
     assert!(
         served > 2 * runs,
-        "the frames lead to few calls: {served} in {runs} runs"
+        "the random frames started too few calls: {served} in {runs} runs"
     );
 }

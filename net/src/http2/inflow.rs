@@ -2,9 +2,10 @@
 //!
 //! Withholding the connection window is not enough. The client decides which streams use that window, and gRPC clients send one
 //! frame of each stream in turn, so memory would fill with thousands of incomplete messages of which none can finish. Instead, a
-//! connection that holds too much is *throttled*: SETTINGS reduce all stream windows to 1 KiB, which is enough for small requests
+//! connection that buffers too much is *throttled*: SETTINGS reduce all stream windows to 1 KiB, which is enough for small requests
 //! and for the length prefix of large ones. Large messages then get a window for their remaining bytes, in order of arrival, as
-//! soon as memory for serving them can be reserved. Freeing reserved memory never depends on further input on other streams.
+//! soon as memory for serving them can be reserved. This cannot deadlock, because a message with a reservation can complete without
+//! input on any other stream.
 
 use super::call::{Incoming, Purpose};
 use super::calls::{Calls, Received};
@@ -17,28 +18,30 @@ use std::collections::VecDeque;
 /// The stream window of a throttled connection. Requests of up to this size never wait for memory.
 pub(super) const THROTTLED_WINDOW: usize = 1024;
 
-/// The streaming and HTTP calls of a throttled connection share this many bytes of window, up to [`LIGHT_BYTES`] each.
+/// The total window, in bytes, that the streaming and HTTP calls of a throttled connection share. Each call gets at most
+/// [`LIGHT_BYTES`].
 const STREAMING_WINDOWS: usize = 1024 * 1024;
 
-/// A connection that holds less than this is not slowed down because of other connections.
+/// A connection that uses less memory than this is *light*: it is not slowed down because of the memory that other connections use.
 const LIGHT_BYTES: usize = 32 * 1024;
 
-/// With this many bytes of complete requests waiting and the pool exhausted, the connection window is withheld as well.
+/// If the memory pool for buffered requests is exhausted and this many bytes of complete requests are waiting, the connection
+/// window is withheld as well.
 const HOLD_BYTES: usize = 256 * 1024;
 
-/// While other clients wait for memory, a message must arrive within this many sweeps (seconds) of its reservation.
+/// While memory is short, a message must arrive within this many timeout checks (one per second) after its memory was reserved.
 const RESERVATION_SWEEPS: u32 = 10;
 
 /// The memory of one connection's requests, in bytes.
 #[derive(Debug)]
 pub(super) struct Inflow {
-    /// Incomplete messages, and those that wait for a streaming handler.
+    /// Incomplete messages, and complete messages that a streaming handler has not taken yet.
     held: usize,
-    /// Complete unary requests without a reservation that have not been started.
+    /// Complete unary requests that have no reservation and have not been started.
     ready: usize,
     /// Reservations for incomplete messages.
     reserved: usize,
-    /// Unary requests that are being served, and reservations for complete ones.
+    /// Unary requests that are being served, plus the reservations of complete requests that have not been started.
     in_service: usize,
     buffered_charge: Charge,
     serving_charge: Charge,
@@ -139,7 +142,7 @@ impl Calls {
             self.inflow.in_service + self.inflow.reserved,
         );
         if own < LIGHT_BYTES {
-            // Busy connections stop at the limit, so the overdraft beyond it stays available to light ones.
+            // Other connections stop at the pool's limit. Light connections may exceed it, so they still make progress.
             return bytes <= LIGHT_BYTES || pool.used() < 2 * pool.limit();
         }
         own < share(pool) && !pool.is_exhausted()
@@ -162,7 +165,7 @@ impl Calls {
         message
     }
 
-    /// A handler no longer holds a request of `bytes`.
+    /// Records that a handler has released a request of `bytes` bytes.
     pub(super) fn release_request(&mut self, bytes: usize) {
         self.inflow.in_service -= bytes;
         self.regulate();
@@ -188,8 +191,12 @@ impl Calls {
         }
         self.reserve_for_awaiting();
         let inflow = &self.inflow;
-        let is_settled = inflow.reserved == 0 && inflow.awaiting.is_empty();
-        if inflow.is_throttled && is_settled && !is_exhausted && buffered <= share(pool) / 2 {
+        let has_no_reservations = inflow.reserved == 0 && inflow.awaiting.is_empty();
+        if inflow.is_throttled
+            && has_no_reservations
+            && !is_exhausted
+            && buffered <= share(pool) / 2
+        {
             self.throttle(false);
         }
         // A message with a reservation needs the connection window to finish.
@@ -213,7 +220,7 @@ impl Calls {
         }
     }
 
-    /// Opens the window of a call as far as its handler keeps up and memory allows.
+    /// Replenishes the receive window of a call, unless its handler is behind or memory is short.
     pub(super) fn give_credit(&mut self, id: CallId) {
         let (Some(call), Ok(window)) = (self.table.get(id), self.connection.receive_window(id))
         else {
@@ -272,7 +279,7 @@ impl Calls {
         }
     }
 
-    /// Fails the calls that hold a reservation without using it while memory is short.
+    /// While memory is short, fails the calls whose message has not arrived within [`RESERVATION_SWEEPS`] of its reservation.
     pub(super) fn expire_reservations(&mut self) {
         if self.inflow.reserved == 0 || !self.budget.serving.is_exhausted() {
             return;

@@ -10,7 +10,7 @@ const MEMORY: usize = 64 << 20;
 struct Client {
     host: Host,
     body: Vec<u8>,
-    /// For each unfinished stream, the bytes sent and the window beyond the initial one.
+    /// For each unfinished stream: the bytes sent, and its current window minus the initial window.
     streams: BTreeMap<u32, (usize, i64)>,
     initial_window: i64,
     connection_window: i64,
@@ -33,7 +33,8 @@ impl Client {
         }
     }
 
-    /// Sends until the windows are used up, and only then reads. False if nothing happened.
+    /// Sends one frame on each stream that has window left, and only then reads the server's frames. Returns false if nothing was
+    /// sent or received.
     fn round_trip(&mut self) -> bool {
         let mut has_sent = false;
         for (id, (sent, credit)) in &mut self.streams {
@@ -90,7 +91,11 @@ fn interleaved_requests_all_arrive_within_the_budget() {
         }
         assert_eq!(client.failures, 0);
         client.round_trip();
-        assert_eq!(client.initial_window, 64 << 10, "throttling has ended");
+        assert_eq!(
+            client.initial_window,
+            64 << 10,
+            "throttling must have ended"
+        );
         assert_eq!(budget.buffered.used() + budget.serving.used(), 0);
     }
 }
@@ -116,9 +121,9 @@ fn an_unused_reservation_expires_while_memory_is_short() {
     while budget.serving.used() == 0 {
         assert!(client.round_trip());
     }
-    let mut http_handler = budget.serving.charge();
+    let mut other_usage = budget.serving.charge();
     let mut failures_after_a_while = |client: &mut Client, used| {
-        http_handler.set(used);
+        other_usage.set(used);
         for _ in 0..11 {
             client.host.calls.tick(client.host.now, true);
         }

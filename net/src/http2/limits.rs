@@ -11,7 +11,8 @@ pub struct Limits {
     pub max_message_bytes: usize,
     /// Calls that may be open at once.
     pub max_concurrent_streams: u32,
-    /// A ping that arrives sooner than this after the previous one counts as a strike (`--grpc-keepalive-min-time`).
+    /// A ping that arrives sooner than this after the previous one is a violation, and repeated violations close the connection
+    /// (`--grpc-keepalive-min-time`).
     pub ping_min_interval: Duration,
     /// A connection that is idle for this long is pinged (`--grpc-keepalive-interval`). Zero disables these pings.
     pub ping_after_idle: Duration,
@@ -67,14 +68,14 @@ impl Limits {
 /// exhaust its memory.
 pub const DEFAULT_CONCURRENT_STREAMS: u32 = 16_384;
 
-/// Receive window of each stream, in bytes: what a client may send ahead of a handler.
+/// The receive window of each stream, in bytes. It limits how much a client can send before the handler reads it.
 pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 
 /// Receive window of a connection, in bytes.
 const CONNECTION_WINDOW: u32 = 2 * 1024 * 1024;
 
-/// Both windows if the pool for buffered requests is smaller than [`SMALL_POOL_BYTES`]. Every connection can fill its windows
-/// before it is throttled.
+/// The stream window and the connection window if the memory pool for buffered requests is smaller than [`SMALL_POOL_BYTES`]. They
+/// are smaller because every connection can fill its windows before it is throttled.
 const SMALL_WINDOWS: (u32, u32) = (64 * 1024, 256 * 1024);
 const SMALL_POOL_BYTES: usize = 64 * 1024 * 1024;
 
@@ -87,19 +88,19 @@ pub(super) fn windows(budget: &MemoryBudget) -> (u32, u32) {
     }
 }
 
-/// The header bytes that the open calls of a connection may hold. Repeated headers are shared and hardly count. The maximum number
-/// of calls, each with a few unique headers, stays below this limit.
+/// The limit on the memory for the request headers of a connection's open calls. Identical headers are stored once. The limit is
+/// high enough for the maximum number of calls, each with a few unique headers.
 const HELD_HEAD_BYTES: usize = 8 * 1024 * 1024;
 
 /// With this many bytes of unary responses unread, further calls of the connection wait.
 pub(super) const UNSENT_HIGH_WATER: usize = 16 * 1024 * 1024;
 
-/// The lower threshold that applies while the response budget is exhausted.
+/// Replaces [`UNSENT_HIGH_WATER`] while the memory budget for responses is exhausted.
 pub(super) const UNSENT_LOW_WATER: usize = 256 * 1024;
 
 /// The number of responses, of up to 256 KiB each, that may be built concurrently for one connection. This bounds how far a client
 /// that does not read can exceed the high-water mark.
 pub(super) const MAX_RESPONSES_IN_PROGRESS: usize = 64;
 
-/// The bytes that one connection may use of each request pool, but at most half of the pool.
+/// The limit on one connection's use of each memory pool for requests: this many bytes or half of the pool, whichever is smaller.
 pub(super) const CONNECTION_SHARE_BYTES: usize = 32 * 1024 * 1024;

@@ -1,8 +1,8 @@
 //! The HTTP/2 server: runs [`reeve_http2`] on sockets and turns its streams into gRPC calls.
 //!
 //! `calls` is the state machine for calls and responses, without I/O. `serve` drives it on a socket, with one write per connection
-//! per turn. `plain` passes requests other than gRPC to a [`Handler`](crate::http::Handler). `inflow` and `backlog` keep requests
-//! within the memory budget. The rest of the server does not depend on HTTP/2.
+//! in each iteration of the event loop. `plain` passes requests other than gRPC to a [`Handler`](crate::http::Handler). `inflow`
+//! and `backlog` keep requests within the memory budget. The rest of the server does not depend on HTTP/2.
 
 mod backlog;
 mod call;

@@ -1,4 +1,4 @@
-//! Plain HTTP requests over HTTP/2. Browsers, curl and probes send them when they negotiate HTTP/2 over TLS.
+//! Plain (non-gRPC) HTTP requests over HTTP/2. Browsers, curl and probes send them when they negotiate HTTP/2 over TLS.
 
 use super::call::{Call, End, Purpose};
 use super::calls::{Calls, Ready};
@@ -44,7 +44,7 @@ impl Calls {
         match self.traffic {
             Traffic::Grpc => false,
             Traffic::Http => true,
-            // An invalid gRPC content type still gets a gRPC error.
+            // A content type that contains `application/grpc` but is invalid is still rejected by the gRPC layer.
             Traffic::Any => {
                 let name = b"application/grpc";
                 let kind = head.content_type().unwrap_or_default();

@@ -37,7 +37,7 @@ fn request_and_response_bodies_are_delivered() {
     host.frame(DATA, END_STREAM, 1, b"dy");
     for piece in [Some("bo"), Some("dy"), None] {
         let Poll::Ready(Ok(found)) = host.poll_message(call) else {
-            panic!("{piece:?} has come");
+            panic!("expected the body piece {piece:?}");
         };
         assert_eq!(found, piece.map(Bytes::from));
     }

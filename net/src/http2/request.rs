@@ -4,10 +4,10 @@ use crate::grpc::{MethodIndex, Router, Status, parse_timeout};
 use reeve_http2::{ContentKind, Field, Method, RequestHead};
 use std::time::Duration;
 
-/// A request that becomes a call.
+/// A validated and routed gRPC request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Admitted {
-    /// The method that it calls.
+    /// The method that the request calls.
     pub(super) method: MethodIndex,
     /// The client's `grpc-timeout`.
     pub(super) timeout: Option<Duration>,
@@ -16,7 +16,7 @@ pub(super) struct Admitted {
 /// The response to a rejected request.
 #[derive(Debug)]
 pub(super) enum Refusal {
-    /// A gRPC error, with an HTTP status for clients that look only at that.
+    /// A gRPC error, and an HTTP status for clients that ignore `grpc-status`.
     Status(u16, Status),
     /// An HTTP status and a text, for clients that do not use gRPC.
     Text(u16, String),
@@ -52,7 +52,7 @@ pub(super) fn admit(
     Ok(Admitted { method, timeout })
 }
 
-/// The method for the request's path. It is looked up once for all requests that share a head.
+/// The method for the request's path. The result is cached in the `RequestHead`, which requests with identical headers share.
 fn route(head: &RequestHead, router: &Router) -> Result<MethodIndex, Status> {
     if let Some(known) = head.memo().checked_sub(1) {
         return Ok(MethodIndex::from_number(known));

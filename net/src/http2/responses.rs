@@ -52,8 +52,8 @@ impl Calls {
 
     /// Ends a call with an error and drops the messages that have not started to be sent.
     ///
-    /// Clients report trailers in the middle of a message as "unexpected EOF", whatever their status. So a partly sent message is
-    /// completed if possible, and otherwise the stream is reset.
+    /// If trailers arrive in the middle of a message, clients report "unexpected EOF" and ignore the status in the trailers. So a
+    /// partly sent message is completed if possible, and otherwise the stream is reset.
     pub(super) fn abort(&mut self, id: CallId, status: Status) {
         let Some(call) = self.table.get(id) else {
             return;
@@ -80,7 +80,7 @@ impl Calls {
         self.pump(id);
     }
 
-    /// Rejects a request with a gRPC status before it becomes a call.
+    /// Rejects a request with a gRPC status, without creating any call state.
     pub(super) fn refuse(&mut self, id: CallId, http: u16, status: &Status) {
         // Errors are ignored, because a closed stream needs no response.
         if http == 200 {
@@ -150,8 +150,8 @@ impl Calls {
         Ok(())
     }
 
-    /// Queues a whole message and counts it against the budget. It is compressed if the client compresses its own; messages
-    /// that are sent in pieces never are.
+    /// Queues a whole message and counts it against the memory budget. The message is compressed if the client compresses its
+    /// requests. Messages that are sent in pieces are never compressed.
     fn enqueue_message(&mut self, id: CallId, message: Bytes) {
         let compresses = self
             .table
@@ -168,7 +168,7 @@ impl Calls {
         self.enqueue(id, Some(prefix), message);
     }
 
-    /// The caller must call [`Calls::pump`] afterwards.
+    /// Appends bytes to a call's send queue. The caller must call [`Calls::pump`] afterwards.
     fn enqueue(&mut self, id: CallId, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
         const HEADERS: [(&str, &[u8]); 2] = [
             ("content-type", b"application/grpc"),
@@ -241,7 +241,8 @@ impl Calls {
         self.queue_charge.set(self.unsent.pieces * PIECE_OVERHEAD);
     }
 
-    /// Ready once the call has no unsent bytes and the client's windows are open. Returns the number of bytes that they allow.
+    /// Ready once the call has no unsent bytes and the client's windows are open. Returns the number of bytes that the windows
+    /// allow to be sent.
     pub(super) fn poll_capacity(
         &mut self,
         id: CallId,

@@ -1,4 +1,5 @@
-//! Drives [`Calls`] on a socket. One task reads, and all responses of a turn are sent in one write.
+//! Drives [`Calls`] on a socket. One task reads requests. All responses that are produced in a turn (one iteration of the reactor's
+//! event loop) are sent in one write.
 
 use super::backlog::Backlog;
 use super::calls::{Calls, Ready};
@@ -28,10 +29,11 @@ use std::time::{Duration, Instant};
 /// The maximum number of slices in one vectored write.
 const PIECES_PER_WRITE: usize = 64;
 
-/// After writing this many bytes, a connection lets the others have their turn.
+/// After writing this many bytes, a connection yields to other connections.
 const BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// Output of this size is not written while the reactor is overdue, and may not grow while memory is short.
+/// Output of at least this size is large. Its write is deferred if the reactor is late in polling its sockets, and while memory is
+/// short, no further pieces of a response are added to it.
 const LARGE_OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After the last byte is written, the client gets this long to close its side.
@@ -67,12 +69,12 @@ pub(crate) struct Connection {
     pub(super) backlog: Backlog,
     /// Handlers that wait until the output is written.
     awaiting_write: RefCell<Vec<Waker>>,
-    /// The number of response slots in use, and the tasks that wait for one.
+    /// The number of responses that are being built. Each holds a response slot; `awaiting_slot` has the tasks that wait for one.
     responses_in_progress: Cell<usize>,
     awaiting_slot: RefCell<SlotWaiters>,
-    /// The reader, while it waits for the output to shrink.
+    /// The waker of the reading task, while it waits for the output to shrink.
     drained: Cell<Option<Waker>>,
-    /// When a lingering connection is closed.
+    /// The time at which a lingering connection is closed.
     linger_until: Cell<Option<Instant>>,
     pub(super) this: Weak<Connection>,
 }
@@ -147,7 +149,7 @@ impl Connection {
         }
     }
 
-    /// Handles the bytes of one read: all frames first, then the calls they have completed, then one write.
+    /// Handles the bytes of one read: processes all frames, starts the calls that are ready, and then writes the output once.
     fn receive(&self, bytes: &[u8]) {
         self.receiving.set(true);
         let mut ready = Vec::new();
@@ -296,12 +298,12 @@ impl Connection {
     async fn wait_for_output_capacity(&self) {
         poll_fn(|cx| {
             let mut calls = self.calls.borrow_mut();
-            let taken = if calls.is_over() {
+            let may_read = if calls.is_over() {
                 calls.output().is_empty() || !self.writing.get()
             } else {
                 calls.wants_input()
             };
-            if taken {
+            if may_read {
                 return Poll::Ready(());
             }
             self.drained.set(Some(cx.waker().clone()));
@@ -310,8 +312,8 @@ impl Connection {
         .await;
     }
 
-    /// Discards input for a short time after the last write. Closing while the client still sends would reset the connection before
-    /// it has read the last bytes.
+    /// Discards input for a short time after the last write. Closing while the client is still sending would reset the connection
+    /// before the client has read the last response.
     async fn linger(&self) -> io::Result<()> {
         self.linger_until.set(Instant::now().checked_add(LINGER));
         self.stream.shutdown(Shutdown::Write);
@@ -481,7 +483,7 @@ impl Carrier for Connection {
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let message = self.quietly(|calls| calls.poll_message(call, cx));
         if message.is_ready() {
-            // The next message may need a reservation.
+            // Check the backlog, because the next message may need a memory reservation.
             self.wake_backlog();
         }
         message

@@ -1,4 +1,5 @@
-//! The queue of calls that wait for a response slot.
+//! The queue of calls that wait for a response slot, which is the permission to build a response. Each connection has a limited
+//! number of slots.
 
 use crate::grpc::CallId;
 use std::{collections::VecDeque, task::Waker};
@@ -16,7 +17,8 @@ impl SlotWaiters {
         self.0.push_back((call, waker));
     }
 
-    /// Removes the first `count` open calls and returns their wakers. Calls that have ended meanwhile are dropped and do not count.
+    /// Removes the first `count` open calls and returns their wakers. Calls that have ended meanwhile are removed without counting
+    /// towards `count`.
     pub(super) fn take(
         &mut self,
         count: usize,

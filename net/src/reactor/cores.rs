@@ -11,7 +11,7 @@ pub fn available_cores() -> usize {
 /// Raises the soft limit on open files to the hard limit, and returns the limit in effect.
 pub fn raise_descriptor_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
-    // Fails only if a security policy forbids it. The old limit then remains.
+    // Raising the limit fails only if a security policy forbids it. The old limit then remains.
     let raised = Rlimit {
         current: limit.maximum,
         maximum: limit.maximum,

@@ -146,8 +146,8 @@ impl<T: Send> MailboxReceiver<T> {
             return Poll::Ready(());
         }
         self.shared.waker.register(cx.waker());
-        // Re-enables wakeups. A producer's push happens before its swap, so either its swap follows this one and it wakes the
-        // receiver, or its item is visible below.
+        // Re-enables wakeups. No item is missed, because a producer pushes before it swaps `notified`. If its swap follows this
+        // one, it wakes the receiver. Otherwise the check below sees its item.
         self.shared.notified.swap(false, Ordering::AcqRel);
         if self.shared.is_empty() {
             Poll::Pending

@@ -1,7 +1,7 @@
-//! The reactors, which are one executor thread per core, and the mailboxes between them.
+//! The reactors (one executor thread per core) and the mailboxes between them.
 //!
-//! Reactor 0 runs the sequencer (Raft, WAL, apply). With [`DEDICATED_FROM`] or more reactors it serves no client connections; with
-//! fewer it shares its core with them.
+//! Reactor 0 runs the sequencer, the task that drives Raft, writes the WAL and applies entries. With [`DEDICATED_FROM`] or more
+//! reactors, reactor 0 does nothing else; with fewer, it also serves client connections.
 
 mod cores;
 mod executor;
@@ -86,7 +86,8 @@ impl Reactors {
             threads.push(thread.map_err(|error| failed(index, count, &error))?);
             begins.push(begin);
         }
-        // A thread that cannot create its executor exits silently, and the other reactors would wait for it forever.
+        // Wait until each executor exists. Otherwise a thread that fails to create one would exit silently, and the other reactors
+        // would wait for it forever.
         for (index, begin) in begins.into_iter().enumerate() {
             if begin.recv().is_err() {
                 let ended = ended(threads.swap_remove(index)).err();

@@ -7,13 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::{fmt, io};
 
-/// With this many lookups of one direction in flight, those for unknown peers are refused.
+/// Lookups for unknown peers are refused while this many lookups of the same kind (forward or reverse) are in flight.
 const MAX_UNKNOWN_PEER_LOOKUPS: usize = 16;
 
 /// On whose behalf a lookup runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Requester {
-    /// A known member. There are few of them.
+    /// A known member. Such lookups are not limited, because there are few members.
     Member,
     /// An unknown peer.
     UnknownPeer,
@@ -29,7 +29,7 @@ pub(crate) struct NameResolver {
 /// A blocking lookup function.
 type Resolver<K, V> = dyn Fn(&K) -> io::Result<Vec<V>> + Send + Sync;
 
-/// The lookups in one direction.
+/// The forward lookups or the reverse lookups.
 #[derive(Clone)]
 struct Lookups<K, V> {
     resolver: Arc<Resolver<K, V>>,
@@ -40,7 +40,7 @@ struct Lookups<K, V> {
 struct Lookup<V>(Mutex<State<V>>);
 
 struct State<V> {
-    /// The result. `io::Error` cannot be cloned.
+    /// The result. An error is stored as its kind and message, because `io::Error` cannot be cloned.
     found: Option<Result<Vec<V>, (io::ErrorKind, String)>>,
     waiting: Vec<Waker>,
 }
@@ -132,7 +132,8 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
             .name("names".to_owned())
             .spawn(move || {
                 let found = (names.resolver)(&name);
-                // Later requests start a new lookup. The entry exists, since it was inserted under this lock.
+                // Remove the entry, so that later requests start a new lookup. The spawning thread holds this lock until it has
+                // inserted the entry.
                 guard(&names.in_flight).remove(&name);
                 finished.finish(found);
             })?;
@@ -184,8 +185,8 @@ mod tests {
     /// A resolver that blocks on names containing "slow" until the sender releases it, and a count of its lookups.
     fn slow_names() -> (NameResolver, mpsc::Sender<()>, Arc<AtomicUsize>) {
         let (answer, answers) = mpsc::channel::<()>();
-        let (answers, asked) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
-        let count = Arc::clone(&asked);
+        let (answers, lookup_count) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
+        let count = Arc::clone(&lookup_count);
         let names = NameResolver::with(move |host| {
             count.fetch_add(1, Ordering::SeqCst);
             if host.contains("slow") {
@@ -198,16 +199,16 @@ mod tests {
                 Ok(found())
             }
         });
-        (names, answer, asked)
+        (names, answer, lookup_count)
     }
 
     #[test]
     fn concurrent_requests_share_one_lookup() {
-        let (names, answer, asked) = slow_names();
+        let (names, answer, lookup_count) = slow_names();
         block_on(async {
             for _ in 0..10 {
-                let impatient = names.look_up("slow.example", Requester::Member);
-                assert!(poll_once(impatient).await.is_none());
+                let abandoned = names.look_up("slow.example", Requester::Member);
+                assert!(poll_once(abandoned).await.is_none());
             }
             let both = zip(
                 names.look_up("slow.example", Requester::Member),
@@ -226,19 +227,19 @@ mod tests {
             let (one, other) = or(both, answered).await;
             assert_eq!((one.unwrap(), other.unwrap()), (found(), found()));
         });
-        assert_eq!(asked.load(Ordering::SeqCst), 2);
+        assert_eq!(lookup_count.load(Ordering::SeqCst), 2);
         assert!(guard(&names.forward.in_flight).is_empty());
     }
 
     #[test]
     fn results_are_not_cached() {
-        let (names, _answer, asked) = slow_names();
+        let (names, _answer, lookup_count) = slow_names();
         for _ in 0..3 {
             let error = block_on(names.look_up("bad.example", Requester::Member)).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::NotFound);
             assert_eq!(error.to_string(), "no such host");
         }
-        assert_eq!(asked.load(Ordering::SeqCst), 3);
+        assert_eq!(lookup_count.load(Ordering::SeqCst), 3);
     }
 
     #[test]

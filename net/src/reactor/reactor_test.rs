@@ -12,7 +12,7 @@ const SMALL: Capacity = Capacity {
 };
 
 #[test]
-fn a_full_queue_returns_the_item_and_does_not_block_the_other() {
+fn a_full_client_queue_rejects_items_but_does_not_block_the_system_queue() {
     let (sender, mut receiver) = mailbox(SMALL);
     for item in 0..4 {
         sender.push(Priority::Client, item).unwrap();

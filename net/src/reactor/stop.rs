@@ -14,7 +14,7 @@ pub struct StopSignal {
 
 #[derive(Debug)]
 struct Shared {
-    /// Zero until it is raised.
+    /// The reason for the shutdown, or zero if the signal has not been raised.
     reason: AtomicI32,
     wakers: Vec<AtomicWaker>,
 }

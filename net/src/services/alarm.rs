@@ -90,7 +90,7 @@ async fn change(
 ) -> Result<Vec<pb::AlarmMember>, Status> {
     handle.require(context, &[Need::Root]).await?;
     handle.published.check_serving()?;
-    let agreed = handle
+    let cluster_format = handle
         .read(|reader| load_version(&reader.view()))
         .await?
         .map_or(0, |version| version.format);
@@ -103,7 +103,7 @@ async fn change(
         let was_raised = is_own && handle.published.disarm_space_alarm();
         was_raised.then(|| to_message(alarm)).into_iter().collect()
     };
-    if agreed < ALARM_FORMAT {
+    if cluster_format < ALARM_FORMAT {
         // The cluster does not support replicated alarms yet, so only the local one can exist.
         return if ends {
             Ok(disarmed())

@@ -11,13 +11,14 @@ use reeve_engine::mvcc::{Budget, Step};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The budget of one slice of a permission check.
+/// The units of work per slice (one bounded step) of a permission check.
 const SLICE: u32 = 512;
 
-/// How often to check whether a token's entry has been applied.
+/// How often to check whether the Raft entry that issued a token has been applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Election timeouts for which a [`Freshness::NotOutdated`] request waits for a confirmation.
+/// How long, in election timeouts, a [`Freshness::NotOutdated`] request waits for confirmation that this member's auth state is
+/// current.
 const BEST_EFFORT_ELECTIONS: u32 = 2;
 
 /// What a method requires of its caller and of this member's auth state.
@@ -132,13 +133,13 @@ impl SequencerHandle {
         context: &RequestContext,
         needs: &[Need<'_>],
     ) -> Result<(), Status> {
-        let mut judgement = PermissionCheck::default();
+        let mut progress = PermissionCheck::default();
         loop {
             let store = self.store();
             let budget = &mut Budget::new(SLICE);
             let step = self
                 .access
-                .step(&store.view(), context, needs, &mut judgement, budget);
+                .step(&store.view(), context, needs, &mut progress, budget);
             match step {
                 Ok(Step::Done(())) => return Ok(()),
                 Ok(Step::Refused(refusal)) => return Err(refusal.into()),
@@ -157,9 +158,9 @@ impl SequencerHandle {
         self.require(context, &[Need::Root]).await
     }
 
-    /// Waits until this member may authorize a lease request. Permissions on a lease depend on its keys, so with auth enabled
-    /// the whole store must be current. With auth disabled, that fact must have been confirmed within one election timeout,
-    /// which spares most requests the round trip.
+    /// Waits until this member's state is recent enough to authorize a lease request. Permissions on a lease depend on its keys, so
+    /// with auth enabled this waits like a linearizable read. With auth disabled, it is enough that the auth state was confirmed
+    /// within the last election timeout, so most requests need no round trip to the leader.
     pub(crate) async fn confirm_for_leases(&self) -> Result<(), Failure> {
         if !self.published.auth().enabled && !self.is_auth_state_recent() {
             self.confirm_auth_state().await?;
@@ -183,14 +184,14 @@ impl SequencerHandle {
         }
     }
 
-    /// Whether the call's token was issued by an entry that this member has not applied yet.
+    /// Whether the call's token was issued by a Raft entry that this member has not applied yet.
     fn is_token_ahead(&self, context: &RequestContext) -> bool {
         let awaited = self.access.awaited_entry(context);
         awaited.is_some_and(|index| index > self.published.applied())
     }
 
-    /// Waits until that entry is applied. A forged token may name an entry that never comes, so after a timeout the token is
-    /// checked against the current state.
+    /// Waits until the Raft entry that issued the call's token is applied. A forged token may name an entry that will never exist,
+    /// so after a timeout the token is checked against the current state.
     async fn catch_up_with(&self, context: &RequestContext) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.timeout;
         while self.is_token_ahead(context) && Instant::now() < until {

@@ -19,7 +19,7 @@ pub(crate) fn spawn_delivery(
     hub: &Rc<Hub>,
 ) {
     reactor::spawn(receive(Rc::clone(handle), receiver, Rc::clone(hub))).detach();
-    reactor::spawn(look_after(Rc::clone(handle))).detach();
+    reactor::spawn(clean_up_periodically(Rc::clone(handle))).detach();
 }
 
 async fn receive(
@@ -30,9 +30,9 @@ async fn receive(
     loop {
         receiver.ready().await;
         receiver.drain(MESSAGES_PER_TURN, |_, message| match message {
-            ToReactor::Replies(answers) => answers
-                .into_iter()
-                .for_each(|answer| handle.deliver(answer)),
+            ToReactor::Replies(replies) => {
+                replies.into_iter().for_each(|reply| handle.deliver(reply))
+            }
             ToReactor::Readable(ids) => handle.readable(&ids),
             ToReactor::Events => hub.wakeup().raise(),
         });
@@ -40,7 +40,7 @@ async fn receive(
     }
 }
 
-async fn look_after(handle: Rc<SequencerHandle>) {
+async fn clean_up_periodically(handle: Rc<SequencerHandle>) {
     loop {
         reactor::sleep(EXPIRY_INTERVAL).await;
         handle.housekeep(Instant::now());

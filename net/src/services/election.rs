@@ -69,7 +69,7 @@ fn not_leader() -> Status {
 }
 
 /// Requires the `leader` field, which identifies the client's candidacy.
-fn checked(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
+fn require_leader_key(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
     leader.ok_or_else(|| Status::new(Code::Unknown, "\"leader\" field must be provided"))
 }
 
@@ -87,7 +87,7 @@ async fn campaign(
         rev: entry.revision,
         lease,
     };
-    // A repeated campaign may have a different value.
+    // If the client is already a candidate, update its value if that has changed.
     let is_other = |value: &Bytes| *value != request.value;
     if entry.value_before.as_ref().is_some_and(is_other) {
         let announced = announce(queues, context, &leader, &request.value).await;
@@ -130,7 +130,7 @@ async fn proclaim(
     context: &RequestContext,
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, Status> {
-    let mut leader = checked(request.leader)?;
+    let mut leader = require_leader_key(request.leader)?;
     leader.lease = queues.lease(context, leader.lease).await?;
     let revision = announce(queues, context, &leader, &request.value).await?;
     let header = queues.header(revision);
@@ -142,7 +142,7 @@ async fn resign(
     context: &RequestContext,
     request: ResignRequest,
 ) -> Result<ResignResponse, Status> {
-    let leader = checked(request.leader)?;
+    let leader = require_leader_key(request.leader)?;
     let delete = Operation::DeleteRange(DeleteRange {
         key: &leader.key,
         ..DeleteRange::default()
@@ -213,8 +213,8 @@ async fn observe(
     }
 }
 
-/// Waits for the first candidate after `revision`, at which there was none. Returns `None` if the watch was cancelled and the
-/// caller must read again.
+/// Waits for the first candidate to appear after `revision`, at which the election had no candidates. Returns `None` if the watch
+/// was cancelled and the caller must read again.
 async fn next_candidate(
     queues: &Queues,
     queue: &Queue,

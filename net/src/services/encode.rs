@@ -94,7 +94,8 @@ pub(crate) fn txn_head(header: &ResponseHeader, succeeded: bool) -> Vec<u8> {
     head
 }
 
-/// The bytes before and after the `kvs`, which take `pairs_length` bytes, of one range result in a `TxnResponse`.
+/// Encodes the bytes before and after the `kvs` of one range result in a `TxnResponse`. `pairs_length` is the encoded size of the
+/// `kvs`.
 pub(crate) fn around_txn_range(summary: &RangeSummary, pairs_length: usize) -> (Vec<u8>, Vec<u8>) {
     let header = ResponseHeader {
         revision: summary.revision,

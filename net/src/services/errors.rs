@@ -181,7 +181,7 @@ impl From<Refusal> for Status {
     }
 }
 
-/// This member knows that it has missed an auth change. Clients retry on `Unavailable`, at another member if they can.
+/// This member knows that it has missed an auth change. Clients retry on `Unavailable`, using another member if they can.
 pub(crate) fn auth_state_outdated() -> Status {
     Status::new(
         Code::Unavailable,
@@ -222,7 +222,7 @@ impl From<Failure> for Status {
             Failure::NoSpace => no_space(),
             Failure::NotLeader => not_leader(),
             Failure::BadTransferee => bad_transferee(),
-            // Membership changes retry on this, and no other request gets it.
+            // Only membership changes fail with `Busy`, and they retry it until they time out.
             Failure::Busy => timed_out(),
             Failure::TimedOut => timed_out(),
             Failure::LeaderFailed => timed_out_leader_failed(),
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_begin_as_clients_expect() {
+    fn messages_have_the_etcdserver_prefix() {
         assert_eq!(
             lease_not_found().message,
             "etcdserver: requested lease not found"
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(Status::from(Refusal::DuplicateKey), duplicate_key());
     }
 
-    /// Clients decide by the code whether to retry.
+    /// Clients use the status code to decide whether to retry.
     #[test]
     fn codes_match_what_etcd_sends_rather_than_its_table() {
         let status = Status::from(Failure::TooManyRequests);

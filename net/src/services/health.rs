@@ -17,21 +17,21 @@ use std::rc::Rc;
 
 /// Registers the service. The only known service name is the empty one.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    let gate_check = Rc::clone(handle);
+    let check_handle = Rc::clone(handle);
     router.unary_message(
         health_methods::CHECK,
         move |context: RequestContext, request: HealthCheckRequest| {
-            let led = check_leader(&gate_check, &context);
-            async move { led.and_then(|()| check(&request)) }
+            let leader_check = check_leader(&check_handle, &context);
+            async move { leader_check.and_then(|()| check(&request)) }
         },
     );
-    let gate_list = Rc::clone(handle);
+    let list_handle = Rc::clone(handle);
     router.unary_message(
         health_methods::LIST,
         move |context: RequestContext, _: HealthListRequest| {
-            let led = check_leader(&gate_list, &context);
+            let leader_check = check_leader(&list_handle, &context);
             async move {
-                led?;
+                leader_check?;
                 let statuses = HashMap::from([(String::new(), serving())]);
                 Ok(HealthListResponse { statuses })
             }
@@ -157,17 +157,18 @@ async fn health(handle: Rc<SequencerHandle>, request: HealthRequest) -> Health {
         healthy: false,
         reason,
     };
-    let counts = |alarm: &str| !request.exclude.iter().any(|excluded| excluded == alarm);
+    let is_included = |alarm: &str| !request.exclude.iter().any(|excluded| excluded == alarm);
     let alarms = match alarm::table(&handle).await {
         Ok(alarms) => alarms,
         Err(failure) => return unhealthy(format!("RANGE ERROR:{}", error_text(failure))),
     };
     let is_full = handle.published.is_space_alarm_raised() || alarms.is_out_of_space();
-    if is_full && counts("NOSPACE") {
+    if is_full && is_included("NOSPACE") {
         return unhealthy("ALARM NOSPACE".to_owned());
     }
-    // A diverged member that has been identified no longer serves requests, and the others are healthy.
-    if alarms.is_corrupt() && counts("CORRUPT") {
+    // A CORRUPT alarm that names a diverged member does not make this member unhealthy: the diverged member stops serving, and the
+    // others are unaffected.
+    if alarms.is_corrupt() && is_included("CORRUPT") {
         return unhealthy("ALARM CORRUPT".to_owned());
     }
     if handle.published.leader() == 0 && !request.serializable {

@@ -20,10 +20,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-/// Renewals in one batch.
+/// The maximum number of renewals in one batch.
 const MAX_BATCH: usize = 1024;
 
-/// Batches of one stream in flight. Further requests are held back by flow control.
+/// The maximum number of batches in flight per stream. Further requests are held back by flow control.
 const MAX_BATCHES: usize = 4;
 
 /// The responses to a batch, up to its first failure.
@@ -66,7 +66,7 @@ pub(super) async fn keep_alive(
         let header = renewed.header;
         for (id, ttl) in renewed.leases {
             let response = pb::LeaseKeepAliveResponse { header, id, ttl };
-            // No batch is read while the sink is full, which bounds what is queued here.
+            // Pushing without waiting is bounded, because no new batch is read while the sink is full.
             if stream.sink.push(response.encode_to_vec().into()).is_err() {
                 return Ok(());
             }
@@ -80,7 +80,8 @@ pub(super) async fn keep_alive(
 }
 
 impl Stream {
-    /// Starts batches while there is capacity, and returns the oldest when it is done. `None` after the last one.
+    /// Starts batches while there is capacity, and returns the result of the oldest batch when it is done. Returns `None` after the
+    /// last batch.
     fn poll_renewed(&mut self, cx: &mut Context<'_>) -> Poll<Option<Renewed>> {
         while self.end.is_none() && self.in_flight.len() < MAX_BATCHES {
             let ids = self.read_batch(cx);
@@ -101,7 +102,7 @@ impl Stream {
         }
     }
 
-    /// The lease ids of the requests that have arrived; none while the client does not read its responses.
+    /// Reads the lease IDs of the requests that have arrived. Reads none while the client is not reading its responses.
     fn read_batch(&mut self, cx: &mut Context<'_>) -> Vec<i64> {
         let mut ids = Vec::new();
         match self.sink.poll_ready(cx) {
@@ -188,7 +189,7 @@ pub(super) async fn header(handle: &SequencerHandle) -> Result<pb::ResponseHeade
     Ok(handle.header(state.revision))
 }
 
-/// Sends at least one request to the leader. The responses are in request order.
+/// Sends a non-empty list of requests to the leader. The responses are in request order.
 pub(super) async fn ask_leader(
     handle: &SequencerHandle,
     requests: Vec<LeaseRequest>,

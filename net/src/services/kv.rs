@@ -22,24 +22,24 @@ const APPLYING: &str = "apply the request";
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     let on = |handle: &Rc<SequencerHandle>| Rc::clone(handle);
-    let gate_put = on(handle);
+    let put_handle = on(handle);
     router.unary_deferred(kv_methods::PUT, move |context, message, responder| {
-        put(&gate_put, &context, message, responder);
+        put(&put_handle, &context, message, responder);
     });
-    let gate_delete = on(handle);
+    let delete_handle = on(handle);
     router.unary_deferred(
         kv_methods::DELETE_RANGE,
         move |context, message, responder| {
-            delete_range(&gate_delete, &context, message, responder);
+            delete_range(&delete_handle, &context, message, responder);
         },
     );
-    let gate_txn = on(handle);
+    let txn_handle = on(handle);
     router.unary_deferred(kv_methods::TXN, move |context, message, responder| {
-        txn(&gate_txn, &context, message, responder);
+        txn(&txn_handle, &context, message, responder);
     });
-    let gate_compact = on(handle);
+    let compact_handle = on(handle);
     router.unary(kv_methods::COMPACT, move |context, message| {
-        compact(Rc::clone(&gate_compact), context, message)
+        compact(Rc::clone(&compact_handle), context, message)
     });
     range::register(router, handle);
 }
@@ -57,7 +57,8 @@ pub(crate) fn check_leader(
     }
 }
 
-/// Serves a stream. If it requires a leader, it fails once there has been none for some time.
+/// Serves a stream. If the client requires a leader (`hasleader` metadata), the stream fails once this member has had no leader for
+/// some time.
 pub(crate) async fn with_leader(
     handle: &SequencerHandle,
     context: &RequestContext,
@@ -117,13 +118,16 @@ fn put(
         ..Operations::default()
     };
     begin_put();
-    let answering = Rc::clone(handle);
+    let reply_handle = Rc::clone(handle);
     let waiter = move |outcome: Outcome| {
-        responder.record_stage(APPLYING, answering.applying());
+        responder.record_stage(APPLYING, reply_handle.applying());
         responder.finish(match outcome {
             Ok(Applied::Put { revision, previous }) => {
                 operations.count();
-                Ok(encode::put(&answering.header(revision), previous.as_ref()))
+                Ok(encode::put(
+                    &reply_handle.header(revision),
+                    previous.as_ref(),
+                ))
             }
             other => Err(unexpected(other)),
         });
@@ -149,9 +153,9 @@ fn delete_range(
         ranges: u64::from(request.prev_kv),
         ..Operations::default()
     };
-    let answering = Rc::clone(handle);
+    let reply_handle = Rc::clone(handle);
     let waiter = move |outcome: Outcome| {
-        responder.record_stage(APPLYING, answering.applying());
+        responder.record_stage(APPLYING, reply_handle.applying());
         responder.finish(match outcome {
             Ok(Applied::DeleteRange {
                 revision,
@@ -159,7 +163,7 @@ fn delete_range(
                 previous,
             }) => {
                 operations.count();
-                let header = answering.header(revision);
+                let header = reply_handle.header(revision);
                 Ok(encode::delete_range(&header, deleted, &previous))
             }
             other => Err(unexpected(other)),
@@ -186,14 +190,14 @@ fn txn(
         range::read_only_txn(handle, context, request, responder);
         return;
     }
-    let answering = Rc::clone(handle);
+    let reply_handle = Rc::clone(handle);
     let compares = command.compares.len();
     let waiter = move |outcome: Outcome| {
-        responder.record_stage(APPLYING, answering.applying());
+        responder.record_stage(APPLYING, reply_handle.applying());
         responder.finish(match outcome {
             Ok(Applied::Txn { revision, result }) => {
                 count_txn(compares, &result);
-                Ok(encode::txn(answering.header(revision), &result))
+                Ok(encode::txn(reply_handle.header(revision), &result))
             }
             other => Err(unexpected(other)),
         });
@@ -223,7 +227,7 @@ async fn compact(
             if request.physical {
                 handle.await_compaction(compacted).await?;
             }
-            // etcd counts reading the response's revision as a range.
+            // etcd counts a compaction as one range, because it reads the revision for the response.
             let operations = Operations {
                 ranges: 1,
                 ..Operations::default()

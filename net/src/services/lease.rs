@@ -23,29 +23,29 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Attached keys that are listed per slice.
+/// The number of attached keys that are listed per slice (one bounded step, after which the task may yield).
 const SLICE: u32 = 512;
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &Rc<LeaseIds>) {
     let ids = Rc::clone(ids);
-    let gate_grant = Rc::clone(handle);
+    let grant_handle = Rc::clone(handle);
     router.unary(lease_methods::LEASE_GRANT, move |context, message| {
-        grant(Rc::clone(&gate_grant), Rc::clone(&ids), context, message)
+        grant(Rc::clone(&grant_handle), Rc::clone(&ids), context, message)
     });
-    let gate_revoke = Rc::clone(handle);
+    let revoke_handle = Rc::clone(handle);
     router.unary(lease_methods::LEASE_REVOKE, move |context, message| {
-        revoke(Rc::clone(&gate_revoke), context, message)
+        revoke(Rc::clone(&revoke_handle), context, message)
     });
-    let gate_keep = Rc::clone(handle);
+    let keep_alive_handle = Rc::clone(handle);
     router.streaming(
         lease_methods::LEASE_KEEP_ALIVE,
         move |context, requests, sink| {
-            let handle = Rc::clone(&gate_keep);
+            let handle = Rc::clone(&keep_alive_handle);
             async move {
-                let (guard_gate, guard_context) = (Rc::clone(&handle), context.clone());
+                let (guard_handle, guard_context) = (Rc::clone(&handle), context.clone());
                 with_leader(
-                    &guard_gate,
+                    &guard_handle,
                     &guard_context,
                     keep_alive(handle, context, requests, sink),
                 )
@@ -53,15 +53,15 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &
             }
         },
     );
-    let gate_left = Rc::clone(handle);
+    let ttl_handle = Rc::clone(handle);
     router.unary_message(
         lease_methods::LEASE_TIME_TO_LIVE,
-        move |context, request| time_to_live(Rc::clone(&gate_left), context, request),
+        move |context, request| time_to_live(Rc::clone(&ttl_handle), context, request),
     );
-    let gate_list = Rc::clone(handle);
+    let list_handle = Rc::clone(handle);
     router.unary_message(
         lease_methods::LEASE_LEASES,
-        move |context, _: pb::LeaseLeasesRequest| leases(Rc::clone(&gate_list), context),
+        move |context, _: pb::LeaseLeasesRequest| leases(Rc::clone(&list_handle), context),
     );
 }
 
@@ -116,7 +116,8 @@ pub(super) async fn grant_lease(
     id: i64,
     ttl: i64,
 ) -> Result<pb::LeaseGrantResponse, Status> {
-    // A grant is not authorized when it is applied, and locks and elections call this without going through the router's check.
+    // Authenticate here: permissions are not checked when a grant is applied, and locks and elections call this function without
+    // the router's check.
     handle.confirm_for_leases().await?;
     handle.require_user(context)?;
     let ttl = clamp_ttl(ttl, handle.settings.minimum_lease_ttl);
@@ -126,8 +127,8 @@ pub(super) async fn grant_lease(
         Ok(Applied::LeaseGranted { revision, id, ttl }) => {
             count(Count::LeasesGranted, 1);
             // Cap the TTL so that a few very long leases cannot overflow the histogram's sum.
-            let ttl_seen = ttl.unsigned_abs().min(1 << 30);
-            observe(Time::LeaseTtl, Duration::from_secs(ttl_seen));
+            let capped_ttl = ttl.unsigned_abs().min(1 << 30);
+            observe(Time::LeaseTtl, Duration::from_secs(capped_ttl));
             Ok(pb::LeaseGrantResponse {
                 header: Some(handle.header(revision)),
                 id,

@@ -18,40 +18,40 @@ use reeve_engine::pages::Outcome;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Records that are hashed per slice.
+/// The number of records that are hashed per slice (one bounded step, after which the task may yield).
 const SLICE: u32 = 512;
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     defragment::register(router, handle);
     snapshot::register(router, handle);
-    let gate_status = Rc::clone(handle);
+    let status_handle = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::STATUS,
-        move |context, _: pb::StatusRequest| status(Rc::clone(&gate_status), context),
+        move |context, _: pb::StatusRequest| status(Rc::clone(&status_handle), context),
     );
-    let gate_alarm = Rc::clone(handle);
+    let alarm_handle = Rc::clone(handle);
     router.unary_message(maintenance_methods::ALARM, move |context, request| {
-        alarm::alarm(Rc::clone(&gate_alarm), context, request)
+        alarm::alarm(Rc::clone(&alarm_handle), context, request)
     });
-    let gate_hash = Rc::clone(handle);
+    let hash_handle = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::HASH,
-        move |context, _: pb::HashRequest| hash(Rc::clone(&gate_hash), context),
+        move |context, _: pb::HashRequest| hash(Rc::clone(&hash_handle), context),
     );
-    let gate_kv = Rc::clone(handle);
+    let hash_kv_handle = Rc::clone(handle);
     router.unary_message(maintenance_methods::HASH_KV, move |context, request| {
-        hash_kv(Rc::clone(&gate_kv), context, request)
+        hash_kv(Rc::clone(&hash_kv_handle), context, request)
     });
-    let gate_downgrade = Rc::clone(handle);
+    let downgrade_handle = Rc::clone(handle);
     router.unary_message(maintenance_methods::DOWNGRADE, move |context, request| {
-        downgrade::downgrade(Rc::clone(&gate_downgrade), context, request)
+        downgrade::downgrade(Rc::clone(&downgrade_handle), context, request)
     });
-    let gate_move = Rc::clone(handle);
+    let move_leader_handle = Rc::clone(handle);
     router.unary_message(
         maintenance_methods::MOVE_LEADER,
         move |context, request: pb::MoveLeaderRequest| {
-            move_leader(Rc::clone(&gate_move), context, request.target_id)
+            move_leader(Rc::clone(&move_leader_handle), context, request.target_id)
         },
     );
 }
@@ -196,7 +196,7 @@ async fn hash_kv(
     })
 }
 
-/// Runs a task to completion. `step` returns `None` if the pin on its root was revoked.
+/// Calls `step` until it is done. `step` returns `None` if the version of the store that it reads is no longer pinned.
 async fn finish<T>(
     store: &StoreReader,
     step: &mut dyn FnMut() -> Option<Outcome<Step<T>>>,

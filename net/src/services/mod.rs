@@ -74,8 +74,8 @@ pub(crate) fn serve(
     (router, health::endpoints(handle))
 }
 
-/// Restricts a learner to the methods that need no quorum: Status, Snapshot and serializable reads. `range` rejects linearizable
-/// ones.
+/// Restricts a learner to the methods that need no quorum: Status, Snapshot and Range. The Range handler rejects linearizable reads
+/// on a learner.
 fn guard(router: &mut Router, handle: &Rc<SequencerHandle>) {
     const SERVED: [&str; 3] = [
         maintenance_methods::STATUS,

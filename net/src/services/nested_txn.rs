@@ -16,12 +16,12 @@ const SUCCESS: u32 = 2;
 const FAILURE: u32 = 3;
 const REQUEST_TXN: u32 = 4;
 
-/// The operations of a larger request are counted before it is decoded, because two bytes on the wire can decode to more than a
-/// hundred.
+/// In requests above this size, the operations are counted before decoding, because two bytes on the wire can decode to more than a
+/// hundred bytes in memory.
 const UNCOUNTED_BYTES: usize = 32 * 1024;
 
-/// A transaction that exceeds the limit by less than this is cheap to decode. It is left to the regular validation, which reports
-/// the first of several errors as etcd does.
+/// A transaction that exceeds `--max-txn-ops` by at most this many operations is still cheap to decode. It is rejected by the
+/// regular validation, which reports the same error as etcd if the request has several.
 const EXCESS_OPERATIONS: usize = 1024;
 
 /// The depth up to which operations are counted. Deeper levels are left to the decoder, which has its own error for excessive
@@ -58,7 +58,7 @@ fn delimited_fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     })
 }
 
-/// Whether an encoded transaction certainly breaks the limit that `check::txn` applies to the decoded one.
+/// Whether an encoded transaction is certain to exceed the operation limit that `check::txn` applies after decoding.
 fn has_too_many_operations(message: &[u8], allowed: usize, depth: usize) -> bool {
     let (mut counts, mut nested) = ([0; 3], Vec::new());
     for (number, content) in delimited_fields(message) {

@@ -44,7 +44,8 @@ impl Operations {
     }
 }
 
-/// Each evaluated compare counts as a range. Evaluation stops at the first failure, which is assumed to be the first compare.
+/// The number of compares that were evaluated; each counts as a range. Evaluation stops at the first compare that fails. Its
+/// position is unknown here, so a failed transaction counts as one.
 fn evaluated_compares(compares: usize, succeeded: bool) -> u64 {
     if succeeded { compares as u64 } else { 1 }
 }

@@ -92,7 +92,7 @@ impl PeerSource for PeerService {
                 }),
                 Err(status) => Err(PeerRefusal {
                     status: 400,
-                    text: inner(&status),
+                    text: unprefixed_message(&status),
                 }),
             }
         })
@@ -121,7 +121,7 @@ async fn require_root(
 ) -> Result<(), PeerRefusal> {
     let token = token.map(str::as_bytes);
     let check = async {
-        // A full read barrier, because another member may have just issued the simple token.
+        // Use a linearizable read, because another member may have just issued the simple token.
         handle.linearizable().await?;
         handle
             .read(|reader| handle.access.root_refusal(&reader.view(), token))
@@ -131,14 +131,15 @@ async fn require_root(
         return Ok(());
     };
     Err(PeerRefusal {
-        // etcd responds with 500. A member would retry that until it times out, but passes a 412 on to its client.
+        // etcd responds with 500. A forwarding member would retry a 500 until it times out, so it gets a 412, which it passes on to
+        // its client.
         status: if is_forwarded { 412 } else { 500 },
         text: Status::from(denied).message.into_owned(),
     })
 }
 
 /// etcd's internal error text, without the `etcdserver: ` prefix that clients see.
-fn inner(status: &Status) -> String {
+fn unprefixed_message(status: &Status) -> String {
     let text = status.message.strip_prefix("etcdserver: ");
     text.unwrap_or(&status.message).to_owned()
 }

@@ -1,4 +1,4 @@
-//! Long reads of one pinned root, so that a concurrent compaction does not affect them.
+//! Long reads that pin one root (an immutable version of the store), so that a concurrent compaction does not affect them.
 
 use crate::grpc::Status;
 use crate::reactor::{self, yield_to_requests};
@@ -19,8 +19,8 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The root that was current when a read began.
 ///
-/// If the client is too slow, the read continues on newer roots. It must therefore specify its revision, and then gives the same
-/// result unless that revision has been compacted.
+/// If the client is too slow, the pin is released and the read continues on newer roots. The read must therefore specify its
+/// revision. It then gives the same result on any root, unless that revision has been compacted.
 pub(super) struct PinnedRead {
     store: Rc<StoreReader>,
     pin: RefCell<Option<Pinned>>,
@@ -41,7 +41,7 @@ impl PinnedRead {
         &self.store
     }
 
-    /// Runs one slice of the read.
+    /// Runs one slice (bounded step) of the read.
     pub(super) fn view<T>(&self, slice: impl FnOnce(&ReadView<'_>) -> T) -> T {
         let pin = self.pin.borrow();
         let pinned = pin.as_ref().and_then(|pin| self.store.view_pinned(pin));

@@ -104,7 +104,8 @@ pub(super) struct QueueEntry {
 }
 
 impl Queues {
-    /// Serves one call. Errors lose their gRPC codes, as in etcd, which implements these services with an embedded client.
+    /// Serves one call. Errors other than cancellation and deadlines get the code `Unknown`, as in etcd, which implements these
+    /// services with an embedded client.
     pub(super) async fn serve<A>(
         &self,
         context: &RequestContext,
@@ -117,10 +118,14 @@ impl Queues {
         })
     }
 
-    /// The lease that the client specified, or a newly granted one if `named` is 0.
-    pub(super) async fn lease(&self, context: &RequestContext, named: i64) -> Result<i64, Status> {
-        if named != 0 {
-            return Ok(named);
+    /// The lease that the client specified, or a newly granted one if `requested` is 0.
+    pub(super) async fn lease(
+        &self,
+        context: &RequestContext,
+        requested: i64,
+    ) -> Result<i64, Status> {
+        if requested != 0 {
+            return Ok(requested);
         }
         let id = self.lease_ids.next();
         let granted = grant_lease(&self.handle, context, id, OWN_LEASE_TTL).await?;
@@ -151,7 +156,8 @@ impl Queues {
             success: vec![Operation::Put(put)],
             failure: vec![Operation::Range(get)],
         };
-        // Create the entry in the callback, so that it is dropped and its key deleted if the client has disconnected by then.
+        // Create the `QueueEntry` in the callback. If the client has disconnected by then, the entry is dropped, which deletes its
+        // key.
         let (sender, receiver) = oneshot();
         let (handle, caller, own) = (Rc::clone(&self.handle), context.clone(), key.clone());
         let waiter =
@@ -288,7 +294,7 @@ impl QueueEntry {
             key,
             revision,
             seen,
-            // Another call may rely on a key that already existed.
+            // Delete only a key that this call created, because another call may rely on a key that already existed.
             delete_on_drop: result.succeeded,
             value_before,
         })

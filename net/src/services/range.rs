@@ -1,7 +1,8 @@
 //! Reads: Range, RangeStream and read-only transactions.
 //!
-//! A read runs in slices on the reactor of its connection. If it needs more than one slice, it pins the root that it started with.
-//! Small responses are built in memory. Large ones are measured in a first pass and then produced in pieces as the client reads.
+//! A read runs on the reactor of its connection in slices (bounded steps, between which other requests run). If it needs more than
+//! one slice, it pins the root (the version of the store) that it started with. Small responses are built in memory. For a large
+//! response, a first pass computes the size and a second pass produces it in pieces as the client reads.
 
 mod measure;
 mod pieces;
@@ -35,14 +36,14 @@ const READING: &str = "read the keys";
 
 /// Registers the methods.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    let gate_range = Rc::clone(handle);
+    let range_handle = Rc::clone(handle);
     let remaining = Rc::default();
     router.unary_deferred(kv_methods::RANGE, move |context, message, responder| {
-        range(&gate_range, &remaining, &context, message, responder);
+        range(&range_handle, &remaining, &context, message, responder);
     });
-    let gate_stream = Rc::clone(handle);
+    let stream_handle = Rc::clone(handle);
     router.streaming(kv_methods::RANGE_STREAM, move |context, requests, sink| {
-        stream::range_stream(Rc::clone(&gate_stream), context, requests, sink)
+        stream::range_stream(Rc::clone(&stream_handle), context, requests, sink)
     });
 }
 
@@ -69,7 +70,8 @@ fn range(
     }
     // Most reads are short and find their pages in memory, so they are served inline without a task.
     let is_current = request.serializable || handle.published.reads_are_linearizable();
-    // Hundreds of clients may each start with a full slice, so an overdue reactor defers reads of more than one key.
+    // Hundreds of clients could each run a full slice inline. So if the reactor is late in polling its sockets, reads of more than
+    // one key are deferred to a task.
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
     if tries_now && let Some(outcome) = try_at_once(handle, remaining, context, &request) {
         return responder.finish(outcome);
@@ -118,7 +120,7 @@ fn try_at_once(
     }
 }
 
-/// Serves a range that has to wait. `was_tried` is set if one slice has already proved insufficient.
+/// Serves a range that could not be served inline. `was_tried` is true if an inline attempt has already failed to complete it.
 async fn range_in_task(
     handle: &SequencerHandle,
     remaining: &RemainingKeys,
@@ -127,13 +129,13 @@ async fn range_in_task(
     was_tried: bool,
     mut responder: Responder,
 ) {
-    let asked = Instant::now();
+    let wait_started = Instant::now();
     if !request.serializable
         && let Err(failure) = handle.linearizable().await
     {
         return responder.finish(Err(failure.into()));
     }
-    responder.record_stage(AGREEMENT, asked.elapsed());
+    responder.record_stage(AGREEMENT, wait_started.elapsed());
     let slot = responder.response_slot().await;
     yield_to_requests().await;
     if !was_tried && let Some(outcome) = try_at_once(handle, remaining, context, request) {

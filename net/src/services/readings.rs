@@ -92,11 +92,11 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
         to.single(Kind::Gauge, name, help, value);
     }
     let id = format!("{own:x}");
-    let agreed = published.is_version_settled().then_some(short(CLUSTER_VERSION));
+    let cluster_version = published.is_version_settled().then_some(short(CLUSTER_VERSION));
     for (name, help, label, value) in [
         ("etcd_server_id", "The ID of this member.", "server_id", Some(id.as_str())),
         ("etcd_server_version", "The etcd version that this server is compatible with.", "server_version", Some(ETCD_VERSION)),
-        ("etcd_cluster_version", "The version that the cluster has agreed on.", "cluster_version", agreed),
+        ("etcd_cluster_version", "The version that the cluster has agreed on.", "cluster_version", cluster_version),
         ("reeve_version", "The version of Reeve.", "version", Some(REEVE_VERSION)),
     ] {
         to.family(Kind::Gauge, name, help);
@@ -131,10 +131,10 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
     let name = "etcd_network_disconnected_peers_total";
     to.family(Kind::Counter, name, "Peer disconnections.");
     for (peer, _) in &peers {
-        let ended = metrics::peer(*peer).disconnections();
+        let disconnection_count = metrics::peer(*peer).disconnections();
         let peer = format!("{peer:x}");
         let labels = [("Local", &*own), ("Remote", &*peer)];
-        to.sample(name, &labels, ended as f64);
+        to.sample(name, &labels, disconnection_count as f64);
     }
 }
 

@@ -33,7 +33,8 @@ pub(super) fn calls(settings: &RequestSettings) -> SlowCalls {
     }
 }
 
-/// The counts and sizes of a request and its response, as etcd computes them; -1 where it has none.
+/// The counts and sizes of a request and its response, as etcd computes them. They are -1 for methods other than Range, Put,
+/// DeleteRange and Txn.
 #[derive(Debug, PartialEq, Eq)]
 struct Stats {
     request_count: i64,
@@ -154,7 +155,8 @@ fn content(path: &str, request: &Bytes) -> String {
     text.trim_end().to_owned()
 }
 
-/// Appends a field unless it is empty. Keys may be megabytes long, so only as much is escaped as can be logged.
+/// Appends a field unless it is empty. Keys may be megabytes long, so the value is truncated to the log's limit before it is
+/// escaped.
 fn bytes(name: &str, value: &[u8], to: &mut String) {
     if !value.is_empty() {
         let remaining = CONTENT_BYTES.saturating_sub(to.len());

@@ -1,6 +1,7 @@
-//! The data of the console's cluster view.
+//! Surveys the cluster: collects the status of all members for the console's cluster view.
 //!
-//! Members exchange reports on the peer port: peer URLs are always reachable from a member, and no user credentials are forwarded.
+//! Members fetch each other's reports from the peer port, because peer URLs are always reachable from a member and no user
+//! credentials have to be forwarded.
 
 use super::cluster::Cluster;
 use super::{maintenance, readings};
@@ -126,7 +127,7 @@ impl Surveyor {
             };
             in_parallel(&records, query)
         };
-        // Not on the reactor's single blocking thread: a peer that times out would delay `/metrics`.
+        // Use a new thread instead of the reactor's single blocking thread, where a peer that times out would delay `/metrics`.
         let reply = Arc::new(ThreadReply::default());
         let sender = Arc::clone(&reply);
         let thread = std::thread::Builder::new().name("survey".to_owned());
@@ -151,7 +152,7 @@ impl Survey for Surveyor {
             };
             if is_stale {
                 self.state.replace(State::Running);
-                // Detached, because other requests wait for it even if this one is canceled.
+                // The task is detached, because other requests wait for its result even if this request is canceled.
                 let surveyor = Rc::clone(&self);
                 let task = async move {
                     let picture = surveyor.survey().await.map_err(ApiError::from);
@@ -190,15 +191,17 @@ fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut M
     let cluster = format!("{cluster:x}");
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
         let error = match client.request("GET", &url, REPORT) {
-            Ok(answer) if answer.status == 404 => {
+            Ok(response) if response.status == 404 => {
                 member.lacks_report = true;
                 "its release does not report its status".to_owned()
             }
-            Ok(answer) if answer.status != 200 => format!("{url}: HTTP status {}", answer.status),
-            Ok(answer) if answer.header(CLUSTER_ID) != Some(&cluster) => {
+            Ok(response) if response.status != 200 => {
+                format!("{url}: HTTP status {}", response.status)
+            }
+            Ok(response) if response.header(CLUSTER_ID) != Some(&cluster) => {
                 format!("{url} belongs to another cluster")
             }
-            Ok(answer) if read_report(&answer.body, member).is_some() => return,
+            Ok(response) if read_report(&response.body, member).is_some() => return,
             Ok(_) => format!("{url}: invalid report"),
             Err(error) => error.to_string().replace(REPORT, ""),
         };

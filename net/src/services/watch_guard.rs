@@ -1,9 +1,10 @@
-//! Withholds events from watchers that were authorized against a stale auth state.
+//! Withholds events from watchers that were authorized against a stale auth state (users, roles and permissions).
 //!
-//! A watcher is created immediately, even without a quorum, but it outlives the state that authorized it. So it stays unconfirmed
-//! until a confirmation of the auth state, started after its creation, has completed. If the auth state changes before that, the
-//! watcher is authorized again before anything more is sent. If that fails, the stream ends with `Unavailable`: clients then
-//! recreate their watchers, and each is accepted or rejected individually. A confirmed watcher is never checked again, as in etcd.
+//! A watcher is created immediately, even without a quorum, so it is authorized against this member's auth state, which may be
+//! stale. The watcher stays *unconfirmed* until this member has confirmed that its auth state is current; the confirmation must
+//! start after the watcher was created. If the auth state changes while the watcher is unconfirmed, the watcher is authorized again
+//! before anything more is sent. If it is then denied, the stream ends with `Unavailable`: clients recreate their watchers, and
+//! each is accepted or rejected individually. A confirmed watcher is never checked again, as in etcd.
 
 use super::errors;
 use crate::grpc::{RequestContext, Status};
@@ -16,10 +17,11 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of key ranges that are remembered per confirmation. Beyond it, any auth change ends the stream.
+/// The limit on the bytes of key ranges that are stored per confirmation. If it is exceeded, the watchers cannot be authorized
+/// again, so any auth change ends the stream.
 const MAX_RANGE_BYTES: usize = 64 << 10;
 
-/// Bytes that a remembered range takes besides its keys.
+/// The memory overhead of a stored key range, in bytes.
 const RANGE_OVERHEAD: usize = 48;
 
 /// Delay after a failed confirmation.
@@ -29,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Default)]
 struct Ranges {
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Includes ranges that were not remembered.
+    /// The total size of the ranges, including those that exceeded the limit and were not stored.
     bytes: usize,
 }
 
@@ -37,11 +39,11 @@ struct Ranges {
 pub(super) struct WatchGuard {
     handle: Rc<SequencerHandle>,
     context: RequestContext,
-    /// The auth state that allows all unconfirmed watchers; `None` if there are none.
+    /// The auth state against which all unconfirmed watchers were authorized; `None` if there are no such watchers.
     authorized_by: Cell<Option<AuthState>>,
     /// Watchers that the confirmation in flight covers.
     confirming: RefCell<Ranges>,
-    /// Watchers that were created after it began.
+    /// Watchers that were created after the confirmation in flight began, and need the next one.
     waiting: RefCell<Ranges>,
     created: Signal,
     is_revoked: Cell<bool>,
@@ -84,7 +86,8 @@ impl WatchGuard {
         Ok(None)
     }
 
-    /// Whether a response may be sent. Call it after the events were read, so that it sees every auth change before them.
+    /// Whether a response may be sent. Call it after reading the events, so that the check sees every auth change that preceded
+    /// them.
     pub(super) fn allows_delivery(&self) -> bool {
         if let Some(authorized_by) = self.authorized_by.get()
             && !self.is_revoked.get()
@@ -131,7 +134,7 @@ impl WatchGuard {
         futures_lite::future::or(revoked, stream).await
     }
 
-    /// Returns only if permission turns out to be revoked.
+    /// Keeps confirming new watchers. Returns only if one of them has lost its permission.
     async fn confirm_watchers(&self) {
         loop {
             while self.waiting.borrow().bytes == 0 {

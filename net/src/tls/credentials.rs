@@ -15,7 +15,7 @@ enum Side {
 }
 
 impl Side {
-    /// The name in etcd's messages.
+    /// The name of this port in etcd's messages.
     fn name(self) -> &'static str {
         match self {
             Side::Members => "peer",
@@ -23,7 +23,7 @@ impl Side {
         }
     }
 
-    /// The prefix of its flags.
+    /// The prefix of this port's TLS flags.
     fn prefix(self) -> &'static str {
         match self {
             Side::Members => "--peer-",
@@ -31,7 +31,7 @@ impl Side {
         }
     }
 
-    /// Its listen URLs.
+    /// The listen URLs of this port.
     fn urls(self, config: &Config) -> impl Iterator<Item = &Url> {
         let (urls, more): (&[Url], &[Url]) = match self {
             Side::Members => (&config.listen_peer_urls, &[]),
@@ -69,7 +69,7 @@ impl Side {
     }
 }
 
-/// Created once at startup. The files are reloaded when they change.
+/// The TLS certificates, keys and CAs of one port. Created once at startup; the files are reloaded when they change.
 #[derive(Debug)]
 pub struct Credentials {
     side: Side,
@@ -111,18 +111,18 @@ pub(crate) struct ClientSession {
 }
 
 impl Credentials {
-    /// The validated credentials of the peer port. Generates a certificate for `--peer-auto-tls`. Blocks.
+    /// Loads and validates the credentials of the peer port. Generates a certificate for `--peer-auto-tls`. Blocks on file I/O.
     ///
     /// # Errors
-    /// A message for the operator; etcd's where it has one.
+    /// A message for the operator, with etcd's text if etcd has the same error.
     pub fn for_peers(config: &Config) -> Result<Arc<Self>, String> {
         Self::new(Side::Members, config)
     }
 
-    /// The validated credentials of the client port. Generates a certificate for `--auto-tls`. Blocks.
+    /// Loads and validates the credentials of the client port. Generates a certificate for `--auto-tls`. Blocks on file I/O.
     ///
     /// # Errors
-    /// A message for the operator; etcd's where it has one.
+    /// A message for the operator, with etcd's text if etcd has the same error.
     pub fn for_clients(config: &Config) -> Result<Arc<Self>, String> {
         Self::new(Side::Clients, config)
     }
@@ -139,7 +139,7 @@ impl Credentials {
             ));
         }
         let protocol = protocol(config)?;
-        // Both ports use the same list, so one warning is enough.
+        // Both ports use the same cipher suites, so warn only for the client port.
         if side == Side::Clients && !protocol.ignored_suites().is_empty() {
             crate::warn!(
                 "ignoring insecure cipher suites",
@@ -184,7 +184,7 @@ impl Credentials {
         Ok(Arc::new(credentials))
     }
 
-    /// Reports at startup what would fail every handshake.
+    /// Rejects, at startup, settings that would make every handshake fail.
     fn check(&self, config: &Config) -> Result<(), String> {
         let security = &self.security;
         let prefix = self.side.prefix();
@@ -223,7 +223,7 @@ impl Credentials {
                 );
             }
         }
-        if self.side == Side::Clients && !self.is_needed(config) {
+        if self.side == Side::Clients && !self.has_tls_listener(config) {
             return Ok(());
         }
         if is_unset(&security.cert_file) || is_unset(&security.key_file) {
@@ -253,8 +253,8 @@ impl Credentials {
         Ok(())
     }
 
-    /// Whether any listener uses TLS. Peer credentials are needed regardless, for dialing.
-    fn is_needed(&self, config: &Config) -> bool {
+    /// Whether any listener of this port, or any metrics listener, uses TLS.
+    fn has_tls_listener(&self, config: &Config) -> bool {
         let metrics = config.listen_metrics_urls.iter();
         self.side.urls(config).chain(metrics).any(Url::is_secure)
     }
@@ -329,7 +329,8 @@ fn protocol(config: &Config) -> Result<Protocol, String> {
     Protocol::new(min, max, &config.cipher_suites).map_err(|error| error.to_string())
 }
 
-/// The settings for auto TLS. As in etcd they replace all others, since no CA signs these certificates.
+/// Generates or reuses the certificate for auto TLS, and returns the settings that use it. As in etcd, all other TLS flags of the
+/// port are ignored, since no CA signs this certificate.
 fn self_signed(side: Side, config: &Config) -> Result<TransportSecurity, String> {
     let name = side.name();
     let directory = config.data_directory().join("fixtures").join(name);

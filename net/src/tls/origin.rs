@@ -6,8 +6,9 @@ use reeve_tls::Certificate;
 use std::cell::RefCell;
 use std::net::IpAddr;
 
-/// Applies etcd's rule. A certificate without IP or DNS SANs is valid from anywhere. Otherwise the address must be an IP SAN,
-/// a DNS SAN must resolve to it, or its reverse lookup must match a DNS SAN. A wildcard can only match in the last way.
+/// Checks the peer's address as etcd does. A certificate without IP or DNS SANs is valid from any address. Otherwise the address
+/// must be an IP SAN, a DNS SAN must resolve to the address, or a reverse lookup of the address must match a DNS SAN. A wildcard
+/// SAN can match only through the reverse lookup.
 ///
 /// # Errors
 /// The message for the log.
@@ -25,8 +26,8 @@ pub(crate) async fn check_origin(
         Err(_) if certificate.ip_addresses().is_empty() => return Ok(()),
         Err(mismatch) => return Err(mismatch.to_string()),
     }
-    // Both directions run at once, so that a name server that is slow in one does not delay a match in the other. A match is
-    // an `Err`, because that ends `try_zip`.
+    // The forward and reverse lookups run concurrently, so that a slow one does not delay a match by the other. A match is returned
+    // as `Err`, because that makes `try_zip` return early.
     let details = RefCell::new(Vec::new());
     let forward = async {
         for name in names.iter().filter(|name| !name.starts_with("*.")) {
@@ -70,7 +71,8 @@ pub(crate) async fn check_origin(
     ))
 }
 
-/// Unlike in host name verification, etcd's wildcard here spans any number of labels, and case matters.
+/// Whether the DNS SAN `name` matches a host name from a reverse lookup. As in etcd, and unlike in host name verification, a
+/// wildcard matches any number of labels and the comparison is case-sensitive.
 fn covers(name: &str, host: &str) -> bool {
     match name.strip_prefix('*') {
         Some(suffix) if suffix.starts_with('.') => host.ends_with(suffix),

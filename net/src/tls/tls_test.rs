@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The size of the echoed payload, which exceeds all buffers on the way.
+/// The size of the echoed payload. It exceeds the TLS and socket buffers.
 const BYTES: usize = 3 << 20;
 
 fn config(security: TransportSecurity) -> Config {
@@ -52,7 +52,8 @@ fn socket(stream: TcpStream) -> Rc<Socket> {
     Rc::new(Socket::new(Stream::Tcp(stream)))
 }
 
-/// Connects two members and echoes a payload. Returns both outcomes, starting with that of the member dialed as `host`.
+/// Connects two members and echoes a payload. Returns the result of the listening member, then that of the dialing member. `host`
+/// is the host name that is dialed.
 fn exchange(
     listening: &Arc<Credentials>,
     dialling: &Arc<Credentials>,
@@ -106,11 +107,12 @@ async fn dial(socket: Rc<Socket>, credentials: &Credentials, url: &Url) -> Resul
         return Err(error.to_string());
     }
     let stream = TransportStream::encrypted(stream);
-    let said: Vec<u8> = (0..BYTES)
+    let payload: Vec<u8> = (0..BYTES)
         .map(|number| ((number * 31) >> 3) as u8)
         .collect();
-    // The server's rejection of this certificate arrives only after the client's handshake has finished.
-    let _ = stream.write_all(&said).await;
+    // Ignore write errors: if the server rejects the client certificate, its alert arrives after the handshake, and the read below
+    // reports it.
+    let _ = stream.write_all(&payload).await;
     let (mut received, mut piece) = (Vec::new(), vec![0; 70_000]);
     loop {
         let count = stream
@@ -122,13 +124,13 @@ async fn dial(socket: Rc<Socket>, credentials: &Credentials, url: &Url) -> Resul
         }
         received.extend_from_slice(&piece[..count]);
     }
-    assert_eq!(received.len(), said.len());
-    assert!(received == said, "the echo differs from what was sent");
+    assert_eq!(received.len(), payload.len());
+    assert!(received == payload, "the echo differs from what was sent");
     Ok(())
 }
 
-fn assert_error(said: &Result<(), String>, words: &str) {
-    let text = said.as_ref().expect_err(words);
+fn assert_error(outcome: &Result<(), String>, words: &str) {
+    let text = outcome.as_ref().expect_err(words);
     assert!(text.contains(words), "{text:?} does not contain {words:?}");
 }
 
@@ -143,10 +145,10 @@ impl Fixture {
     fn new() -> Fixture {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("an authority");
-        let believed = authority.write(folder.path());
+        let ca_file = authority.write(folder.path());
         let files = authority.certify(folder.path(), "member", Subject::LOCAL);
         Fixture {
-            member: security(&files, &believed),
+            member: security(&files, &ca_file),
             folder,
             authority,
         }
@@ -158,7 +160,7 @@ impl Fixture {
         security(&files, &self.member.trusted_ca_file)
     }
 
-    /// Connects to the member from one with the settings `other`.
+    /// Connects to the fixture's member from a second member with the settings `other`.
     fn dialled_by(&self, other: TransportSecurity) -> (Result<(), String>, Result<(), String>) {
         let member = credentials(self.member.clone());
         exchange(&member, &credentials(other), "127.0.0.1")
@@ -188,21 +190,21 @@ fn members_with_the_same_ca_connect() {
 fn an_unknown_ca_is_rejected_by_both_sides() {
     let fixture = Fixture::new();
     let elsewhere = tempfile::tempdir().unwrap();
-    let stranger = Authority::new("another authority");
-    let files = stranger.certify(elsewhere.path(), "stranger", LOCAL);
+    let unknown_peer = Authority::new("another authority");
+    let files = unknown_peer.certify(elsewhere.path(), "stranger", LOCAL);
     // The other side trusts the member, so the member is the one that rejects.
     let trusting = security(&files, &fixture.member.trusted_ca_file);
-    let (member, stranger_says) = fixture.dialled_by(trusting);
+    let (member, unknown_peer_result) = fixture.dialled_by(trusting);
     assert_error(&member, "x509: certificate signed by unknown authority");
     assert_error(
-        &stranger_says,
+        &unknown_peer_result,
         "remote error: tls: unknown certificate authority",
     );
-    let distrusting = security(&files, &stranger.write(elsewhere.path()));
-    let (member, stranger_says) = fixture.dialled_by(distrusting);
+    let distrusting = security(&files, &unknown_peer.write(elsewhere.path()));
+    let (member, unknown_peer_result) = fixture.dialled_by(distrusting);
     assert_error(&member, "remote error: tls: unknown certificate authority");
     assert_error(
-        &stranger_says,
+        &unknown_peer_result,
         "x509: certificate signed by unknown authority",
     );
 }
@@ -220,11 +222,14 @@ fn an_unexpired_client_certificate_is_required() {
     };
     let bare = Credentials::for_peers(&bare).unwrap();
     let member = credentials(fixture.member.clone());
-    let (said, other) = exchange(&member, &bare, "127.0.0.1");
-    assert_error(&said, "tls: client didn't provide a certificate");
+    let (outcome, other) = exchange(&member, &bare, "127.0.0.1");
+    assert_error(&outcome, "tls: client didn't provide a certificate");
     assert_error(&other, "remote error: tls: certificate required");
-    let (said, other) = fixture.dialled_by(fixture.with(Subject { days: -1, ..LOCAL }));
-    assert_error(&said, "x509: certificate has expired or is not yet valid");
+    let (outcome, other) = fixture.dialled_by(fixture.with(Subject { days: -1, ..LOCAL }));
+    assert_error(
+        &outcome,
+        "x509: certificate has expired or is not yet valid",
+    );
     assert_error(&other, "remote error: tls: expired certificate");
 }
 
@@ -233,8 +238,8 @@ fn the_host_that_is_dialled_must_be_in_the_certificate() {
     let fixture = Fixture::new();
     let member = credentials(fixture.member.clone());
     let other = credentials(fixture.with(LOCAL));
-    let (said, other) = exchange(&member, &other, "127.0.0.2");
-    assert_error(&said, "remote error: tls: bad certificate");
+    let (outcome, other) = exchange(&member, &other, "127.0.0.2");
+    assert_error(&outcome, "remote error: tls: bad certificate");
     assert_error(
         &other,
         "x509: certificate is valid for 127.0.0.1, not 127.0.0.2",
@@ -254,9 +259,9 @@ fn only_allowed_names_are_accepted() {
         name: "nobody",
         ..LOCAL
     });
-    let (said, other) = fixture.dialled_by(bad);
+    let (outcome, other) = fixture.dialled_by(bad);
     assert_error(
-        &said,
+        &outcome,
         "client certificate authentication failed: the common name \"nobody\"",
     );
     assert_error(&other, "remote error: tls: bad certificate");
@@ -281,15 +286,15 @@ fn only_allowed_names_are_accepted() {
         ..LOCAL
     });
     assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
-    let (said, _) = fixture.dialled_by(fixture.with(LOCAL));
+    let (outcome, _) = fixture.dialled_by(fixture.with(LOCAL));
     assert_error(
-        &said,
+        &outcome,
         "valid for none of --peer-cert-allowed-hostname (a.example)",
     );
 }
 
 #[test]
-fn of_several_common_names_the_last_counts() {
+fn the_last_of_several_common_names_is_used() {
     let mut fixture = Fixture::new();
     fixture.member.allowed_names = vec!["member".to_owned()];
     let two = |earlier_name, name| Subject {
@@ -299,8 +304,8 @@ fn of_several_common_names_the_last_counts() {
     };
     let good = fixture.with(two("nobody", "member"));
     assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
-    let (said, _) = fixture.dialled_by(fixture.with(two("member", "nobody")));
-    assert_error(&said, "the common name \"nobody\"");
+    let (outcome, _) = fixture.dialled_by(fixture.with(two("member", "nobody")));
+    assert_error(&outcome, "the common name \"nobody\"");
 }
 
 #[test]
@@ -315,8 +320,8 @@ fn revoked_certificates_are_refused() {
         serial: 0x1234,
         ..LOCAL
     });
-    let (said, other) = fixture.dialled_by(revoked);
-    assert_error(&said, "transport: certificate serial 1234 revoked");
+    let (outcome, other) = fixture.dialled_by(revoked);
+    assert_error(&outcome, "transport: certificate serial 1234 revoked");
     assert_error(&other, "remote error: tls: revoked certificate");
 }
 
@@ -327,8 +332,8 @@ fn a_malformed_certificate_is_rejected_even_if_the_chain_does_not_need_it() {
     let mut chain = std::fs::read_to_string(&other.cert_file).unwrap();
     chain += "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     std::fs::write(&other.cert_file, chain).unwrap();
-    let (said, _) = fixture.dialled_by(other);
-    assert_error(&said, "x509: malformed certificate");
+    let (outcome, _) = fixture.dialled_by(other);
+    assert_error(&outcome, "x509: malformed certificate");
 }
 
 #[test]
@@ -346,13 +351,13 @@ fn one_certificate_may_be_both_ca_and_leaf() {
     );
     // A different CA certificate is rejected like any other unknown one.
     let elsewhere = tempfile::tempdir().unwrap();
-    let stranger = Authority::new("both").itself(elsewhere.path());
-    let stranger = TransportSecurity {
+    let unknown_peer = Authority::new("both").itself(elsewhere.path());
+    let unknown_peer = TransportSecurity {
         trusted_ca_file: files.certificate.clone(),
-        ..super::tls_test::security(&stranger, &stranger.certificate)
+        ..super::tls_test::security(&unknown_peer, &unknown_peer.certificate)
     };
-    let (said, _) = exchange(&one, &credentials(stranger), "127.0.0.1");
-    assert!(said.is_err());
+    let (outcome, _) = exchange(&one, &credentials(unknown_peer), "127.0.0.1");
+    assert!(outcome.is_err());
 }
 
 #[test]
@@ -365,19 +370,19 @@ fn a_trusted_leaf_cannot_sign_other_certificates() {
     let member = Authority::of_holder("member", &own);
     let elsewhere = tempfile::tempdir().unwrap();
     let files = member.certify(elsewhere.path(), "stranger", LOCAL);
-    let stranger = credentials(security(&files, &fixture.member.trusted_ca_file));
+    let unknown_peer = credentials(security(&files, &fixture.member.trusted_ca_file));
     // The member's own certificate was added to the CA file.
     let trusted = elsewhere.path().join("trusted.pem");
     std::fs::write(&trusted, fixture.authority.pem.clone() + &member.pem).unwrap();
     fixture.member.trusted_ca_file = trusted;
     let member = credentials(fixture.member.clone());
     let why = "parent certificate cannot sign this kind of certificate";
-    let (said, other) = exchange(&member, &stranger, "127.0.0.1");
-    assert_error(&said, why);
+    let (outcome, other) = exchange(&member, &unknown_peer, "127.0.0.1");
+    assert_error(&outcome, why);
     assert_error(&other, "remote error: tls: unknown certificate authority");
-    let (_, said) = exchange(&stranger, &member, "127.0.0.1");
-    assert_error(&said, why);
-    // The trusted leaf itself is still valid, even if its CA is unknown.
+    let (_, outcome) = exchange(&unknown_peer, &member, "127.0.0.1");
+    assert_error(&outcome, why);
+    // The leaf certificate in the CA file is itself still accepted, even if its issuer is unknown.
     let alone = credentials(security(&own, &own.certificate));
     assert_eq!(exchange(&alone, &alone, "127.0.0.1"), (Ok(()), Ok(())));
 }
@@ -389,20 +394,20 @@ fn new_files_take_effect_without_a_restart() {
     let other = credentials(fixture.with(LOCAL));
     assert_eq!(exchange(&member, &other, "127.0.0.1"), (Ok(()), Ok(())));
     fixture.with(Subject { days: -1, ..LOCAL });
-    let (said, _) = exchange(&member, &other, "127.0.0.1");
-    assert_error(&said, "has expired");
+    let (outcome, _) = exchange(&member, &other, "127.0.0.1");
+    assert_error(&outcome, "has expired");
     std::fs::write(&fixture.member.cert_file, "nothing").unwrap();
-    let (said, _) = exchange(&member, &other, "127.0.0.1");
-    assert_error(&said, "failed to find any PEM certificate");
+    let (outcome, _) = exchange(&member, &other, "127.0.0.1");
+    assert_error(&outcome, "failed to find any PEM certificate");
 }
 
 #[test]
 fn members_with_auto_tls_connect() {
-    let made = |judging: TransportSecurity| {
+    let with_auto_tls = |verification_flags: TransportSecurity| {
         let folder = tempfile::tempdir().unwrap();
         let security = TransportSecurity {
             auto_tls: true,
-            ..judging
+            ..verification_flags
         };
         let config = Config {
             data_dir: folder.path().to_owned(),
@@ -410,17 +415,23 @@ fn members_with_auto_tls_connect() {
         };
         (Credentials::for_peers(&config).unwrap(), folder)
     };
-    let ((one, _one), (two, _two)) = (made(Default::default()), made(Default::default()));
+    let ((one, _one), (two, _two)) = (
+        with_auto_tls(Default::default()),
+        with_auto_tls(Default::default()),
+    );
     assert_eq!(exchange(&one, &two, "localhost"), (Ok(()), Ok(())));
     // As in etcd, the verification flags have no effect, because no CA signs these certificates.
     let fixture = Fixture::new();
-    let judging = || TransportSecurity {
+    let verification_flags = || TransportSecurity {
         client_cert_auth: true,
         trusted_ca_file: fixture.member.trusted_ca_file.clone(),
         allowed_names: vec!["somebody".to_owned()],
         ..TransportSecurity::default()
     };
-    let ((one, _one), (two, _two)) = (made(judging()), made(judging()));
+    let ((one, _one), (two, _two)) = (
+        with_auto_tls(verification_flags()),
+        with_auto_tls(verification_flags()),
+    );
     assert_eq!(exchange(&one, &two, "localhost"), (Ok(()), Ok(())));
 }
 
@@ -445,14 +456,14 @@ fn a_short_read_leaves_no_data_buffered() {
         for (records, capacity) in [(2, 64 << 10), (15, 64 << 10), (15, 20_000)] {
             let (far, near) = connected(&fixture).await;
             for number in 0..records {
-                let said = [number as u8; RECORD];
-                let written = near.try_write_pieces(&[IoSlice::new(&said)]).unwrap();
+                let record = [number as u8; RECORD];
+                let written = near.try_write_pieces(&[IoSlice::new(&record)]).unwrap();
                 assert_eq!(written, RECORD);
                 near.try_flush().unwrap();
             }
             far.readable().await.unwrap();
             reactor::sleep(Duration::from_millis(50)).await;
-            // A full buffer means that there may be more data. After a short read, the reader waits for the socket.
+            // Read like the server does: continue after a read that fills the buffer, and stop after a short read.
             let (mut received, mut piece) = (Vec::new(), vec![0; capacity]);
             loop {
                 let count = far.try_read(&mut piece).unwrap();
@@ -467,7 +478,7 @@ fn a_short_read_leaves_no_data_buffered() {
                 "{records} records, {capacity} bytes of capacity"
             );
             let mut pieces = received.chunks(RECORD).enumerate();
-            assert!(pieces.all(|(number, said)| said == [number as u8; RECORD]));
+            assert!(pieces.all(|(number, record)| record == [number as u8; RECORD]));
             let nothing = far.try_read(&mut piece).map_err(|error| error.kind());
             assert_eq!(nothing, Err(std::io::ErrorKind::WouldBlock));
             near.close();
@@ -486,22 +497,22 @@ fn input_that_is_not_tls_is_rejected() {
         let plain = TransportStream::plain(socket(near));
         plain.write_all(reeve_peer::MAGIC).await.unwrap();
         plain.write_all(&[0xff; 64]).await.unwrap();
-        let said = TlsStream::accepted(socket(far), member.server_session().unwrap())
+        let outcome = TlsStream::accepted(socket(far), member.server_session().unwrap())
             .handshake()
             .await;
-        let said = said.map_err(|error| error.to_string());
+        let outcome = outcome.map_err(|error| error.to_string());
         assert_error(
-            &said,
+            &outcome,
             "tls: first record does not look like a TLS handshake",
         );
         let (near, far) = sockets();
         drop(near);
-        let said = TlsStream::accepted(socket(far), member.server_session().unwrap())
+        let outcome = TlsStream::accepted(socket(far), member.server_session().unwrap())
             .handshake()
             .await;
-        let said = said.map_err(|error| error.to_string());
+        let outcome = outcome.map_err(|error| error.to_string());
         assert_error(
-            &said,
+            &outcome,
             "the peer ended the connection during the TLS handshake",
         );
     });
@@ -517,8 +528,8 @@ fn invalid_settings_are_rejected_at_startup() {
     };
     let missing = || Path::new("/nonexistent").to_owned();
     let unset = || Path::new("").to_owned();
-    type Mistake<'a> = &'a dyn Fn(&mut TransportSecurity);
-    let cases: [(Mistake<'_>, &str); 8] = [
+    type Misconfiguration<'a> = &'a dyn Fn(&mut TransportSecurity);
+    let cases: [(Misconfiguration<'_>, &str); 8] = [
         (
             &|security| *security = TransportSecurity::default(),
             "KeyFile and CertFile are not presented",
@@ -556,15 +567,18 @@ fn invalid_settings_are_rejected_at_startup() {
         ),
     ];
     for (change, text) in cases {
-        let said = refused(change);
-        assert!(said.contains(text), "{said:?} does not contain {text:?}");
+        let outcome = refused(change);
+        assert!(
+            outcome.contains(text),
+            "{outcome:?} does not contain {text:?}"
+        );
     }
-    // The key of another certificate.
+    // The key file belongs to another certificate.
     let other = fixture.with(LOCAL);
-    let said = refused(&|security| security.key_file = other.key_file.clone());
+    let outcome = refused(&|security| security.key_file = other.key_file.clone());
     assert!(
-        said.contains("private key does not match public key"),
-        "{said}"
+        outcome.contains("private key does not match public key"),
+        "{outcome}"
     );
 }
 

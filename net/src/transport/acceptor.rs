@@ -20,11 +20,11 @@ pub struct Arrival {
     pub(crate) remote: RemoteAddress,
     /// Whether the connection starts with a TLS handshake.
     pub(crate) is_secure: bool,
-    /// Whether TLS is detected from the first byte instead.
+    /// Whether the first byte decides if the connection uses TLS. Overrides `is_secure`.
     pub(crate) detects_tls: bool,
     /// The protocols that its listener allows.
     pub(crate) traffic: Traffic,
-    /// Held as long as the connection lives.
+    /// Counts the connection towards its reactor's load for as long as it is open.
     pub(crate) slot: ConnectionSlot,
 }
 
@@ -45,7 +45,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// The reactors that connections are placed on, with their loads.
+/// Assigns connections to reactors, and tracks the number of connections on each.
 #[derive(Clone, Debug)]
 pub struct Placement {
     targets: Vec<(MailboxSender<Arrival>, Arc<AtomicUsize>)>,
@@ -112,7 +112,7 @@ const USER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum interval between warnings that connections cannot be accepted.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Logs that connections cannot be accepted, because clients only see a hang.
+/// Logs a warning that connections cannot be accepted. Clients get no error in this case; they only hang.
 fn warn_not_accepting(lines: &RepeatedLines<()>, why: &str) {
     if lines.should_log(()).is_some() {
         crate::warn!(
@@ -149,7 +149,7 @@ impl Acceptor {
         }
     }
 
-    /// Whether the port serves connections both with and without TLS.
+    /// Sets whether the port accepts both TLS and plaintext connections.
     pub(crate) fn detecting_tls(self, detects_tls: bool) -> Acceptor {
         Acceptor {
             detects_tls,

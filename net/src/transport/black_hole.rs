@@ -4,7 +4,7 @@ use socket2::{Domain, Socket, Type};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// A listener with a full accept queue. The kernel drops SYNs to it as long as it exists.
+/// A listener with a full accept queue, so that the kernel drops all SYNs sent to it.
 pub(crate) struct BlackHole {
     _listener: Socket,
     _waiting: Vec<TcpStream>,

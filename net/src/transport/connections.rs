@@ -1,5 +1,5 @@
-//! The state that the connections of one reactor share: a read buffer, the queue for one batched write per connection and turn, and
-//! a timer for their deadlines.
+//! The state that the connections of one reactor share: a read buffer, a queue of connections with pending output, and a timer for
+//! their deadlines. Each connection's output is written once per turn (one iteration of the reactor's event loop).
 
 use crate::reactor::{self, Signal};
 use std::cell::{Cell, RefCell};
@@ -17,9 +17,9 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// A connection or handshake whose deadlines are checked on every tick by the reactor's timer task.
 pub(crate) trait Supervised {
-    /// Checks the deadlines. `sweep` is set about once a second.
+    /// Checks the deadlines. `sweep` is true about once a second, when connection-level timeouts should also be checked.
     fn tick(&self, now: Instant, sweep: bool);
-    /// Stops accepting requests, and closes once those in flight have finished.
+    /// Stops accepting requests, and closes the connection when the requests in flight have finished.
     fn drain(&self);
     /// Closes immediately.
     fn close(&self);
@@ -109,7 +109,7 @@ impl Connections {
 
     /// Calls `visit` for each registered connection that still exists.
     fn for_all(&self, visit: impl Fn(&dyn Supervised)) {
-        // Take the list out, because a visit may register or drop other connections.
+        // Move the list out of its `RefCell`, because `visit` may register or drop other connections.
         let mut all = std::mem::take(&mut *self.supervised.borrow_mut());
         all.retain(|weak| {
             let alive = weak.upgrade();

@@ -8,7 +8,7 @@ use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::{fmt, io};
 
-/// Connections that the kernel may complete before the server accepts them.
+/// The `listen` backlog: the number of established connections that may wait to be accepted.
 const BACKLOG: i32 = 4096;
 
 /// An address to listen on.
@@ -97,9 +97,9 @@ pub enum Listener {
 impl Listener {
     /// Binds and listens.
     ///
-    /// `SO_REUSEPORT` is set only with `reuse_port`: a second server on the same port must fail, and the kernel's hashing would
-    /// distribute a few long-lived connections unevenly. `SO_REUSEADDR` is set, as in Go; on Linux it only allows a restart while
-    /// old connections linger.
+    /// `SO_REUSEPORT` is set only if `reuse_port` is true. It is off by default because a second server on the same port should
+    /// fail to start, and because the kernel's hashing would distribute a few long-lived connections unevenly. `SO_REUSEADDR` is
+    /// always set, as in Go; on Linux it only allows a restart while old connections are in `TIME_WAIT`.
     pub fn bind(address: &ListenAddress, reuse_port: bool) -> Result<Listener, BindError> {
         let bound = match address {
             ListenAddress::Tcp(at) => bind_tcp(*at, reuse_port).map(Listener::Tcp),
@@ -154,8 +154,8 @@ impl Drop for Listener {
 /// machine supports it.
 fn bind_tcp(address: SocketAddr, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip() == IpAddr::V4(Ipv4Addr::UNSPECIFIED) {
-        let both = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
-        match bind_family(both, reuse_port) {
+        let dual_stack = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
+        match bind_family(dual_stack, reuse_port) {
             Err(error) if is_without_ipv6(&error) => {}
             done => return done,
         }

@@ -17,7 +17,7 @@ impl Rejections {
         server_name: &str,
         error: &str,
     ) {
-        if let Some(repeated) = self.tell(format!("{} {error}", remote.source())) {
+        if let Some(repeated) = self.should_log(format!("{} {error}", remote.source())) {
             crate::warn!(
                 format!("rejected connection on {endpoint} endpoint"),
                 "remote-addr" => remote.to_string(),
@@ -29,7 +29,7 @@ impl Rejections {
     }
 
     /// If this rejection should be logged now, returns the number of repetitions suppressed since it was last logged.
-    pub(crate) fn tell(&self, rejection: String) -> Option<u64> {
+    pub(crate) fn should_log(&self, rejection: String) -> Option<u64> {
         self.0.should_log(rejection)
     }
 }

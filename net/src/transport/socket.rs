@@ -114,8 +114,8 @@ impl Socket {
 
     /// Sets `TCP_USER_TIMEOUT`: the kernel closes the connection if data or a keepalive probe stays unacknowledged for this long.
     /// Has no effect on a Unix socket.
-    pub(crate) fn set_user_timeout(&self, silence: Duration) -> io::Result<()> {
-        let milliseconds = u32::try_from(silence.as_millis()).unwrap_or(u32::MAX);
+    pub(crate) fn set_user_timeout(&self, timeout: Duration) -> io::Result<()> {
+        let milliseconds = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         match self.stream.get_ref() {
             Stream::Tcp(stream) => Ok(set_tcp_user_timeout(stream, milliseconds)?),
             Stream::Unix(_) => Ok(()),

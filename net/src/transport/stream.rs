@@ -54,8 +54,8 @@ impl TransportStream {
         }
     }
 
-    /// Writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if nothing fits. With TLS, accepted bytes may stay buffered
-    /// until [`try_flush`](Self::try_flush) succeeds.
+    /// Writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if the send buffer is full. With TLS, accepted bytes may stay
+    /// buffered until [`try_flush`](Self::try_flush) succeeds.
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         match &self.0 {
             Transport::Plain(socket) => socket.try_write_pieces(pieces),

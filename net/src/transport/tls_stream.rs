@@ -13,7 +13,7 @@ use std::rc::Rc;
 /// The most ciphertext that is read from the socket at a time.
 const READ_BYTES: usize = 16 << 10;
 
-/// The limit on ciphertext that waits for the socket. Further data stays with the sender.
+/// The limit on buffered ciphertext that has not been written to the socket. Beyond it, writes accept no more data.
 const WRITE_BYTES: usize = 128 << 10;
 
 /// A TLS connection over a [`Socket`]. Like the socket, it is non-blocking, and one task may wait for each direction.
@@ -96,8 +96,8 @@ impl TlsStream {
     /// The leaf certificate that the peer presented.
     pub(crate) fn certificate(&self) -> Option<CertificateDer<'static>> {
         let state = self.state.borrow();
-        let shown = state.session.peer_certificates()?;
-        shown.first().cloned()
+        let chain = state.session.peer_certificates()?;
+        chain.first().cloned()
     }
 
     /// The server name (SNI) that the client sent.
@@ -139,8 +139,8 @@ impl TlsStream {
         }
     }
 
-    /// Encrypts and writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if nothing fits. Accepted bytes may stay
-    /// buffered: see [`try_flush`](Self::try_flush).
+    /// Encrypts and writes without waiting. Returns [`io::ErrorKind::WouldBlock`] if the send buffer is full. Accepted bytes may
+    /// stay buffered: see [`try_flush`](Self::try_flush).
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut state = self.state.borrow_mut();
         state.send(&self.socket)?;
@@ -198,8 +198,8 @@ impl TlsStream {
 }
 
 impl State {
-    /// Whether there may be ciphertext that the session has not seen: either in `input`, which it consumes only in parts, or still
-    /// in the socket after a full read.
+    /// Whether there may be ciphertext that the TLS session has not consumed: either part of `input` is left, or the last read
+    /// filled `input` and the socket may hold more.
     fn may_have_more(&self) -> bool {
         self.taken < self.read || self.read == READ_BYTES
     }

@@ -23,8 +23,8 @@ pub struct ClientOptions {
 }
 
 impl ClientOptions {
-    /// A configuration that any number of connections can share. Each handshake presents the current client certificate, so
-    /// a long-running client survives its renewal. Blocks.
+    /// Builds a configuration that any number of connections can share. Each handshake presents the client certificate that is
+    /// currently on disk, so a long-running client keeps working after the certificate is renewed. Blocks on file I/O.
     ///
     /// # Errors
     /// [`FileError`].
@@ -57,8 +57,8 @@ impl ClientOptions {
     }
 }
 
-/// Presents the newest usable certificate. One with another common name is not a renewal and is ignored: it would silently
-/// change the user that the connections act as.
+/// Presents the newest usable client certificate. A new certificate with a different common name is ignored, because it would
+/// silently change the user that the connections authenticate as.
 #[derive(Debug)]
 struct RenewedIdentity {
     loader: Loader,

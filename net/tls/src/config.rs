@@ -1,4 +1,4 @@
-//! From file paths to rustls configurations.
+//! Builds rustls configurations from certificate, key, CA and CRL files.
 
 use crate::error_text::Reason;
 use crate::files::{self, FileCache, FileError};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub struct Settings {
     /// Protocol versions and cipher suites.
     pub protocol: Protocol,
-    /// The files of the certificate chain to present and of its private key. A server needs them.
+    /// The paths of the certificate chain and of its private key. Required for a server.
     pub identity: Option<(PathBuf, PathBuf)>,
     /// How the other side is authenticated.
     pub peer: Peer,
@@ -30,16 +30,16 @@ pub struct Settings {
 /// How the other side of a connection is authenticated.
 #[derive(Clone, Debug)]
 pub enum Peer {
-    /// A server asks for no certificate; a client accepts any.
+    /// A server does not request a client certificate; a client accepts any server certificate.
     Unverified,
-    /// It must present a valid certificate.
+    /// The other side must present a valid certificate.
     Verified(Verification),
 }
 
 /// The requirements for the other side's certificate.
 #[derive(Clone, Debug, Default)]
 pub struct Verification {
-    /// The trusted CAs; the system's if `None`.
+    /// The file with the trusted CAs. If `None`, the system's CAs are trusted.
     pub ca_file: Option<PathBuf>,
     /// The certificate revocation list. As in etcd, only serial numbers are compared.
     pub crl_file: Option<PathBuf>,
@@ -47,7 +47,7 @@ pub struct Verification {
     pub allowed_names: Vec<String>,
     /// The certificate must be valid for one of these hosts, unless the list is empty.
     pub allowed_hostnames: Vec<String>,
-    /// What precedes `cert-allowed-cn` and `cert-allowed-hostname` in the flags that error messages name.
+    /// The prefix, such as `--peer-`, that error messages put before the flag names `cert-allowed-cn` and `cert-allowed-hostname`.
     pub flag_prefix: &'static str,
 }
 
@@ -61,7 +61,7 @@ pub struct Loader {
 }
 
 impl Loader {
-    /// Reads nothing yet.
+    /// Creates a loader. No file is read until [`load`](Self::load) is called.
     #[must_use]
     pub fn new(settings: Settings) -> Self {
         Loader {
@@ -72,7 +72,7 @@ impl Loader {
         }
     }
 
-    /// The current contents of the files. Blocks; an unchanged file costs one `stat`.
+    /// Loads the current contents of the files. Blocks on file I/O; an unchanged file costs one `stat`.
     ///
     /// # Errors
     /// [`FileError`].
@@ -139,7 +139,7 @@ impl Tls {
     /// The configuration for one accepted connection. `reason` receives the cause if the client's certificate is rejected.
     ///
     /// # Errors
-    /// There is no identity, or no cipher suite fits the protocol versions.
+    /// No certificate is configured, or no enabled cipher suite supports the enabled protocol versions.
     pub fn server_config(&self, reason: &Reason) -> Result<ServerConfig, rustls::Error> {
         let identity = self.identity.clone();
         let identity = identity
@@ -157,11 +157,14 @@ impl Tls {
         Ok(config)
     }
 
-    /// The configuration for outgoing connections. With a `reason` it serves a single connection, and the server is sent a
-    /// specific alert if its certificate is rejected. Without one it can be shared, and the error itself carries the cause.
+    /// The configuration for outgoing connections.
+    ///
+    /// With a `reason`, the configuration is for a single connection. If the server's certificate is rejected, `reason` receives
+    /// the cause and the server gets a specific TLS alert. Without a `reason`, connections can share the configuration, and the
+    /// handshake error contains the cause.
     ///
     /// # Errors
-    /// No cipher suite fits the protocol versions.
+    /// No enabled cipher suite supports the enabled protocol versions.
     pub fn client_config(&self, reason: Option<&Reason>) -> Result<ClientConfig, rustls::Error> {
         let verifier: Arc<dyn ServerCertVerifier> = match &self.policy {
             Some(policy) => Verifier::new(policy, reason),

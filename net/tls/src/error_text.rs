@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Receives the cause when a handshake rejects the other side's certificate. Clones share it.
+/// Stores why a handshake rejected the other side's certificate. Clones share the stored value.
 #[derive(Clone, Debug, Default)]
 pub struct Reason(Arc<Mutex<Option<Rejection>>>);
 
@@ -15,7 +15,7 @@ impl Reason {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(rejection);
     }
 
-    /// Like [`describe`], for the connection that this reason belongs to.
+    /// Like [`describe`], but reports the stored cause if the error is a rejected certificate.
     #[must_use]
     pub fn describe(&self, error: &Error) -> String {
         let rejection = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -25,7 +25,7 @@ impl Reason {
         }
     }
 
-    /// Like [`describe_io`], for the connection that this reason belongs to.
+    /// Like [`describe_io`], but reports the stored cause if the error is a rejected certificate.
     #[must_use]
     pub fn describe_io(&self, error: &io::Error) -> String {
         tls_error(error).map_or_else(|| error.to_string(), |error| self.describe(error))
@@ -43,7 +43,7 @@ pub fn describe(error: &Error) -> String {
             };
         }
         Error::InvalidCertificate(other) => {
-            format!("failed to verify certificate: {}", words(other))
+            format!("failed to verify certificate: {}", variant_words(other))
         }
         Error::AlertReceived(alert) => return describe_alert(*alert),
         Error::NoCertificatesPresented => "client didn't provide a certificate".to_owned(),
@@ -51,18 +51,18 @@ pub fn describe(error: &Error) -> String {
             "first record does not look like a TLS handshake; check that both sides use https"
                 .to_owned()
         }
-        Error::InvalidMessage(defect) => format!("malformed message: {}", words(defect)),
+        Error::InvalidMessage(defect) => format!("malformed message: {}", variant_words(defect)),
         Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => {
             "unexpected message".to_owned()
         }
         Error::PeerIncompatible(cause) => describe_incompatibility(cause),
-        Error::PeerMisbehaved(cause) => format!("protocol violation: {}", words(cause)),
+        Error::PeerMisbehaved(cause) => format!("protocol violation: {}", variant_words(cause)),
         Error::NoApplicationProtocol => {
             "client requested unsupported application protocols".to_owned()
         }
         Error::DecryptError => "bad record MAC".to_owned(),
         Error::General(text) => text.clone(),
-        other => words(other),
+        other => variant_words(other),
     };
     format!("tls: {text}")
 }
@@ -104,7 +104,7 @@ fn describe_incompatibility(cause: &PeerIncompatible) -> String {
         PeerIncompatible::NoSignatureSchemesInCommon => {
             "peer doesn't support any of the certificate's signature algorithms"
         }
-        // A TLS 1.0 or 1.1 client is noticed by the extension that it lacks.
+        // rustls reports a TLS 1.0 or 1.1 client as one that lacks a required extension.
         PeerIncompatible::SignatureAlgorithmsExtensionRequired
         | PeerIncompatible::SupportedVersionsExtensionRequired
         | PeerIncompatible::Tls12NotOffered
@@ -113,7 +113,7 @@ fn describe_incompatibility(cause: &PeerIncompatible) -> String {
         | PeerIncompatible::ServerTlsVersionIsDisabledByOurConfig => {
             "server selected unsupported protocol version"
         }
-        other => return format!("incompatible peer: {}", words(other)),
+        other => return format!("incompatible peer: {}", variant_words(other)),
     }
     .to_owned()
 }
@@ -135,13 +135,13 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::DecodeError => ("error decoding message", ""),
         AlertDescription::DecryptError => ("error decrypting message", ""),
         AlertDescription::ProtocolVersion => ("protocol version not supported", ""),
-        other => return format!("remote error: tls: {}", words(&other)),
+        other => return format!("remote error: tls: {}", variant_words(&other)),
     };
     format!("remote error: tls: {text}{hint}")
 }
 
-/// Spells out the name of an enum variant, for the hundreds of rare errors for which rustls has no text.
-fn words(variant: &impl Debug) -> String {
+/// Converts the name of an enum variant to lower-case words. rustls has hundreds of rare errors without a message.
+fn variant_words(variant: &impl Debug) -> String {
     let mut text = String::new();
     let mut follows_capital = true;
     for letter in format!("{variant:?}")

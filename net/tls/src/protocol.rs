@@ -1,12 +1,12 @@
-//! Protocol versions and cipher suites, under the names that Go gives them.
+//! Protocol versions and cipher suites, with the names that Go uses.
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 use std::sync::{Arc, LazyLock};
 
-/// Suites that Go implements and rustls does not, because they lack forward secrecy or use CBC or RC4. Lists written for etcd
-/// often include some of them.
+/// Cipher suites that Go implements and rustls does not, because they lack forward secrecy or use CBC or RC4. The `--cipher-suites`
+/// of existing etcd deployments often include some of them.
 const INSECURE_SUITES: [&str; 16] = [
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA",
     "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256",
@@ -26,7 +26,7 @@ const INSECURE_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
-/// The cryptography behind all connections.
+/// The cryptography provider (AWS-LC) that all connections use.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> =
@@ -110,7 +110,7 @@ impl Protocol {
         })
     }
 
-    /// The named suites that stay disabled because they are insecure. The caller should log them.
+    /// The requested cipher suites that stay disabled because they are insecure. The caller should log them.
     #[must_use]
     pub fn ignored_suites(&self) -> &[String] {
         &self.ignored_suites
@@ -122,7 +122,8 @@ fn go_name(suite: &SupportedCipherSuite) -> String {
     name.replace("TLS13_", "TLS_")
 }
 
-/// Go also accepts the older names of the TLS 1.2 ChaCha20 suites, which lack the hash.
+/// Whether `name` is Go's name for the suite. Go also accepts the older names of the TLS 1.2 ChaCha20 suites, which lack the
+/// `_SHA256` suffix.
 fn is_named(suite: &SupportedCipherSuite, name: &str) -> bool {
     let full = go_name(suite);
     full == name

@@ -121,7 +121,8 @@ fn parse_all(certificates: &[CertificateDer<'_>]) -> Result<Vec<Certificate>, Re
         .collect()
 }
 
-/// Checks the peer's proof that it has the private key. rustls' own functions parse the certificate by the Web PKI profile.
+/// Verifies the handshake signature, which proves that the peer has the private key. The functions of rustls are not used directly,
+/// because they reject certificates outside the Web PKI profile.
 fn verify_handshake(
     provider: &CryptoProvider,
     message: &[u8],
@@ -147,8 +148,9 @@ fn verify_handshake(
         .ok_or(Rejection::HandshakeSignature)
 }
 
-/// rustls derives the alert from the error's variant, and only `Other` can carry a cause. So the cause goes to `reason` where
-/// there is one, which frees the variant to select the alert that Go would send.
+/// Converts a rejection to a rustls error. rustls chooses the TLS alert by the error's variant, and only the `Other` variant can
+/// carry a cause. If there is a `reason`, the cause is stored in it instead, so that the variant can be the one that produces the
+/// same alert as Go.
 fn to_error(rejection: Rejection, reason: Option<&Reason>) -> Error {
     let Some(reason) = reason else {
         return CertificateError::Other(OtherError(Arc::new(rejection))).into();
@@ -160,7 +162,7 @@ fn to_error(rejection: Rejection, reason: Option<&Reason>) -> Error {
         Rejection::Expired(_) | Rejection::NotYetValid(_) => CertificateError::Expired,
         Rejection::Revoked(_) => CertificateError::Revoked,
         Rejection::HandshakeSignature => CertificateError::BadSignature,
-        // Sent as `bad_certificate`.
+        // rustls sends the `bad_certificate` alert for this variant.
         _ => CertificateError::NotValidForName,
     };
     reason.set(rejection);
@@ -285,8 +287,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Accepts any well-formed server certificate whose private key the server has. This protects against eavesdropping but not
-/// against a man in the middle.
+/// Accepts any well-formed server certificate, provided that the server proves it has the private key. This protects against
+/// eavesdropping but not against a man in the middle.
 #[derive(Debug)]
 pub struct AnyCertificate(Arc<CryptoProvider>);
 

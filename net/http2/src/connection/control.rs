@@ -112,7 +112,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The open stream with this ID, or `None` if it has closed. An idle stream is a connection error.
+    /// The open stream with this ID, or `None` if it has closed. A frame on an idle (never opened) stream is a connection error.
     fn open_or_ended(&self, id: u32) -> Result<Option<StreamHandle>, ConnectionError> {
         if id > self.last_stream || id.is_multiple_of(2) {
             return Err(ConnectionError::protocol("a frame on an idle stream"));
@@ -134,7 +134,7 @@ impl Connection {
         let Some(stream) = self.open_or_ended(frame.stream)? else {
             return self.spend_control();
         };
-        // Resetting a stream whose response has started is not a rapid reset attack.
+        // The reset counts towards the Rapid Reset limit only if the response has not started.
         if !self.has_response(stream) {
             self.rate_limits
                 .peer_resets

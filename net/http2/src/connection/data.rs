@@ -160,7 +160,7 @@ impl Connection {
         Ok(at + taken)
     }
 
-    /// The host never sees padding, so its window is replenished here.
+    /// Returns the flow-control credit for padding to the client, because the application never sees padding.
     fn return_padding(
         &mut self,
         stream: Option<StreamHandle>,
@@ -201,7 +201,7 @@ impl Connection {
         end_stream: bool,
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
-        // The host may have finished or reset the stream since the frame began.
+        // The application may have finished or reset the stream since the frame began.
         let Some(stream) = self.streams.get_mut(handle) else {
             return Ok(());
         };
@@ -257,8 +257,8 @@ impl Connection {
         }
     }
 
-    /// Stops or resumes replenishing the connection window. The host holds it when its memory for requests is exhausted. Data in
-    /// flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
+    /// Stops or resumes replenishing the connection window. The application stops it when its memory for requests is exhausted.
+    /// Data in flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
     pub fn hold_receiving(&mut self, hold: bool) {
         self.receive_held = hold;
         if self.error.is_none() {
@@ -266,9 +266,10 @@ impl Connection {
         }
     }
 
-    /// Changes the receive window of all streams, open and future, by the difference to the previous value (RFC 9113,
-    /// section 6.9.2). With a small window the host, not the client, chooses which streams may finish their messages: see
-    /// [`Connection::raise_window`]. At most one connection window of DATA arrives under the old value.
+    /// Changes the initial receive window of all streams, open and future. Open streams are adjusted by the difference to the
+    /// previous value (RFC 9113, section 6.9.2). With a small window, the application rather than the client chooses which streams
+    /// may finish their messages: see [`Connection::raise_window`]. The client can still send up to one connection window of DATA
+    /// under the old value.
     pub fn set_stream_window(&mut self, bytes: u32) {
         let bytes = bytes.min(self.config.stream_window);
         let difference = i64::from(bytes) - i64::from(self.stream_window);
@@ -311,7 +312,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Records that the host has consumed `bytes` of this stream. The window is replenished in batches.
+    /// Records that the application has consumed `bytes` of this stream. The window is replenished in batches.
     pub fn consumed(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);

@@ -156,11 +156,12 @@ impl Connection {
                 own_bytes,
             } => (head, timeout, own_bytes),
             Block::Malformed => return self.reject(id, ErrorCode::PROTOCOL_ERROR),
-            // grpc-go uses the same code.
+            // grpc-go also uses FRAME_SIZE_ERROR for a header list that is too large.
             Block::TooLarge => return self.reject(id, ErrorCode::FRAME_SIZE_ERROR),
         };
-        let bodiless = end_stream && head.content_length().is_some_and(|length| length > 0);
-        if opening.self_dependent || bodiless {
+        let lacks_declared_body =
+            end_stream && head.content_length().is_some_and(|length| length > 0);
+        if opening.self_dependent || lacks_declared_body {
             return self.reject(id, ErrorCode::PROTOCOL_ERROR);
         }
         if self.streams.len() >= self.config.max_concurrent_streams as usize

@@ -14,7 +14,7 @@ use std::time::Duration;
 const SHUTDOWN_PING: [u8; 8] = *b"reeve-go";
 /// The payload of keepalive pings.
 const KEEPALIVE_PING: [u8; 8] = *b"reeve-ka";
-/// The last stream ID in the first GOAWAY, which excludes no stream yet.
+/// The last-stream-ID field of the first GOAWAY. It is the maximum, so no stream is refused yet.
 const ANY_STREAM: u32 = (1 << 31) - 1;
 
 /// The ping state of both sides.
@@ -26,7 +26,8 @@ pub(super) struct Keepalive {
     own_ping: Option<Duration>,
     last_peer_ping: Option<Duration>,
     strikes: u32,
-    /// HEADERS or DATA were sent since the client's last ping. They may prompt a legitimate ping.
+    /// Whether the server has sent HEADERS or DATA since the client's last ping. Clients legitimately ping in response to those
+    /// frames.
     pub(super) sent: bool,
     /// When output began to wait for the client, and the progress counter at that time.
     stalled: Option<(Duration, u64)>,
@@ -52,7 +53,8 @@ impl Keepalive {
     }
 
     /// Applies grpc-go's ping policy: one ping per `min_ping_interval` while streams are open, and one per two hours otherwise.
-    /// Sending HEADERS or DATA clears the strikes. Returns false after more than two strikes.
+    /// Each ping that comes sooner is a strike, and sending HEADERS or DATA clears the strikes. Returns false after more than two
+    /// strikes.
     fn peer_ping(&mut self, now: Duration, config: &Config, streams: usize) -> bool {
         let before = self.last_peer_ping.replace(now);
         if std::mem::take(&mut self.sent) {
@@ -167,7 +169,7 @@ impl Connection {
         }
     }
 
-    /// Tracks since when output has been waiting for the client without any progress.
+    /// Records the time since which output has been waiting for the client without any progress.
     fn track_stall(&mut self, now: Duration) {
         let waiting = self.scheduler.has_waiters() || !self.output.is_empty();
         let progress = self.scheduler.progress();
@@ -178,9 +180,9 @@ impl Connection {
         };
     }
 
-    /// Since when responses have been waiting for a client that opens no window or does not read, as observed by
-    /// [`Connection::tick`]. This crate's memory stays bounded regardless. The host decides how long to wait, based on the memory
-    /// that it holds for those responses.
+    /// The time since which responses have been stalled because the client opens no window or does not read, as observed by
+    /// [`Connection::tick`]. This crate's memory stays bounded during a stall. The application decides how long to wait, based on
+    /// the memory that it holds for those responses.
     pub fn stalled_since(&self) -> Option<Duration> {
         self.keepalive.stalled.map(|(since, _)| since)
     }
@@ -217,7 +219,7 @@ impl Connection {
     }
 
     /// Starts a graceful shutdown by telling the client to open no more streams. Streams that are already in flight are still
-    /// served. Later ones are ignored once the client has acknowledged a ping, or once the host calls
+    /// served. Later ones are ignored once the client has acknowledged a ping, or once the application calls
     /// [`Connection::finish_shutdown`].
     pub fn shut_down(&mut self) {
         if self.error.is_none() && self.shutdown == Shutdown::None {

@@ -25,21 +25,22 @@ use receive::Phase;
 use scheduler::Scheduler;
 use std::{ops::Range, rc::Rc, time::Duration};
 
-/// The settings that a host may choose. The fixed limits are in [`limits`](crate::limits).
+/// The settings that an application may choose. The fixed limits are in [`limits`](crate::limits).
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Streams that a client may have open at once; more are refused with REFUSED_STREAM. Each costs about 100 bytes here.
+    /// The number of streams that a client may have open at once; more are refused with REFUSED_STREAM. Each open stream uses about
+    /// 100 bytes in this crate.
     pub max_concurrent_streams: u32,
-    /// Bytes that a client may send on a stream before the host grants more; 65,535 to 2^31-1.
+    /// Bytes that a client may send on a stream before the application grants more; 65,535 to 2^31-1.
     pub stream_window: u32,
     /// Bytes that a client may have in flight on all streams together; 65,535 to 2^31-1.
     pub connection_window: u32,
-    /// Bytes of request heads that the open streams may hold; beyond it streams are refused. Heads that repeat an earlier
-    /// one do not count.
+    /// The limit, in bytes, on the memory for the request headers of all open streams. Above it, new streams are refused. Requests
+    /// that repeat earlier headers share them and do not count.
     pub held_head_bytes: usize,
     /// Client pings at shorter intervals violate the ping policy (etcd: 5 s).
     pub min_ping_interval: Duration,
-    /// Whether the client may ping at that rate without an open stream (etcd: no).
+    /// Whether the client may ping every `min_ping_interval` while it has no open stream (etcd: false).
     pub permit_ping_without_stream: bool,
     /// The client is pinged after being idle for this long; [`Duration::MAX`] disables that.
     pub keepalive_time: Duration,
@@ -94,7 +95,7 @@ impl Piece {
     }
 }
 
-/// An event for the host to handle.
+/// An event for the application to handle.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A request; its stream is open.
@@ -149,8 +150,8 @@ pub struct StreamClosed;
 
 /// The server side of one HTTP/2 connection.
 ///
-/// The [crate documentation](crate) describes how a host drives it. All times are durations since an origin of the host's choice,
-/// and must be monotonic.
+/// The [crate documentation](crate) describes how an application drives it. All times are durations since an origin that the
+/// application chooses, and must be monotonic.
 #[derive(Debug)]
 pub struct Connection {
     config: Config,
@@ -237,8 +238,8 @@ impl Connection {
         connection
     }
 
-    /// Bytes for the socket. The host writes them once per turn, drops what was written with [`Output::written`], and then
-    /// calls [`Connection::resume`].
+    /// Bytes for the socket. The application writes them once per iteration of its event loop, drops what was written with
+    /// [`Output::written`], and then calls [`Connection::resume`].
     #[inline]
     pub fn output(&mut self) -> &mut Output {
         &mut self.output
@@ -259,7 +260,7 @@ impl Connection {
         self.error.as_ref()
     }
 
-    /// Whether the host should read more input. False while too much output waits for the client.
+    /// Whether the application should read more input. False while too much output waits for the client.
     pub fn wants_input(&self) -> bool {
         self.error.is_none() && self.output.len() < crate::limits::OUTPUT_ROOM_BYTES
     }

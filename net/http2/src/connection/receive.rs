@@ -25,8 +25,8 @@ pub(super) enum Phase {
 impl Connection {
     /// Processes all of `input` and appends the resulting events to `events`.
     ///
-    /// Frames may be split anywhere between calls. DATA is not copied: [`Event::Data`] holds ranges of `input`, so the host must
-    /// handle the events before it reuses the buffer.
+    /// Frames may be split anywhere between calls. DATA is not copied: [`Event::Data`] holds ranges of `input`, so the application
+    /// must handle the events before it reuses the buffer.
     ///
     /// # Errors
     /// The connection is closed. `events` holds the events before the error, but their stream handles are no longer valid.

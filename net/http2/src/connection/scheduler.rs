@@ -1,8 +1,9 @@
 //! Round-robin scheduling of the streams that wait to send.
 //!
 //! A stream that cannot send all its data is queued. When connection window or output space becomes available, the streams at the
-//! head of the queue get equal shares of it, reserved for the host's current turn. What they do not use goes to the next streams.
-//! So a huge response is interleaved with small ones, and a stream is delayed only while others are waiting.
+//! head of the queue get equal shares of it. A share, called a grant, stays reserved for its stream until the next call of
+//! [`Connection::resume`], and any unused part then goes to the next streams. So a huge response is interleaved with small ones,
+//! and a stream is delayed only while others are waiting.
 
 use super::{Connection, Event};
 use crate::{
@@ -24,7 +25,7 @@ pub(super) struct Scheduler {
 }
 
 impl Scheduler {
-    /// Queues a stream that was blocked only by its own window, if that is now open.
+    /// Queues a stream that was blocked by its own window, if that window is now open.
     #[inline]
     pub(super) fn window_changed(&mut self, handle: StreamHandle, stream: &mut Stream) {
         if stream.starved && stream.send_window > 0 {
@@ -64,14 +65,14 @@ impl Scheduler {
         }
     }
 
-    /// Ends a stream's reservation after its turn.
+    /// Releases a stream's grant after the stream has sent.
     #[inline]
     pub(super) fn release(&mut self, stream: &mut Stream) {
         self.reserved -= stream.grant;
         stream.grant = 0;
     }
 
-    /// Whether no stream waits for its turn.
+    /// Whether no open stream is queued.
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
         self.queue.len() == self.vacated
@@ -95,7 +96,7 @@ impl Scheduler {
 impl Connection {
     /// Appends [`Event::WindowOpened`] for the waiting streams that may send now.
     ///
-    /// Call it after output was written, and again after handling its events, until it appends none.
+    /// Call it after writing output. After handling the events, call it again, until it appends no more events.
     #[inline]
     pub fn resume(&mut self, events: &mut Vec<Event>) {
         if !self.scheduler.granted.is_empty() {

@@ -19,7 +19,8 @@ impl Connection {
     /// Sends a complete unary gRPC response: the headers, one message concatenated from `message`, and status OK.
     ///
     /// Returns false without sending anything if the message does not currently fit in the windows, in one frame or in the output.
-    /// The host must then use [`Connection::send_headers_grpc`], [`Connection::send_data`] and [`Connection::send_trailers`].
+    /// The application must then use [`Connection::send_headers_grpc`], [`Connection::send_data`] and
+    /// [`Connection::send_trailers`].
     ///
     /// # Errors
     /// The stream is no longer open.

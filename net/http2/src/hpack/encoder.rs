@@ -11,7 +11,7 @@ const STATUS_200: u8 = 0x88;
 const CONTENT_TYPE: usize = 31;
 /// First index of the dynamic table.
 const DYNAMIC: usize = static_table::ENTRIES.len() + 1;
-/// The table size that both fields need together (RFC 7541, section 4.1).
+/// The dynamic table size that is needed to hold both fields (RFC 7541, section 4.1).
 const NEEDED_BYTES: u32 = (12 + 16 + 32) + (11 + 1 + 32);
 /// The largest table size that the encoder uses, which is also the default before any SETTINGS.
 const USED_BYTES: u32 = 4_096;
@@ -115,7 +115,8 @@ impl ResponseEncoder {
         }
     }
 
-    /// RFC 7541, section 4.2: signal the smallest intermediate size, so that the client evicts, and then the final size.
+    /// Writes the pending table size updates: first the smallest intermediate size, so that the client evicts entries, and then the
+    /// final size (RFC 7541, section 4.2).
     #[cold]
     fn announce_resize(&mut self, into: &mut Vec<u8>) {
         let Some((lowest, last)) = self.resize.take() else {

@@ -41,7 +41,7 @@ fn owned(fields: &[(&str, &str)]) -> Vec<(String, String)> {
 
 /// RFC 7541, Appendix C.3 (plain) and C.4 (Huffman): three requests on one connection.
 #[test]
-fn requests_of_the_rfc() {
+fn rfc_7541_example_requests_are_decoded() {
     let first = [
         (":method", "GET"),
         (":scheme", "http"),
@@ -95,7 +95,7 @@ fn the_table_evicts_the_oldest() {
 }
 
 #[test]
-fn a_name_may_come_from_an_entry_that_its_field_evicts() {
+fn a_new_entry_may_reuse_the_name_of_the_entry_it_evicts() {
     let mut decoder = Decoder::new();
     decode(&mut decoder, &[0x3f, 40 - 31, 0x40, 1, b'n', 0]).unwrap();
     let fields = decode(&mut decoder, &[0x7e, 7, 1, 2, 3, 4, 5, 6, 7]).unwrap();
@@ -104,7 +104,7 @@ fn a_name_may_come_from_an_entry_that_its_field_evicts() {
 }
 
 #[test]
-fn numbers_are_bounded() {
+fn integers_round_trip_and_are_bounded() {
     let read = |bytes: &[u8], prefix_bits| {
         let (&first, mut rest) = bytes.split_first().unwrap();
         integer::decode(first, prefix_bits, &mut rest)
@@ -189,7 +189,7 @@ proptest! {
 
     /// The output of another encoder is decoded correctly, across many blocks and table size changes.
     #[test]
-    fn blocks_of_another_encoder(
+    fn blocks_from_another_encoder_are_decoded(
         blocks in prop::collection::vec((prop::collection::vec(field(), 0..12), any::<u16>()), 1..30),
     ) {
         let mut encoder = OtherEncoder::with_dynamic_size(HEADER_TABLE_BYTES as u32);
@@ -213,7 +213,7 @@ proptest! {
 
     /// Another decoder understands the encoded responses while the client changes its table size.
     #[test]
-    fn responses_for_another_decoder(steps in prop::collection::vec((0..6, 0..5_000_u32), 1..60)) {
+    fn another_decoder_accepts_the_encoded_responses(steps in prop::collection::vec((0..6, 0..5_000_u32), 1..60)) {
         let mut encoder = ResponseEncoder::new();
         let mut decoder = OtherDecoder::with_dynamic_size(4_096);
         let mut allowed = 4_096;
@@ -268,7 +268,7 @@ proptest! {
 
     /// No input makes the decoder panic or exceed its table size.
     #[test]
-    fn any_bytes(blocks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..20)) {
+    fn arbitrary_input_does_not_panic(blocks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..20)) {
         let mut decoder = Decoder::new();
         for block in blocks {
             let mut list = FieldList::default();

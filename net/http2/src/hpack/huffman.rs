@@ -5,7 +5,7 @@
 
 use super::HpackError;
 
-/// Code length of each byte value, and of end-of-string last, in bits.
+/// The code length in bits of each byte value, followed by that of the end-of-string symbol.
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, //
     28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, //
@@ -34,10 +34,10 @@ struct Code {
     length: u8,
 }
 
-/// The longer codes of one length, left-aligned in 32 bits.
+/// The codes of one length, for lengths above [`DIRECT_BITS`]. Codes are left-aligned in 32 bits.
 #[derive(Clone, Copy)]
 struct Length {
-    /// The first value beyond the codes of this and all shorter lengths, which together cover a contiguous range.
+    /// The exclusive upper bound of the codes of this length and all shorter lengths.
     end: u64,
     /// The first code of this length.
     first: u32,
@@ -183,7 +183,7 @@ pub(crate) fn decode(input: &[u8], into: &mut Vec<u8>) -> Result<(), HpackError>
     }
 }
 
-/// The symbol and length of the code with which `bits` begins, which is longer than [`DIRECT_BITS`].
+/// The symbol and length of the code at the start of `bits`. That code must be longer than [`DIRECT_BITS`].
 fn find_long(bits: u32) -> (u16, u32) {
     for length in DIRECT_BITS + 1..30 {
         let row = &LONG[length as usize];

@@ -40,7 +40,7 @@ fn decoded(input: &[u8]) -> Result<Vec<u8>, HpackError> {
 
 #[test]
 fn codes_are_those_of_the_rfc() {
-    // A few of each length from RFC 7541, Appendix B.
+    // Sample codes of various lengths from RFC 7541, Appendix B.
     for (symbol, code, length) in [
         (b'0', 0x0, 5),
         (b't', 0x9, 5),
@@ -94,7 +94,7 @@ fn padding_is_less_than_a_byte_of_ones() {
     );
     assert_eq!(decoded(&[0xff]), Err(HpackError::BadHuffman));
     assert_eq!(decoded(&[0xff; 4]), Err(HpackError::BadHuffman));
-    // '0' is 00000; the padding after it has a zero in it.
+    // The code of '0' is 00000. The three padding bits after it must all be ones.
     assert_eq!(decoded(&[0b0000_0111]), Ok(b"0".to_vec()));
     for wrong in [0b0000_0110, 0b0000_0011, 0b0000_0101] {
         assert_eq!(decoded(&[wrong]), Err(HpackError::BadHuffman));

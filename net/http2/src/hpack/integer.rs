@@ -2,7 +2,7 @@
 
 use super::HpackError;
 
-/// The maximum number of bytes after the prefix. They hold 28 bits, far more than any limit here.
+/// The maximum number of bytes after the prefix. They hold 28 bits, far more than any valid length or index needs.
 const MAX_CONTINUATION: u32 = 4;
 
 /// Reads an integer whose first byte is `first` with a prefix of `prefix_bits` bits; the rest comes from `input`.

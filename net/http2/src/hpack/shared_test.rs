@@ -18,7 +18,7 @@ fn fields(decoder: &mut StreamingDecoder, block: &str) -> Result<Vec<String>, De
     Ok(seen)
 }
 
-/// C.6: three responses on one connection, Huffman coded, through the dynamic table.
+/// Appendix C.6: Huffman-coded responses on one connection, which use the dynamic table.
 #[test]
 fn responses_with_huffman_and_dynamic_table() {
     let mut decoder = StreamingDecoder::default();

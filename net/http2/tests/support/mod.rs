@@ -185,7 +185,7 @@ impl Client {
             .into_iter()
             .filter(|frame| frame.kind == RST_STREAM)
             .collect();
-        assert_eq!(frames.len(), 1, "one RST_STREAM in {frames:?}");
+        assert_eq!(frames.len(), 1, "expected one RST_STREAM: {frames:?}");
         ErrorCode(frames[0].number())
     }
 
@@ -227,7 +227,7 @@ impl Client {
         bytes
     }
 
-    /// Takes the events of the next turn.
+    /// Calls `resume`, and returns its events together with any that are still pending.
     pub fn turn(&mut self) -> Vec<Event> {
         self.connection.resume(&mut self.events);
         std::mem::take(&mut self.events)

@@ -62,8 +62,8 @@ async fn relay(client: TcpStream, member: TcpStream, mut shutdown: watch::Receiv
     let reads = AtomicU64::new(0);
     let (from_client, to_client) = client.into_split();
     let (from_member, to_member) = member.into_split();
-    let both = async {
-        // An error in either direction ends both.
+    let relay_both_directions = async {
+        // An error in either direction closes the whole connection.
         let _ = tokio::try_join!(
             copy(from_client, to_member, &reads),
             copy(from_member, to_client, &reads),
@@ -79,12 +79,12 @@ async fn relay(client: TcpStream, member: TcpStream, mut shutdown: watch::Receiv
         }
     };
     tokio::select! {
-        () = both => {}
+        () = relay_both_directions => {}
         () = idle => {}
     }
 }
 
-/// Copies one direction, including its EOF.
+/// Copies bytes from one socket to the other, and forwards EOF as a write shutdown.
 async fn copy(from: OwnedReadHalf, mut to: OwnedWriteHalf, reads: &AtomicU64) -> io::Result<()> {
     loop {
         from.readable().await?;

@@ -1,5 +1,5 @@
-//! The cache of range responses for serializable reads. An entry is invalidated by a write through this proxy, and expires after a
-//! few seconds because other clients write too.
+//! The cache of range responses for serializable reads. An entry is invalidated by a write through this proxy. It also expires
+//! after a few seconds, because the proxy does not see writes that bypass it.
 
 use crate::upstream::Identity;
 use bytes::Bytes;
@@ -18,10 +18,10 @@ const MAX_ENTRY_BYTES: usize = 1 << 20;
 /// The lifetime of an entry, which bounds how stale a cached read can be.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// The number of recent writes that are kept to invalidate concurrent reads.
+/// The number of recent writes that are remembered, so that a read that was in flight during a write is not cached.
 const MAX_RECENT_WRITES: usize = 1024;
 
-/// A write with a longer key range is not kept; it raises `floor` instead.
+/// A write whose keys are longer than this is not remembered. Instead, it raises `floor`, the oldest revision that may be cached.
 const MAX_WRITE_KEY_BYTES: usize = 4 << 10;
 
 /// A key range with etcd's conventions: the end is exclusive, an empty end means a single key, and `\0` means no upper bound.
@@ -91,7 +91,7 @@ pub(super) struct Cache {
     by_key: HashMap<CacheKey, u64>,
     /// The entries for single keys, indexed by key.
     points: HashMap<Bytes, BTreeSet<u64>>,
-    /// The entries for key ranges. Neither index has reads of a past revision, which writes cannot change.
+    /// The entries for key ranges. Reads of a past revision are in neither `points` nor `spans`, because writes cannot change them.
     spans: BTreeSet<u64>,
     next: u64,
     bytes: usize,
@@ -261,7 +261,7 @@ mod tests {
 
     /// Checks the cache against a model that keeps all writes: a cached response must never be older than the last write.
     #[test]
-    fn no_response_is_older_than_the_last_write_through_the_proxy() {
+    fn cached_responses_reflect_all_writes_through_the_proxy() {
         let mut random = fastrand::Rng::with_seed(14);
         let now = Instant::now();
         let (mut cache, mut writes) = (Cache::default(), Vec::<(i64, Interval)>::new());
@@ -297,15 +297,15 @@ mod tests {
                     };
                     hits += 1;
                     let cached: i64 = std::str::from_utf8(&response).unwrap().parse().unwrap();
-                    let asked = interval(key, end);
+                    let read_range = interval(key, end);
                     let newer = writes.iter().rev().take_while(|(index, _)| *index > cached);
                     for (_, written) in newer {
                         let differs = keys.iter().any(|key| {
                             let key = Bytes::from(*key);
                             let holds = |range: &Interval| key >= range.0 && range.extends_to(&key);
-                            holds(written) && holds(&asked)
+                            holds(written) && holds(&read_range)
                         });
-                        assert!(!differs, "{asked:?} at {cached} after {written:?}");
+                        assert!(!differs, "{read_range:?} at {cached} after {written:?}");
                     }
                 }
             }

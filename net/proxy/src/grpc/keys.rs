@@ -73,7 +73,7 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: RangeRequest = read(message)?;
         let is_serializable = std::mem::replace(&mut request.serializable, true);
-        // The key ignores `serializable`, so a linearizable read also fills the cache for serializable ones.
+        // The cache key ignores `serializable`, so a linearizable read also fills the cache for serializable reads.
         let cache_key = CacheKey(Identity::of(metadata), request.encode_to_vec().into());
         let (epoch, cached) = {
             let mut cache = self.cache();
@@ -218,7 +218,7 @@ impl Proxy {
             for interval in written {
                 match &response {
                     Ok(response) => cache.record_write(interval, revision_of(response)),
-                    // The write may have been applied, or may still be.
+                    // A write that failed may still have been applied, or be applied later.
                     Err(_) => cache.invalidate(interval),
                 }
             }
@@ -237,12 +237,12 @@ impl Proxy {
             .cluster
             .unary(&Call::new(method.path, metadata), message)
             .await?;
-        // Cached reads of past revisions may now be compacted.
+        // The revisions of cached historical reads may now be compacted.
         self.clear_cache();
         Ok(response)
     }
 
-    /// Revokes a lease. The proxy does not know its keys, so the whole cache is cleared.
+    /// Revokes a lease. The proxy does not know which keys are attached to the lease, so the whole cache is cleared.
     pub(super) async fn revoke(
         &self,
         method: Method,

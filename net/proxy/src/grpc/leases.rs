@@ -21,7 +21,7 @@ const MAX_IN_FLIGHT: usize = 4096;
 /// An unused upstream stream is closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The proxy fails over if a member sends no response for this long, before leases expire.
+/// The proxy fails over if a member sends no response for this long. The timeout is short, so that leases do not expire meanwhile.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay between attempts.
@@ -164,7 +164,7 @@ impl Renewals {
         }
         renewals.close();
         self.remove_closed(&identity);
-        // Requests that arrived during the close start a new stream.
+        // Requests that arrived while this stream was closing are sent on a new stream.
         while let Some((lease, slot)) = renewals.recv().await {
             self.renew(&call.metadata, lease, slot).await;
         }
@@ -178,7 +178,7 @@ impl Renewals {
         waiting: &mut HashMap<i64, Vec<ResponseSlot>>,
     ) -> Ended {
         let (requests, receiver) = mpsc::unbounded_channel();
-        // The reserved response slots bound this queue.
+        // This channel is unbounded, but each request holds a response slot, and those are limited.
         let send_renewal = |lease| {
             let request = LeaseKeepAliveRequest { id: lease };
             let _ = requests.send(Message::encode(&request));

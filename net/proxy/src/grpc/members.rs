@@ -73,7 +73,7 @@ impl Proxy {
 
     /// The registered proxies; empty if the read fails.
     async fn registered(&self, metadata: &MetadataMap) -> Vec<Member> {
-        // `0` is the byte after `/`.
+        // `0` is the byte after `/`, so this range covers all keys under the prefix.
         let mut key = Bytes::from(format!("{}/", self.advertisement.prefix));
         let mut range_end = Bytes::from(format!("{}0", self.advertisement.prefix));
         self.namespace.add_to_range(&mut key, &mut range_end);
@@ -107,7 +107,7 @@ fn member_of(value: &[u8]) -> Option<Member> {
     })
 }
 
-/// Registers this proxy, and again whenever its lease expires. Revokes the lease on shutdown.
+/// Registers this proxy, and registers it again whenever its lease expires. Revokes the lease on shutdown.
 pub(super) async fn register(proxy: Arc<Proxy>, shutdown: impl Future<Output = ()>) {
     let mut lease = None;
     let maintain = async {

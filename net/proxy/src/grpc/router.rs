@@ -137,7 +137,8 @@ async fn unary(
             call.is_retryable = method.kind == Kind::Retryable;
             let response = proxy.cluster.unary(&call, message).await;
             if !call.is_retryable {
-                // Locks and elections write keys, and a user who lost a permission must no longer read cached responses.
+                // Clear the cache, because locks and elections write keys, and a user who has lost a permission must no longer get
+                // cached responses.
                 proxy.clear_cache();
             }
             response
@@ -174,7 +175,7 @@ async fn server_stream(
     Ok(Box::pin(passed))
 }
 
-/// Records the metrics of one request, which counts as handled when this is dropped.
+/// Records the metrics of one request. The request is counted as handled when this value is dropped.
 struct RequestMeter {
     proxy: Arc<Proxy>,
     method: Method,

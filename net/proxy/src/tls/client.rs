@@ -53,7 +53,8 @@ impl ClientTls {
     }
 }
 
-/// A member that authenticates by common name would treat every client of the proxy as that user.
+/// Rejects a client certificate with a common name. A member that authenticates by common name would treat every client of the
+/// proxy as that user.
 fn require_empty_common_name(path: &str) -> Result<(), String> {
     let chain = read_certificates(Path::new(path)).map_err(|error| error.to_string())?;
     match chain.first().map(|leaf| leaf.common_name()) {

@@ -13,7 +13,7 @@ use tokio_rustls::server::TlsStream;
 /// Performs the handshakes with clients.
 pub(crate) struct ServerTls {
     loader: Loader,
-    /// The last usable contents of the files, and the last error that was logged since.
+    /// The last valid contents of the TLS files, and the last error that has been logged since they were loaded.
     current: Mutex<(Tls, String)>,
 }
 
@@ -71,7 +71,7 @@ impl ServerTls {
         })
     }
 
-    /// The error is the message for the log.
+    /// Performs the TLS handshake with a client. On failure, returns a message for the log.
     pub(crate) async fn accept(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {
         let reason = Reason::default();
         let config = self
@@ -82,7 +82,8 @@ impl ServerTls {
         accepted.map_err(|error| reason.describe_io(&error))
     }
 
-    /// Keeps the previous contents while the files cannot be used, as in the middle of a renewal.
+    /// Reloads changed files. Keeps the previous contents while the files are invalid, for example in the middle of a certificate
+    /// renewal.
     fn reload(&self) -> Tls {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let (tls, logged) = &mut *current;
@@ -143,7 +144,7 @@ mod tests {
     use tokio_rustls::TlsConnector;
 
     #[test]
-    fn versions_are_those_between_the_flags() {
+    fn tls_version_flags_are_parsed_and_validated() {
         assert_eq!(versions("TLS1.2", ""), Ok((Version::Tls12, Version::Tls13)));
         assert_eq!(versions("TLS1.3", ""), Ok((Version::Tls13, Version::Tls13)));
         assert_eq!(versions("", "TLS1.2"), Ok((Version::Tls12, Version::Tls12)));

@@ -27,7 +27,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after all members have been tried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// If a client gives up after waiting this long, the member may be hung, and the proxy fails over.
+/// If a request is cancelled or times out after waiting at least this long, the member may be hung, so the proxy fails over.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Hop-by-hop headers, which are not forwarded.
@@ -240,7 +240,7 @@ impl Cluster {
         }
     }
 
-    /// Switches to the next member. `why` is set, and logged, only if the member itself has failed.
+    /// Switches to the next member. `reason` is set, and logged, only if the connection to the member has failed or timed out.
     fn fail_over(&self, index: usize, reason: Option<&str>) {
         let nodes = self.nodes();
         if let (Some(reason), Some(node)) = (reason, nodes.get(index % nodes.len())) {
@@ -255,7 +255,8 @@ impl Cluster {
         );
     }
 
-    /// Tries the members in turn, as long as the request is unsent or retryable.
+    /// Tries the members in turn. A failed request is repeated only if it was never sent, or if it is retryable and the member was
+    /// unavailable.
     async fn send_with_failover<T, F>(
         &self,
         call: &Call,

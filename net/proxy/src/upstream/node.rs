@@ -36,7 +36,8 @@ const MAX_HTTP_BODY_BYTES: usize = 32 << 20;
 /// The HTTP/2 receive windows per stream and per connection.
 const WINDOWS: (u32, u32) = (4 << 20, 64 << 20);
 
-/// The maximum streams per connection. Beyond a member's own limit, a new stream would wait for another to end.
+/// The maximum number of streams per connection. It must stay below the member's own limit, above which a new stream would wait for
+/// another to end.
 const MAX_STREAMS: usize = 512;
 
 /// A stream's slot on a connection, released on drop.
@@ -242,7 +243,7 @@ fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel
         .origin(origin.map_err(|error| refused(&error))?)
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
-        // Any number of late responses to cancelled requests may arrive.
+        // Disable this limit, because any number of late responses to cancelled requests may arrive.
         .http2_max_local_error_reset_streams(None);
     if let Some((interval, keepalive_timeout)) = dial_options.keepalive {
         endpoint = endpoint

@@ -10,8 +10,8 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 use tonic::Status;
 
-/// The maximum bytes queued for a client. Beyond this, its watchers become unsynced, and resume at their revision once the queue
-/// has drained. A single message is accepted whatever its size.
+/// The maximum bytes queued for a client. Beyond this, its watchers become unsynced: they stop getting events, and resume from
+/// their next revision once the queue has drained. A single message is accepted whatever its size.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
 
 /// The maximum messages queued for a client.
@@ -46,7 +46,7 @@ impl Queue {
 struct State {
     groups: BTreeMap<i64, Arc<Group>>,
     next: i64,
-    /// Watchers that were detached from their feed because the queue was full.
+    /// Watchers that were detached from their feed (upstream watch) because the queue was full.
     unsynced: Vec<Watcher>,
     progress: Progress,
 }

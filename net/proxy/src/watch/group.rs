@@ -1,8 +1,8 @@
 //! Groups of identical watchers, and the feeds (upstream watches) that supply their events.
 //!
-//! Every watcher starts with its own feed, so the cluster authorizes each client, determines its start revision and sends its past
-//! events. Once a feed has caught up with an older one, its watchers move to that feed. Each watcher tracks the next revision it
-//! expects, so no event is delivered twice.
+//! Every watcher starts with its own feed, so that the cluster authorizes each client, determines its start revision and sends its
+//! historical events. Once a feed has caught up with an older feed, its watchers move to the older feed. Each watcher tracks the
+//! next revision that it expects, so no event is delivered twice.
 
 use super::block::EncodedEvents;
 use super::client::Client;
@@ -21,7 +21,7 @@ use tonic::Status;
 /// The capacity of a feed's request queue.
 const REQUEST_QUEUE_LENGTH: usize = 16;
 
-/// How long after a progress response all events up to its revision are assumed to have arrived.
+/// This long after a progress response, all events up to its revision are assumed to have arrived.
 const PROGRESS_SETTLE_TIME: Duration = Duration::from_secs(30);
 
 /// The parameters that identical watchers share, with the namespace applied.
@@ -66,7 +66,7 @@ pub(super) struct Feed {
     pub(super) next: i64,
     /// Whether the upstream watch has been created and not cancelled.
     pub(super) is_live: bool,
-    /// Whether it has delivered all past events.
+    /// Whether the feed has delivered all historical events.
     pub(super) is_synced: bool,
     /// The time and revision of the last recorded progress response.
     pub(super) last_progress: Option<(Instant, i64)>,
@@ -79,13 +79,15 @@ pub(super) struct Feed {
 
 impl Feed {
     fn request_progress(&self) {
-        // Errors are ignored: a feed without a stream has no progress, and a full queue already holds a progress request.
+        // Errors are ignored. Sending fails if the feed has no upstream stream, or if its queue is full and so already holds a
+        // progress request.
         let progress = request(RequestUnion::ProgressRequest(WatchProgressRequest {}));
         let _ = self.requests.try_send(progress);
     }
 
     /// Records a progress response, and returns the revision up to which all events are known to have arrived, or 0. Older etcd
-    /// releases send the response before the last events, so it is trusted only after [`PROGRESS_SETTLE_TIME`].
+    /// releases can send a progress response before the last events that it covers, so its revision is trusted only after
+    /// [`PROGRESS_SETTLE_TIME`].
     fn record_progress(&mut self, revision: i64) -> i64 {
         match self.last_progress {
             Some((since, _)) if since.elapsed() < PROGRESS_SETTLE_TIME => 0,
@@ -156,7 +158,8 @@ impl Group {
         Some((call, receiver))
     }
 
-    /// Delivers an upstream response. Also returns the number of additional watchers that shared it.
+    /// Delivers an upstream response. Returns the feed's next step, and the number of watchers beyond the first that shared the
+    /// response.
     pub(super) fn deliver(&self, number: u64, response: WatchResponse) -> (NextStep, usize) {
         let mut feeds = self.feeds();
         let Some(index) = feeds.iter().position(|feed| feed.number == number) else {
@@ -236,8 +239,8 @@ impl Group {
         }
     }
 
-    /// Sends a progress request on each feed that serves this client. The cluster ignores such requests while it sends past events,
-    /// so repeated requests are forwarded too.
+    /// Sends a progress request on each feed that serves this client. The cluster ignores progress requests while it sends
+    /// historical events, so a repeated request is forwarded even if one is already pending.
     pub(super) fn request_progress(&self, client: &Arc<Client>) {
         for feed in self.feeds().iter_mut() {
             let mut is_awaited = false;
@@ -275,8 +278,8 @@ fn on_rejected(feed: &mut Feed, response: &WatchResponse) {
         if !watcher.is_created {
             watcher.client.send(response);
         } else if is_outdated {
-            // The watcher was authorized before the connection was lost. Breaking its stream makes the client log in again and
-            // resume without losing events.
+            // The watcher was authorized before the upstream connection was lost. Breaking its stream makes the client authenticate
+            // again and resume without losing events.
             let status = Status::unavailable(response.cancel_reason.clone());
             watcher.client.end(status);
         } else {
@@ -290,7 +293,8 @@ fn on_rejected(feed: &mut Feed, response: &WatchResponse) {
     });
 }
 
-/// The cluster cancelled the watch. After a compaction, watchers that already have the compacted revisions continue.
+/// Handles the cluster's cancellation of the watch. If the cause is a compaction, watchers that have already received the compacted
+/// revisions continue.
 fn on_cancelled(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = false;
     let compacted = response.compact_revision;
@@ -315,7 +319,7 @@ fn on_created(feed: &mut Feed, response: &WatchResponse) {
         feed.next = after;
     }
     feed.is_synced = feed.next >= after;
-    // A progress request sent on an earlier stream was lost.
+    // Repeat any pending progress request, because it was sent on an earlier stream and is lost.
     if feed.watchers.iter().any(|watcher| watcher.awaits_progress) {
         feed.request_progress();
     }
@@ -366,7 +370,8 @@ fn on_events(feed: &mut Feed, mut response: WatchResponse) {
     let block = EncodedEvents::new(&events);
     let last = block.last;
     feed.next = feed.next.max(last + 1);
-    // Responses with past events carry the current revision, so a match means that the feed has caught up.
+    // A response's header has the store's current revision, even for historical events. If that equals the last event's revision,
+    // the feed has caught up.
     feed.is_synced |= response
         .header
         .is_some_and(|header| header.revision == last);
@@ -517,7 +522,7 @@ mod tests {
         assert_eq!(group.deliver(0, created), (NextStep::Continue, 0));
         assert_eq!(group.deliver(0, events(25)), (NextStep::Continue, 0));
         assert_eq!(next(&mut clients[1]).await.events, events(25).events);
-        // A cancellation that the compaction does not explain ends all watchers.
+        // If the feed was not behind the compacted revision, a cancellation ends all its watchers.
         assert_eq!(group.deliver(0, compacted), (NextStep::End, 0));
         assert!(next(&mut clients[1]).await.canceled);
     }

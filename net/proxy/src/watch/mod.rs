@@ -32,8 +32,9 @@ const MAX_WATCHERS: usize = 16_384;
 /// The initial and maximum delay between attempts to reach the cluster.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
-/// After this long without a response, a feed sends a progress request. An interrupted watch can then resume from that revision
-/// instead of its last event, which may be compacted by then. If there is still no response, the proxy fails over.
+/// After this long without a response, a feed (upstream watch) sends a progress request. If the watch is interrupted later, it can
+/// then resume from the reported revision instead of from its last event, which may have been compacted. If the progress request
+/// gets no response either, the proxy fails over.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After this many consecutive non-retryable errors, a feed passes the error to its clients.
@@ -64,7 +65,8 @@ impl Watches {
         self.groups.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The numbers of watchers that share another's upstream watch, and of upstream responses that this has saved.
+    /// Returns the number of watchers that share another watcher's upstream watch, and the number of upstream responses that
+    /// sharing has saved.
     pub(crate) fn coalesced(&self) -> (u64, u64) {
         let groups = self.groups();
         let watchers = groups.values().flat_map(|group| {
@@ -112,7 +114,7 @@ impl Watches {
                     },
                     // The client has closed its sending side but may still receive events.
                     Ok(None) => is_sending = false,
-                    // Usually the client has disconnected. Otherwise it receives the error.
+                    // Usually this means that the client has disconnected. If it has not, it receives the error.
                     Err(status) => {
                         client.end(status);
                         break;
@@ -200,7 +202,7 @@ impl Watches {
                 "too many watchers: the limit is {MAX_WATCHERS} per stream"
             ));
         }
-        // Validate before allocating an ID: etcd does not use one up for these errors, and clients may depend on that.
+        // Validate before allocating a watch ID. etcd does not consume an ID for these errors, and clients may depend on that.
         if request.start_revision < 0 {
             let reason = "etcdserver: mvcc: required revision has been compacted";
             return refuse(reason.to_owned());

@@ -48,7 +48,7 @@ answers!(
     TxnResponse
 );
 
-/// Clients of the two proxies, ours first.
+/// The clients of the two proxies: Reeve's first, then etcd's.
 struct Both {
     clients: [Client; 2],
 }
@@ -75,7 +75,9 @@ impl Both {
         }
         match (&responses[0], &responses[1]) {
             (Ok(ours), Ok(etcds)) => assert_eq!(ours, etcds, "{path} {request:?}"),
-            (Err(ours), Err(etcds)) => is_same(ours, etcds, &format!("{path} {request:?}")),
+            (Err(ours), Err(etcds)) => {
+                assert_same_error(ours, etcds, &format!("{path} {request:?}"))
+            }
             _ => panic!("{path} {request:?}: {responses:?}"),
         }
     }
@@ -87,12 +89,12 @@ impl Both {
             refused(&self.clients[0]).await,
             refused(&self.clients[1]).await,
         );
-        is_same(&ours, &etcds, path);
+        assert_same_error(&ours, &etcds, path);
     }
 }
 
-/// etcd's proxy loses the status codes of some errors; clients match on the message.
-fn is_same(ours: &Status, etcds: &Status, what: &str) {
+/// Asserts that two errors match. etcd's proxy replaces some status codes with `Unknown`, so only the messages must be equal.
+fn assert_same_error(ours: &Status, etcds: &Status, what: &str) {
     assert_eq!(ours.message(), etcds.message(), "{what}");
     assert!(
         ours.code() == etcds.code() || etcds.code() == Code::Unknown,
@@ -151,7 +153,7 @@ fn put(random: &mut Rng) -> PutRequest {
         } else {
             random.u8(..).to_string().into()
         },
-        // Leased keys are omitted, because etcd's proxy keeps serving them after the lease ends.
+        // Puts have no lease, because etcd's proxy keeps serving a cached key after its lease has ended.
         ignore_value,
         prev_kv: random.bool(),
         ..PutRequest::default()
@@ -206,15 +208,16 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
     }
 }
 
-/// Sends random requests of all kinds. Nested transactions are optional, because their writes do not invalidate etcd's cache.
+/// Sends random requests of all kinds. If `nests` is set, transactions may be nested and all reads are linearizable, because writes
+/// in nested transactions do not invalidate the cache of etcd's proxy.
 async fn random_requests(both: &Both, random: &mut Rng, count: usize, nests: bool) {
     for _ in 0..count {
-        let asked = RangeRequest {
+        let revision_request = RangeRequest {
             key: "a".into(),
             ..RangeRequest::default()
         };
         let response: RangeResponse = both.clients[0]
-            .call(kv_methods::RANGE, &asked)
+            .call(kv_methods::RANGE, &revision_request)
             .await
             .unwrap();
         let revision = response.header.unwrap().revision;

@@ -38,7 +38,7 @@ fn round_trip(address: &str, length: usize) -> String {
 }
 
 #[test]
-fn a_dead_member_fails_no_client() {
+fn clients_are_unaffected_by_a_dead_member() {
     let directory = tempfile::tempdir().unwrap();
     let (address, dead) = (format!("127.0.0.1:{}", port()), port());
     let endpoints = format!(
@@ -60,7 +60,7 @@ fn a_dead_member_fails_no_client() {
     let mut output = [0; 16];
     let length = manager.recv(&mut output).unwrap();
     assert_eq!(&output[..length], b"READY=1");
-    // One direction continues after the other has closed.
+    // The response arrives although the client has closed its sending side.
     for length in [0, 1, 100_000, 3_000_000] {
         assert_eq!(round_trip(&address, length), length.to_string());
     }

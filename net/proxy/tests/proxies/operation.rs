@@ -274,7 +274,7 @@ fn certificates(directory: &Path) -> impl Fn(&str) -> String {
 }
 
 #[test]
-fn mutual_tls_works_on_both_sides() {
+fn mutual_tls_works_towards_clients_and_the_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let path = certificates(directory.path());
     let flag = |name: &str, file: &str| format!("--{name}={}", path(file));
@@ -310,7 +310,7 @@ fn mutual_tls_works_on_both_sides() {
     );
     let without = etcdctl(&url, &[&ca, "--command-timeout=1s", "get", "a"]);
     assert!(!without.status.success(), "{without:?}");
-    // A server that authenticates by common name would treat every client as this user.
+    // A client certificate with a common name is rejected, because the server would treat every client of the proxy as that user.
     let named = [
         flag("cert", "somebodycert.pem"),
         flag("key", "somebodykey.pem"),

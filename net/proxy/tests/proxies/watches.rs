@@ -113,7 +113,7 @@ fn metric(address: &str, page_of: &str, name: &str) -> u64 {
 }
 
 #[test]
-fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
+fn identical_watchers_share_a_watch_and_get_each_event_once() {
     let directory = tempfile::tempdir().unwrap();
     let Some(mut etcd) = Etcd::start(directory.path(), &[]) else {
         return;
@@ -123,7 +123,7 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
         &[&format!("--endpoints={}", etcd.address)],
     );
     run(async {
-        // Bypass the proxy, whose upstream connection breaks later.
+        // This client bypasses the proxy, because the test later breaks the proxy's upstream connection.
         let direct = Client::new(&etcd.address);
         let client = Client::new(&address);
         let mut last = 0;
@@ -167,7 +167,7 @@ fn equal_watchers_share_a_watch_and_each_sees_everything_once() {
                 "etcd_grpc_proxy_events_coalescing_total"
             ) > 0
         );
-        // The proxy's `/metrics` are the cluster's, where only one watcher remains.
+        // The proxy's `/metrics` endpoint returns the cluster's metrics. The cluster should see only one watcher.
         let upstream = || metric(&address, "/metrics", "etcd_debugging_mvcc_watcher_total");
         until("a single watch in the cluster", || upstream() == 1).await;
 
@@ -225,7 +225,7 @@ fn rejections_cancellations_and_progress_match_the_server() {
             let (mut compacted, created) = WatchStream::begin(client, past).await;
             output.push(created);
             output.push(compacted.next().await);
-            // Use a new stream, because etcd no longer reports progress on the first one.
+            // Use a new stream, because etcd stops reporting progress on a stream with a compacted watcher.
             let quiet = WatchCreateRequest {
                 watch_id: 5,
                 prev_kv: true,

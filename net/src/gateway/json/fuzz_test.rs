@@ -1,4 +1,4 @@
-//! Arbitrary bytes as JSON requests and as protobuf responses.
+//! Fuzzes the JSON conversion with arbitrary bytes, both as JSON requests and as protobuf responses.
 
 use super::{Progress, Scanner, to_json, to_protobuf};
 use crate::fuzz;
@@ -36,7 +36,7 @@ fn fuzz_json_request() {
                     );
                     let text =
                         to_json(&message, descriptor).expect("the message matches its descriptor");
-                    // The fields may have come in another order.
+                    // Compare the decoded messages rather than their bytes, because the field order may differ.
                     let again = to_protobuf(&text, descriptor).expect("the generated JSON parses");
                     assert_eq!(TxnRequest::decode(&*again), Ok(decoded));
                     3_000 + message.len() as u64

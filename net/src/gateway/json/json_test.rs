@@ -29,7 +29,7 @@ fn read<M: Message + Default>(
     }
     let value = text.get(..end.unwrap_or(text.len())).unwrap();
     let bytes = to_protobuf(value.trim_start().as_bytes(), descriptor)?;
-    Ok(M::decode(bytes.as_slice()).expect("it is a message"))
+    Ok(M::decode(bytes.as_slice()).expect("valid protobuf"))
 }
 
 fn put(text: &str) -> Result<PutRequest, String> {
@@ -37,7 +37,7 @@ fn put(text: &str) -> Result<PutRequest, String> {
 }
 
 #[test]
-fn requests_are_read_in_every_form() {
+fn all_json_spellings_of_a_request_are_accepted() {
     let expected = PutRequest {
         key: Bytes::from_static(b"k\xff\xfe?"),
         value: Bytes::from_static(b"v"),
@@ -61,7 +61,7 @@ fn requests_are_read_in_every_form() {
 }
 
 #[test]
-fn nested_messages_get_their_lengths() {
+fn nested_messages_get_correct_length_prefixes() {
     let text = r#"{"compare":[{"key":"YQ==","target":"VALUE","result":2,"value":""}],
         "success":[{"request_put":{"key":"YQ==","value":"Yg=="}},{"requestRange":{}}],"failure":[{}]}"#;
     let put = PutRequest {
@@ -214,8 +214,8 @@ fn responses_are_written_whole_and_in_pieces() {
     assert_eq!(text(to_json(&message, descriptor).unwrap()), expected);
     // The server encodes some responses with the header last.
     let (header, rest) = message.split_at(message[1] as usize + 2);
-    let turned = [rest, header].concat();
-    assert_eq!(text(to_json(&turned, descriptor).unwrap()), expected);
+    let header_last = [rest, header].concat();
+    assert_eq!(text(to_json(&header_last, descriptor).unwrap()), expected);
     for size in [1, 2, 7, 64] {
         let (mut writer, mut out) = (JsonWriter::new(descriptor), Vec::new());
         for piece in message.chunks(size) {

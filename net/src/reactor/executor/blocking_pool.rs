@@ -46,14 +46,14 @@ impl BlockingPool {
         W: FnOnce() -> T + Send + 'static,
     {
         let reply = Arc::new(ThreadReply::default());
-        let theirs = Arc::clone(&reply);
+        let worker_reply = Arc::clone(&reply);
         self.submit(Box::new(move || {
-            theirs.give(catch_unwind(AssertUnwindSafe(work)));
+            worker_reply.give(catch_unwind(AssertUnwindSafe(work)));
         }));
         async move {
             match reply.wait().await {
                 Ok(done) => done,
-                // Propagate the panic, because only a panic on a reactor thread aborts the process.
+                // Propagate the panic to the reactor thread, because only a panic there aborts the process.
                 Err(_) => panic!("a blocking task of this reactor has panicked"),
             }
         }

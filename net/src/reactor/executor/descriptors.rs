@@ -79,7 +79,7 @@ impl Slot {
         let mut event = EpollEvent::new(wanted, data(index, self.generation));
         match self.interest {
             Some(interest) if interest == wanted => return Ok(()),
-            // epoll reports errors and hangups even with an empty interest set.
+            // Remove the descriptor, because epoll reports errors and hangups even with an empty interest set.
             Some(_) if wanted.is_empty() => {
                 self.interest = None;
                 epoll.delete(descriptor)?;

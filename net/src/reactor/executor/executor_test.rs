@@ -34,7 +34,7 @@ fn unread_data_is_reported_again() {
         near.write_all(b"ab").unwrap();
         for expected in *b"ab" {
             far.readable().await.unwrap();
-            // The event is reported while no task waits for it.
+            // During this sleep, epoll reports the event while no task waits for it.
             sleep(DELAY).await;
             assert_eq!(read(&far), Some(expected));
         }
@@ -63,7 +63,8 @@ fn a_descriptor_without_waiters_leaves_epoll() {
         assert_eq!(known(), 2);
         near.write_all(b"a").unwrap();
         drop(broken);
-        // The first poll wakes the stale wakers. The next one finds no waiter and deregisters the descriptor.
+        // The first `epoll_wait` wakes the wakers of the dropped futures. The next one finds no waiter and deregisters the
+        // descriptors.
         for _ in 0..3 {
             sleep(DELAY).await;
         }
@@ -114,8 +115,13 @@ fn tasks_end_with_their_executor() {
         spawn(async move { (never.await, third).0 }).detach();
         sleep(DELAY).await;
     });
-    assert_eq!(Rc::strong_count(&held), 2, "one is kept by its waker");
-    // Only the executor's thread could drop the task, and it has exited. Waking the task from another thread must be harmless.
+    assert_eq!(
+        Rc::strong_count(&held),
+        2,
+        "only the task with an outstanding waker may survive"
+    );
+    // The remaining task is leaked, because only its executor may drop it and that has stopped. Waking the task from another thread
+    // must be harmless.
     let wakers: Vec<Waker> = woken.try_iter().collect();
     let elsewhere = std::thread::spawn(move || wakers.into_iter().for_each(Waker::wake));
     elsewhere.join().unwrap();
@@ -167,7 +173,11 @@ fn long_work_does_not_starve_io() {
             yield_if_needed().await;
         }
         Task::<()>::cancel(other).await;
-        assert!(arrivals.get() > 5, "{} in 20 time slices", arrivals.get());
+        assert!(
+            arrivals.get() > 5,
+            "the timer fired only {} times in 20 time slices",
+            arrivals.get()
+        );
     });
 }
 
@@ -175,9 +185,9 @@ fn long_work_does_not_starve_io() {
 fn blocking_work_runs_on_another_thread() {
     run(async {
         let current = std::thread::current().id();
-        let asked = [(); 5].map(|()| spawn_blocking(|| std::thread::current().id()));
-        for asked in asked {
-            assert_ne!(asked.await, current);
+        let thread_ids = [(); 5].map(|()| spawn_blocking(|| std::thread::current().id()));
+        for thread_ids in thread_ids {
+            assert_ne!(thread_ids.await, current);
         }
         let failed = spawn_blocking(|| assert!(std::hint::black_box(false), "on purpose"));
         assert!(AssertUnwindSafe(failed).catch_unwind().await.is_err());

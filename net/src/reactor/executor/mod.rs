@@ -1,8 +1,8 @@
 //! A single-threaded executor on epoll.
 //!
-//! Each turn polls for I/O events and expired timers, then runs the ready tasks, including those that become ready meanwhile, until
-//! none is left or [`TIME_SLICE`] has passed. This batches the work per `epoll_wait`, and each connection writes to its socket once
-//! per turn.
+//! Each turn (one iteration of the event loop) polls for I/O events and expired timers. It then runs the ready tasks, including
+//! those that become ready meanwhile, until none is left or [`TIME_SLICE`] has passed. This batches the work per `epoll_wait`, and
+//! each connection writes to its socket once per turn.
 
 mod blocking_pool;
 mod descriptors;
@@ -39,10 +39,11 @@ const TIME_SLICE: Duration = Duration::from_micros(500);
 /// A reactor that has not polled its sockets for this long is overdue.
 const OVERDUE: Duration = Duration::from_millis(2);
 
-/// Bulk work runs for as long as the other tasks did before it, but for at most this long.
+/// Bulk tasks are those that yielded through [`yield_to_requests`]. In each turn they run for as long as the foreground tasks did,
+/// but for at least [`TIME_SLICE`] and at most this long.
 const MAX_BULK_SLICE: Duration = Duration::from_millis(4);
 
-/// How far [`with_time_slice`] stretches a slice. The task then delays others by no more than they have delayed it.
+/// The maximum factor by which [`with_time_slice`] extends a task's time slice.
 const MAX_SLICE_FACTOR: u32 = 5;
 
 thread_local! {
@@ -61,7 +62,7 @@ struct Local {
     blocking_pool: BlockingPool,
     /// The start of the current time slice.
     begun: Cell<Instant>,
-    /// The running task has asked to continue as bulk work.
+    /// The running task has called [`yield_to_requests`], so it is rescheduled in the bulk queue.
     yields_to_requests: Cell<bool>,
 }
 
@@ -177,7 +178,7 @@ impl Local {
         }
     }
 
-    /// Runs bulk work round-robin for about `slice`, however many tasks wait.
+    /// Runs bulk tasks round-robin for about `slice` in total, regardless of how many are waiting.
     fn run_bulk(&self, slice: Duration) {
         let begun = Instant::now();
         while let Some(task) = self.queues.next_bulk() {
@@ -254,8 +255,8 @@ pub async fn yield_if_needed() {
     }
 }
 
-/// [`yield_if_needed`] for long work that any number of clients can start. All such tasks together get one time slice between
-/// two polls of the sockets, so the latency of short requests does not grow with their number.
+/// Like [`yield_if_needed`], for long work that any number of clients can start. All such tasks share one time slice between two
+/// polls of the sockets, so the latency of short requests does not grow with the number of long ones.
 pub(crate) async fn yield_to_requests() {
     if current().begun.get().elapsed() >= TIME_SLICE {
         current().yields_to_requests.set(true);
@@ -263,14 +264,16 @@ pub(crate) async fn yield_to_requests() {
     }
 }
 
-/// Whether the executor has not polled for so long that deferrable work should be postponed.
+/// Whether the executor has gone [`OVERDUE`] without polling its sockets. Work that can wait should then be postponed.
 pub(crate) fn is_overdue() -> bool {
     current().begun.get().elapsed() >= OVERDUE
 }
 
-/// Lets `future` run for `slice` each time it is polled before [`yield_if_needed`] yields, regardless of how long other tasks ran
-/// before it. For a task that has to keep up with the work that the others produce: after a slice that it has used up, it runs for
-/// as long as they did in between, up to [`MAX_SLICE_FACTOR`] times `slice`.
+/// Gives `future` its own time slice: on each poll it may run for `slice` before [`yield_if_needed`] yields, regardless of how long
+/// other tasks ran before it.
+///
+/// This is for a task that must keep up with work that other tasks produce. If it uses up a time slice, its next one lasts as long
+/// as the other tasks ran in between, clamped to between `slice` and [`MAX_SLICE_FACTOR`] times `slice`.
 pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let mut preempted_at: Option<Instant> = None;

@@ -101,13 +101,16 @@ impl RunQueues {
         for at in 0..count {
             self.background(at, |queue| queue.earn(others));
             loop {
-                let is_free = self.foreground.borrow().is_empty();
-                let Some(task) = self.background(at, |queue| queue.next(is_free)).flatten() else {
+                let is_foreground_idle = self.foreground.borrow().is_empty();
+                let Some(task) = self
+                    .background(at, |queue| queue.next(is_foreground_idle))
+                    .flatten()
+                else {
                     break;
                 };
                 let begun = Instant::now();
                 task.run();
-                if is_free {
+                if is_foreground_idle {
                     break;
                 }
                 self.background(at, |queue| queue.credit -= nanoseconds(begun.elapsed()));
@@ -133,8 +136,8 @@ impl Background {
     }
 
     /// The next task, if the queue has credit or the foreground is idle.
-    fn next(&mut self, is_free: bool) -> Option<Runnable> {
-        let may_run = is_free || self.credit > 0;
+    fn next(&mut self, is_foreground_idle: bool) -> Option<Runnable> {
+        let may_run = is_foreground_idle || self.credit > 0;
         may_run.then(|| self.ready.pop_front()).flatten()
     }
 }

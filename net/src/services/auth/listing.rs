@@ -1,4 +1,4 @@
-//! The Auth RPCs that read users and roles. Each request is authorized against the root that it reads.
+//! The Auth RPCs that read users and roles. Each request is authorized against the same version of the store that it reads.
 
 use super::{errors, states};
 use crate::grpc::{RequestContext, Router, Status};
@@ -16,29 +16,29 @@ use reeve_engine::mvcc::{Budget, State, Step};
 use reeve_engine::pages::Outcome;
 use std::rc::Rc;
 
-/// Names that are read per slice.
+/// The number of names that are read per slice (one bounded step, after which the task may yield).
 const SLICE: u32 = 512;
 
 /// Registers the methods.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(
         auth_methods::AUTH_STATUS,
-        move |context, _: pb::AuthStatusRequest| status(Rc::clone(&own), context),
+        move |context, _: pb::AuthStatusRequest| status(Rc::clone(&method_handle), context),
     );
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(auth_methods::USER_GET, move |context, request| {
-        user(Rc::clone(&own), context, request)
+        user(Rc::clone(&method_handle), context, request)
     });
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(auth_methods::ROLE_GET, move |context, request| {
-        role(Rc::clone(&own), context, request)
+        role(Rc::clone(&method_handle), context, request)
     });
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(
         auth_methods::USER_LIST,
         move |context, _: pb::AuthUserListRequest| {
-            let handle = Rc::clone(&own);
+            let handle = Rc::clone(&method_handle);
             async move {
                 let (header, users) = names(&handle, &context, Names::OfUsers).await?;
                 let header = Some(header);
@@ -46,11 +46,11 @@ pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
             }
         },
     );
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(
         auth_methods::ROLE_LIST,
         move |context, _: pb::AuthRoleListRequest| {
-            let handle = Rc::clone(&own);
+            let handle = Rc::clone(&method_handle);
             async move {
                 let (header, roles) = names(&handle, &context, Names::OfRoles).await?;
                 let header = Some(header);
@@ -72,7 +72,7 @@ async fn status(
     begin(&handle, &context).await?;
     let (state, auth) = states(&handle).await?;
     if auth.enabled {
-        // This needs no login, but a token that is presented must be valid.
+        // AuthStatus needs no credentials, but if the request has a token, it must be valid.
         handle.access.identify(&context, &auth)?;
     }
     Ok(pb::AuthStatusResponse {
@@ -105,7 +105,7 @@ async fn names(
         let store = handle.store();
         let view = store.view();
         let budget = &mut Budget::new(SLICE);
-        let judged = handle
+        let outcome = handle
             .access
             .with_permission(&view, context, &[Need::Root], |view| {
                 let step = match which {
@@ -119,7 +119,7 @@ async fn names(
                 })
             });
         drop(view);
-        match judged {
+        match outcome {
             Ok(Step::Done(revision)) => {
                 let names = names.into_iter().map(text).collect();
                 return Ok((handle.header(revision), names));
@@ -131,22 +131,22 @@ async fn names(
     }
 }
 
-/// Runs `read` if the caller is an administrator, or if `concerns` says that the data is the caller's own.
+/// Runs `read` if the caller is an administrator, or if `is_own_data` returns true for the caller's user name.
 async fn read<T>(
     handle: &SequencerHandle,
     context: &RequestContext,
-    concerns: impl Fn(&ReadView<'_>, &[u8]) -> Outcome<bool>,
+    is_own_data: impl Fn(&ReadView<'_>, &[u8]) -> Outcome<bool>,
     read: impl Fn(&ReadView<'_>) -> Outcome<T>,
 ) -> Result<(pb::ResponseHeader, T), Status> {
     begin(handle, context).await?;
     let authorized_read = |view: &ReadView<'_>| -> Outcome<Result<(i64, T), Refusal>> {
         if let Some(refusal) = handle.access.refusal(view, context, &[Need::Root])? {
             let identity = handle.access.identify(context, &AuthState::load(view)?);
-            let is_concerned = match identity {
-                Ok(identity) => concerns(view, &identity.user)?,
+            let is_owner = match identity {
+                Ok(identity) => is_own_data(view, &identity.user)?,
                 Err(refusal) => return Ok(Err(refusal.into())),
             };
-            if !is_concerned {
+            if !is_owner {
                 return Ok(Err(refusal));
             }
         }

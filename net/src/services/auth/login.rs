@@ -29,7 +29,7 @@ pub(super) async fn authenticate(
         let revision = check_password(&handle, &name, &password).await?;
         let issued = match handle.access.authentication.draw() {
             Err(why) => return Err(Status::new(Code::Unknown, why)),
-            Ok(Some(letters)) => issue(&handle, &name, revision, &letters).await?,
+            Ok(Some(token_prefix)) => issue(&handle, &name, revision, &token_prefix).await?,
             Ok(None) => sign(&handle, &name, revision).await?,
         };
         if let Some((revision, token)) = issued {
@@ -85,12 +85,12 @@ async fn issue(
     handle: &SequencerHandle,
     name: &str,
     revision: u64,
-    letters: &Secret<String>,
+    token_prefix: &Secret<String>,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
     wait_for_format(handle, AUTH_FORMAT, "tokens can be issued").await?;
     let body = Body::Auth(AuthCommand::Authenticate {
         user: name.as_bytes(),
-        token: Secret(letters.0.as_bytes()),
+        token: Secret(token_prefix.0.as_bytes()),
     });
     let proposer = Proposer::LoggingIn(revision);
     match handle.propose(proposer, &body, Priority::System).await {

@@ -27,20 +27,22 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
     register_changes(router, handle);
     register_changes_of_roles(router, handle);
     listing::register(router, handle);
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(auth_methods::AUTHENTICATE, move |context, request| {
-        login::authenticate(Rc::clone(&own), context, request)
+        login::authenticate(Rc::clone(&method_handle), context, request)
     });
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(
         auth_methods::USER_ADD,
-        move |context, request: pb::AuthUserAddRequest| add_user(Rc::clone(&own), context, request),
+        move |context, request: pb::AuthUserAddRequest| {
+            add_user(Rc::clone(&method_handle), context, request)
+        },
     );
-    let own = Rc::clone(handle);
+    let method_handle = Rc::clone(handle);
     router.unary_message(
         auth_methods::USER_CHANGE_PASSWORD,
         move |context, request: pb::AuthUserChangePasswordRequest| {
-            change_password(Rc::clone(&own), context, request)
+            change_password(Rc::clone(&method_handle), context, request)
         },
     );
 }
@@ -48,11 +50,11 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
 /// Registers a method that proposes one command and responds with only a header.
 macro_rules! change {
     ($router:ident, $handle:ident, $path:ident, $request:ident, $response:ident, |$binding:ident| $command:expr) => {
-        let own = Rc::clone($handle);
+        let method_handle = Rc::clone($handle);
         $router.unary_message(
             auth_methods::$path,
             move |context: RequestContext, $binding: pb::$request| {
-                let handle = Rc::clone(&own);
+                let handle = Rc::clone(&method_handle);
                 async move {
                     let command: Result<AuthCommand<'_>, Status> = $command;
                     let header = Some(change(&handle, &context, command?).await?);
@@ -250,7 +252,7 @@ fn no_password_user() -> Status {
     )
 }
 
-/// Reads the store's state and the auth state from the same root.
+/// Reads the store's state and the auth state from the same version of the store.
 async fn states(handle: &SequencerHandle) -> Result<(State, AuthState), Status> {
     let read = handle.read(|reader| {
         let view = reader.view();

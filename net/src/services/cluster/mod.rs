@@ -201,11 +201,12 @@ impl Cluster {
         })
     }
 
-    /// Promotes a learner and returns when that is applied here. The caller has authorized the request.
+    /// Promotes a learner, and returns when this member has applied the promotion. The caller must have authorized the request.
     ///
-    /// Only the leader knows whether the learner is in sync. With auth enabled, its peer port promotes nothing without an
-    /// administrator's token, which a caller with a client certificate and a rebuilt member do not have. So the leader is only
-    /// asked to check, and this member proposes the change.
+    /// Only the leader knows whether the learner is in sync, so a follower forwards the request. With auth enabled, the leader's
+    /// peer port requires an administrator's token to promote. There is no token if the client authenticated with a certificate, or
+    /// if a rebuilt member promotes itself. So with auth enabled the leader only checks the learner, and this member proposes the
+    /// change.
     pub(crate) async fn promote_anywhere(&self, id: u64) -> Result<(), Status> {
         let deadline = Instant::now() + self.handle.settings.timeout;
         // Log each error only once, however often the request is retried.
@@ -226,7 +227,7 @@ impl Cluster {
                 let path = forwarded_promotion(id, check_only);
                 if let Some(outcome) = promote_at(client, leader, &path, &warnings).await {
                     return match outcome? {
-                        Forwarded::Promoted => self.await_vote(id, deadline).await,
+                        Forwarded::Promoted => self.await_promotion(id, deadline).await,
                         Forwarded::Ready => {
                             count_promotion(self.change(id, MemberAction::Promote).await)
                         }
@@ -241,7 +242,7 @@ impl Cluster {
     }
 
     /// Waits until this member has applied the promotion.
-    async fn await_vote(&self, id: u64, deadline: Instant) -> Result<(), Status> {
+    async fn await_promotion(&self, id: u64, deadline: Instant) -> Result<(), Status> {
         while self
             .table()
             .await?
@@ -302,18 +303,18 @@ impl Cluster {
         if !self.options.strict {
             return Ok(());
         }
-        let judged = rule(&ReconfigCheck {
+        let verdict = rule(&ReconfigCheck {
             own: self.handle.identity.member,
             active_since: &|peer| self.handle.published.activity.active_since(peer),
             now: Instant::now(),
         });
-        if judged == Err(errors::unhealthy()) {
+        if verdict == Err(errors::unhealthy()) {
             crate::warn!(
                 "rejected a membership change that could cause loss of quorum: a member counts as connected \
                  after five seconds, even if it was just promoted or started; retry later"
             );
         }
-        judged
+        verdict
     }
 
     async fn table(&self) -> Result<MemberTable, Failure> {
@@ -342,7 +343,7 @@ impl Cluster {
 fn count_promotion(outcome: Result<(), Status>) -> Result<(), Status> {
     match &outcome {
         Ok(()) => count(Count::LearnerPromotions, 1),
-        // The request is forwarded to the leader.
+        // Not a failure: the request will be forwarded to the leader.
         Err(status) if *status == errors::not_leader() => {}
         Err(status) => count_failed_promotion(&status.message),
     }
@@ -376,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peer_urls_are_sorted_and_bad_ones_refused() {
+    fn peer_urls_are_validated_and_sorted() {
         let read = |texts: &[&str]| {
             let texts: Vec<String> = texts.iter().map(|text| (*text).to_owned()).collect();
             read_urls(&texts)

@@ -45,9 +45,9 @@ fn forwarded() -> [Status; 3] {
 /// What the leader did with a forwarded promotion.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Forwarded {
-    /// It promoted the learner. A leader of an older release does so even if it was only asked to check.
+    /// The leader promoted the learner. A leader of an older release does so even if it was only asked to check.
     Promoted,
-    /// It checked that the learner may be promoted.
+    /// The leader only checked that the learner may be promoted.
     Ready,
 }
 
@@ -66,10 +66,10 @@ pub(super) async fn promote_at(
     for url in urls {
         let client = client.clone();
         let path = path.to_owned();
-        let asked = reactor::spawn_blocking(move || client.request("POST", &url, &path));
-        match asked.await {
-            Ok(answer) => {
-                if let Some(outcome) = promoted(&answer) {
+        let request_task = reactor::spawn_blocking(move || client.request("POST", &url, &path));
+        match request_task.await {
+            Ok(response) => {
+                if let Some(outcome) = promoted(&response) {
                     return Some(outcome);
                 }
             }
@@ -89,10 +89,10 @@ pub(super) async fn promote_at(
 }
 
 /// Interprets the leader's response. Returns `None` for errors that are worth retrying, such as lost leadership.
-fn promoted(answer: &PeerResponse) -> Option<Result<Forwarded, Status>> {
-    let text = String::from_utf8_lossy(&answer.body);
+fn promoted(response: &PeerResponse) -> Option<Result<Forwarded, Status>> {
+    let text = String::from_utf8_lossy(&response.body);
     let text = text.trim_end();
-    match answer.status {
+    match response.status {
         200 => Some(Ok(Forwarded::Promoted)),
         202 => Some(Ok(Forwarded::Ready)),
         NOT_FOUND => Some(Err(errors::member_not_found())),
@@ -131,12 +131,12 @@ mod tests {
         ];
         for status in statuses {
             let PeerRefusal { status: code, text } = refusal(&status);
-            let answer = PeerResponse::new(code, format!("{text}\n").into_bytes());
-            assert_eq!(promoted(&answer), Some(Err(status)));
+            let response = PeerResponse::new(code, format!("{text}\n").into_bytes());
+            assert_eq!(promoted(&response), Some(Err(status)));
         }
-        let elsewhere = refusal(&errors::not_leader());
+        let lost_leadership = refusal(&errors::not_leader());
         assert_eq!(
-            promoted(&PeerResponse::new(elsewhere.status, Vec::new())),
+            promoted(&PeerResponse::new(lost_leadership.status, Vec::new())),
             None
         );
     }

@@ -15,7 +15,7 @@ const MIN_CONNECTED_TIME: Duration = Duration::from_secs(5);
 pub(super) struct ReconfigCheck<'a> {
     /// This member's ID.
     pub(super) own: u64,
-    /// Since when a peer has been connected without interruption; `None` if it is not.
+    /// Returns the time since which a peer has been connected without interruption; `None` if it is disconnected.
     pub(super) active_since: &'a dyn Fn(u64) -> Option<Instant>,
     pub(super) now: Instant,
 }
@@ -27,11 +27,11 @@ impl ReconfigCheck<'_> {
         let started = started(&voters);
         let next = voters.len() + 1;
         // A single-member cluster may always add a member, since it could never grow otherwise.
-        let from_one = started == 1 && next == 2;
-        if !learner && !from_one && started < quorum(next) {
+        let is_single_member = started == 1 && next == 2;
+        if !learner && !is_single_member && started < quorum(next) {
             return Err(errors::not_enough_started());
         }
-        // The new member counts as down.
+        // The new member is counted as down, so the connected voters must be a quorum of the enlarged cluster.
         if voters.len() != 1 && self.connected(&voters) < quorum(next) {
             return Err(errors::unhealthy());
         }
@@ -167,7 +167,11 @@ mod tests {
         let three = table(&[(1, "a"), (2, "b"), (3, "c"), (4, "learner")]);
         let remove =
             |member| move |safety: &ReconfigCheck<'_>| safety.check_removal(&three.clone(), member);
-        assert_eq!(check(&[2], &[], remove.clone()(3)), Ok(()), "3 is down");
+        assert_eq!(
+            check(&[2], &[], remove.clone()(3)),
+            Ok(()),
+            "member 3 is down, so it may be removed"
+        );
         assert_eq!(
             check(&[2], &[], remove.clone()(2)),
             Err(errors::unhealthy())
@@ -178,11 +182,15 @@ mod tests {
         );
         assert_eq!(check(&[2, 3], &[], remove.clone()(3)), Ok(()));
         assert_eq!(check(&[2, 3], &[], remove.clone()(1)), Ok(()));
-        assert_eq!(check(&[], &[], remove.clone()(4)), Ok(()), "a learner");
+        assert_eq!(
+            check(&[], &[], remove.clone()(4)),
+            Ok(()),
+            "a learner may always be removed"
+        );
         assert_eq!(
             check(&[2, 3], &[], remove(9)),
             Ok(()),
-            "refused when applied"
+            "an unknown member is rejected only when the change is applied"
         );
     }
 

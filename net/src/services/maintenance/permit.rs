@@ -1,5 +1,5 @@
-//! Limits concurrent hashes and snapshots across all reactors. Each of them pins a root, which keeps superseded pages from being
-//! reused until it finishes.
+//! Limits concurrent hashes and snapshots across all reactors. Each of them pins a version of the store, which keeps superseded
+//! pages from being reused until it finishes.
 
 use crate::grpc::Status;
 use crate::reactor;
@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How often to check for a free permit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Selects the counter of running reads of one kind.
+/// Selects the counter of running hashes or that of running snapshots.
 pub(super) type Counter = fn(&Published) -> &AtomicU32;
 
 /// Permission to run one long read. Dropping it releases the permit.
@@ -26,7 +26,7 @@ impl Permit {
         published: &Arc<Published>,
         counter: Counter,
         limit: u32,
-        is_gone: impl Fn() -> bool,
+        is_cancelled: impl Fn() -> bool,
     ) -> Result<Self, Status> {
         let one_more = |taken| (taken < limit).then_some(taken + 1);
         while counter(published)
@@ -34,7 +34,7 @@ impl Permit {
             .is_err()
         {
             published.check_serving()?;
-            if is_gone() {
+            if is_cancelled() {
                 return Err(Status::canceled());
             }
             reactor::sleep(POLL_INTERVAL).await;
@@ -61,12 +61,12 @@ mod tests {
     fn callers_beyond_the_limit_wait() {
         reactor::run_here(async {
             let published = Arc::new(Published::new(0));
-            let take = |is_gone: bool| {
+            let take = |is_cancelled: bool| {
                 Permit::take(
                     &published,
                     |published| &published.hashes,
                     2,
-                    move || is_gone,
+                    move || is_cancelled,
                 )
             };
             let first = take(false).await.unwrap();

@@ -7,13 +7,13 @@ use crate::services::pinned_read::PinnedRead;
 use reeve_engine::command::RangeRequest;
 use reeve_engine::mvcc::{Budget, KeyValue, RangeSummary, RangeTask};
 
-/// Records that are read per slice; fewer if they are large.
+/// The number of records that are read per slice (one bounded step of a read); fewer if they are large.
 pub(super) const SLICE: u32 = 512;
 
-/// A response that has this many bytes before its last key-value is sent in pieces.
+/// A response is sent in pieces if it exceeds this size before its last key-value is added.
 const WHOLE_BYTES: usize = 256 << 10;
 
-/// While the budget is exhausted, any response above this size is sent in pieces.
+/// While the memory budget for responses is exhausted, any response above this size is sent in pieces.
 const STRICT_WHOLE_BYTES: usize = 4 << 10;
 
 /// An upper bound on the size of a response without its key-values.
@@ -23,12 +23,12 @@ const SUMMARY_BYTES: usize = 64;
 pub(super) struct Collected {
     count: i64,
     bytes: usize,
-    /// Bytes of the same response that are held elsewhere.
+    /// The bytes already buffered for the earlier ranges of the same transaction.
     held_before: usize,
     /// The encoded key-values; `None` once they are too large to hold.
     pub(super) encoded: Option<Vec<u8>>,
     limit: i64,
-    /// The key with which the limit was reached.
+    /// The last key of the response if the request's limit was reached, otherwise empty.
     pub(super) last_key: Vec<u8>,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct Measured<'r> {
     pub(super) bytes: usize,
     /// The encoded key-values, unless they are too large to hold.
     pub(super) encoded: Option<Vec<u8>>,
-    /// The key with which the limit was reached.
+    /// The last key of the response if the request's limit was reached, otherwise empty.
     pub(super) last_key: Vec<u8>,
 }
 

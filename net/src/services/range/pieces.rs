@@ -90,14 +90,15 @@ pub(super) struct Pieces<'r> {
     is_task_done: bool,
     /// Encoded bytes that have not been returned yet.
     produced: Bytes,
-    /// The keys that follow, whose key-values were too large to hold, each with the number of its bytes already produced.
+    /// Keys to read again later, because the first of them had a key-value too large to buffer. Each is paired with the number of
+    /// its encoded bytes that have already been produced.
     postponed: VecDeque<(Box<[u8]>, usize)>,
     /// The size of the previous piece; the next one is usually as large.
     expected_bytes: usize,
 }
 
 impl<'r> Pieces<'r> {
-    /// `request` must specify its revision.
+    /// Creates the stream. `request` must specify its revision.
     pub(super) fn new(request: RangeRequest<'r>) -> Self {
         Pieces {
             request,
@@ -109,7 +110,7 @@ impl<'r> Pieces<'r> {
         }
     }
 
-    /// The next bytes, at most `most`. The result is empty if the slice found nothing.
+    /// Returns up to `most` further bytes. The result is empty if this step of the read found no key-values.
     pub(super) async fn next(
         &mut self,
         read: &PinnedRead,

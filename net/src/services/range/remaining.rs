@@ -1,18 +1,18 @@
-//! How many keys a paginated list has left, so that only its first page has to count them.
+//! Caches how many keys a paginated list has left, so that only its first page has to count them.
 //!
 //! Every page reports the number of keys from its start to the end of the range. At an old revision, counting takes time in
-//! proportion to the creates and deletes since then. The count at a given revision never changes, so each page leaves the count for
-//! the next one here: its own, less the keys that it returned.
+//! proportion to the creates and deletes since then. The count at a given revision never changes, so each page caches the count for
+//! the next page: its own count minus the keys that it returned.
 
 use reeve_engine::command::{RangeRequest, SortTarget};
 use reeve_engine::mvcc::RangeSummary;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
-/// Lists that a reactor remembers. A page of a forgotten list counts its keys again.
+/// The number of lists that a reactor caches. The next page of an evicted list counts its keys again.
 const MAX_LISTS: usize = 64;
 
-/// Lists with longer keys are not remembered.
+/// Lists with longer keys are not cached.
 const MAX_KEY_BYTES: usize = 4 << 10;
 
 /// The page that a client is expected to request next.
@@ -39,7 +39,7 @@ fn is_page(request: &RangeRequest<'_>) -> bool {
 }
 
 impl RemainingKeys {
-    /// The count of a request that continues a remembered list.
+    /// The cached `count` for a request, if it asks for the next page of a cached list.
     pub(super) fn count_of(&self, request: &RangeRequest<'_>) -> Option<i64> {
         if !is_page(request) {
             return None;
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filtered_page_says_nothing_about_the_next() {
+    fn the_count_of_a_filtered_page_is_not_cached() {
         let remaining = RemainingKeys::default();
         let filtered = RangeRequest {
             min_mod_revision: 3,
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn abandoned_lists_are_forgotten() {
+    fn abandoned_lists_are_evicted() {
         let remaining = RemainingKeys::default();
         for revision in 1..=1000 {
             remaining.record(&page(b"a", revision), &FIRST_OF_25, b"j");

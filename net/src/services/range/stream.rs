@@ -1,6 +1,7 @@
-//! RangeStream: a range in several messages. The header, `more` and `count` are in the last one, and no message is empty.
+//! RangeStream: a range in several messages. The header, `more` and `count` are in the last message, and no message is empty.
 //!
-//! A measuring pass runs one message ahead of the pass that reads the values, so no message has to be held in memory as a whole.
+//! A first pass computes the size of each message just before a second pass reads its values, so no message has to be held in
+//! memory as a whole.
 
 use super::authorize;
 use super::measure::{SLICE, at_revision};
@@ -16,7 +17,7 @@ use reeve_engine::mvcc::{Budget, RangeSummary, RangeTask, State, Step};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Key-values in the first message. Each further one has twice as many, up to [`SLICE`].
+/// The number of key-values in the first message. The number doubles with each message, up to [`SLICE`].
 const FIRST_CHUNK: usize = 10;
 
 pub(super) async fn range_stream(
@@ -93,7 +94,7 @@ struct Chunks<'r> {
     /// The encoded sizes of the measured key-values that are not assigned to a message yet.
     lengths: VecDeque<usize>,
     summary: Option<RangeSummary>,
-    /// A message is full with this many key-values, or with this many bytes.
+    /// A message is full once it has `pairs` key-values or `bytes` bytes, whichever comes first.
     pairs: usize,
     bytes: usize,
 }
@@ -109,7 +110,7 @@ impl<'r> Chunks<'r> {
         }
     }
 
-    /// The bytes of the key-values in the next message, and the summary if it is the last one.
+    /// Returns the encoded size of the key-values in the next message, and the range's summary if that message is the last.
     async fn next(&mut self, read: &PinnedRead) -> Result<(usize, Option<RangeSummary>), Status> {
         // Measure one key-value more than fits, to know whether this message is the last.
         while self.summary.is_none() && self.lengths.len() <= self.pairs {

@@ -1,4 +1,5 @@
-//! Transactions that contain only ranges. They read one root on this reactor, and are sent like plain ranges.
+//! Transactions that contain only ranges. They are served on this reactor from one pinned version of the store, and their responses
+//! are sent like those of single ranges.
 
 use super::authorize;
 use super::measure::{SLICE, measure};

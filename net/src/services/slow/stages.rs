@@ -17,7 +17,8 @@ fn steps(
     took: Duration,
     stages: &[(&'static str, Duration)],
 ) -> Option<(&'static str, Vec<String>)> {
-    // The name for the time outside the recorded stages: a write waits for a quorum, and a read waits to be scheduled.
+    // `rest` labels the time that no recorded stage covers. A write spends it waiting for a quorum, and a read waiting to be
+    // scheduled.
     let (operation, rest) = match path {
         kv_methods::RANGE => ("range", "queue and send the response"),
         kv_methods::PUT => ("put", "agreement among raft nodes"),
@@ -25,8 +26,8 @@ fn steps(
         kv_methods::TXN => ("transaction", "agreement among raft nodes"),
         _ => return None,
     };
-    let noted: Duration = stages.iter().map(|(_, took)| *took).sum();
-    let rest = (rest, took.saturating_sub(noted));
+    let recorded: Duration = stages.iter().map(|(_, took)| *took).sum();
+    let rest = (rest, took.saturating_sub(recorded));
     let all = [rest].into_iter().chain(stages.iter().copied());
     let step = |(name, took)| format!("'{name}' (duration: {})", format_duration(took));
     Some((operation, all.map(step).collect()))

@@ -20,10 +20,10 @@ const REVISIONS_AT_ONCE: usize = 1000;
 /// A scan ends after this many revisions, with or without events, so that live watchers do not wait for it.
 const REVISIONS_PER_SCAN: i64 = 16_384;
 
-/// Changes that are scanned per slice.
+/// The number of changes that are scanned per slice (one bounded step, after which the scan may yield).
 const SLICE: u32 = 256;
 
-/// Bytes of events per slice. Each delivery to a watcher adds [`DELIVERY_COST`].
+/// A slice also ends after this many bytes of events. Each watcher of an event counts as [`DELIVERY_COST`] more bytes.
 const SLICE_BYTES: usize = 256 * 1024;
 const DELIVERY_COST: usize = 64;
 
@@ -60,8 +60,8 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
             };
             scan.step_for(view, &mut Budget::new(SLICE), &mut gatherer)
         });
-        // The scan resumes at the event whose pages were missing. In a large store, the pages of all events may never be in memory
-        // at once.
+        // After loading missing pages, the scan resumes at the event that needed them. It must not restart, because in a large
+        // store the pages of all events may never be in memory at the same time.
         let resolved = match (step, lacks_previous) {
             (Ok(Step::Done(summary)), _) => break summary.next,
             (Ok(Step::Yield), _) => Ok(()),
@@ -103,7 +103,7 @@ struct Gatherer<'a, 'v> {
     catch_up: &'a CatchUp,
     deliveries: &'a mut Deliveries,
     view: &'a ReadView<'v>,
-    /// The event whose previous value is not in memory.
+    /// Set to the revision of an event whose previous value is not in memory.
     lacks_previous: &'a mut Option<Revision>,
     matched: Vec<&'a Member>,
     previous: Vec<u8>,
@@ -125,7 +125,7 @@ impl Observer for Gatherer<'_, '_> {
                 self.matched.push(member);
             }
         });
-        // Read this before delivering to any watcher, because the event is retried if pages are missing.
+        // Read the previous value before adding the event for any watcher, because the event is retried if pages are missing.
         self.previous.clear();
         if self.matched.iter().any(|member| member.options.prev_kv) {
             read_previous(self.view, event, &mut self.previous)
@@ -139,12 +139,12 @@ impl Observer for Gatherer<'_, '_> {
         if catch_up.is_for_clients {
             self.deliveries.check_budget();
         }
-        let enough = if budget().responses.is_exhausted() {
+        let max_bytes = if budget().responses.is_exhausted() {
             STRICT_BYTES / 2
         } else {
             BYTES_AT_ONCE
         };
-        if self.deliveries.has_overflowed() || self.deliveries.bytes() >= enough {
+        if self.deliveries.has_overflowed() || self.deliveries.bytes() >= max_bytes {
             return Ok(ControlFlow::Break(()));
         }
         Ok(ControlFlow::Continue(()))

@@ -13,7 +13,7 @@ use std::ops::Range;
 /// The size limit of a message with events of several revisions. Many clients accept at most 4 MiB.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// While the budget is exhausted, no more than this many bytes of events are gathered at a time.
+/// While the memory budget for responses is exhausted, no more than this many bytes of events are gathered at a time.
 pub(super) const STRICT_BYTES: usize = 64 * 1024;
 
 /// The events for one watcher.
@@ -29,14 +29,14 @@ pub(super) struct Batch {
 /// The events for a set of watchers.
 pub(super) struct Deliveries {
     by_watcher: Numbered<WatcherNumber, Batch>,
-    /// Without and with `prev_kv`.
+    /// The events encoded without `prev_kv` (index 0) and with it (index 1).
     buffers: [EventBuffer; 2],
     /// The last event in each buffer.
     last: [Option<(Revision, Range<usize>)>; 2],
     /// The number of ranges in all batches, not counting the first of each.
     extra_ranges: usize,
     fragment_bytes: usize,
-    /// The events did not fit the budget and are only measured.
+    /// The events did not fit in the memory budget, so only their sizes are recorded.
     has_overflowed: bool,
 }
 
@@ -67,7 +67,7 @@ impl Deliveries {
         self.has_overflowed
     }
 
-    /// Frees the events if they are large and the budget is exhausted. From then on, events are only measured.
+    /// Frees the buffered events if they are large and the memory budget is exhausted. From then on, only event sizes are recorded.
     pub(super) fn check_budget(&mut self) {
         let pool = &budget().responses;
         let ranges = self.extra_ranges * size_of::<Range<usize>>();
@@ -81,7 +81,7 @@ impl Deliveries {
         }
     }
 
-    /// Adds an event for a watcher. `previous` is its encoded `prev_kv` field, if any of its watchers wants that.
+    /// Adds an event for a watcher. `previous` is the event's encoded `prev_kv` field; it may be empty if no watcher wants it.
     pub(super) fn add(
         &mut self,
         number: WatcherNumber,

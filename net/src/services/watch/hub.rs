@@ -1,8 +1,9 @@
-//! All watchers of a reactor, and the delivery of events to them.
+//! The hub: all watchers of a reactor, and the delivery of events to them.
 //!
-//! A *live* watcher ("synced" in etcd) has received every event up to the hub's revision, and gets new batches from the event ring
-//! as they arrive. A *lagging* watcher ("unsynced") started in the past or has a slow client. It has no queue, only a revision to
-//! resume from. Lagging watchers whose streams have capacity share one scan of the store until they reach the hub's revision.
+//! A *live* watcher ("synced" in etcd) has received every event up to the hub's revision. It gets new events from the event ring,
+//! the bounded buffer of recently applied batches. A *lagging* watcher ("unsynced") started at an older revision or has a slow
+//! client. It has no queue, only a revision to resume from. Lagging watchers whose streams can accept more data share one scan of
+//! the store until they reach the hub's revision.
 
 mod lag;
 mod live;
@@ -65,7 +66,7 @@ struct ProgressRequest {
 #[derive(Default)]
 struct HubState {
     streams: Numbered<u64, Stream>,
-    /// Boxed, so that growing the table moves little.
+    /// The watchers are boxed, so that growing the hash table moves little memory.
     watchers: Numbered<WatcherNumber, Box<Watcher>>,
     /// The watchers that want progress notifications, and the one to check next.
     notified: BTreeSet<WatcherNumber>,
@@ -81,9 +82,9 @@ struct HubState {
     next_watcher: WatcherNumber,
     /// Live watchers have received all events up to this revision.
     revision: i64,
-    /// Greater than `revision` while the revisions up to this one are being delivered.
+    /// The revision up to which events are being delivered. It exceeds `revision` only during a delivery.
     delivering: i64,
-    /// The next batch of the ring.
+    /// The number of the next batch to read from the event ring.
     cursor: u64,
 }
 
@@ -91,7 +92,7 @@ struct HubState {
 pub(crate) struct Hub {
     handle: Rc<SequencerHandle>,
     state: RefCell<HubState>,
-    /// The memory of the watchers.
+    /// The watchers' charge against the memory budget.
     charge: RefCell<Charge>,
     /// Wakes the delivery task, for example when the ring has new events or a watcher starts in the past.
     wakeup: Signal,
@@ -146,7 +147,7 @@ impl Hub {
         }
     }
 
-    /// Removes some of the watchers of closed streams. True if there may be more.
+    /// Removes a bounded number of the watchers of closed streams. Returns true if more may be left.
     pub(super) fn remove_closed(&self) -> bool {
         let state = &mut *self.state.borrow_mut();
         for _ in 0..WATCHERS_PER_SLICE {
@@ -228,9 +229,9 @@ impl Hub {
 
     /// Registers a watcher with the event ring, and returns the current revision.
     fn register_watcher(&self, state: &mut HubState) -> Result<i64, Stop> {
-        let begins = state.watchers.is_empty();
+        let is_first_watcher = state.watchers.is_empty();
         self.handle.events.add_watcher();
-        if begins {
+        if is_first_watcher {
             // Reading the cursor after registering and before reading the revision ensures that no batch is missed. See
             // `EventRing`.
             state.cursor = self.handle.events.next();
@@ -238,7 +239,7 @@ impl Hub {
         let current = self
             .current_revision()
             .inspect_err(|_| self.handle.events.remove_watcher())?;
-        if begins {
+        if is_first_watcher {
             state.revision = current;
         }
         Ok(current.max(state.revision))
@@ -268,8 +269,8 @@ impl Hub {
         observe(Time::WatchControl, begun.elapsed());
     }
 
-    /// Responds to a progress request once the events that are now in the ring have been delivered. So a client that has received
-    /// the response to a write gets at least that write's revision.
+    /// Responds to a progress request once the events that are now in the event ring have been delivered. So if a client requests
+    /// progress after its write has completed, the reported revision includes that write.
     pub(super) async fn request_progress(&self, stream: u64) {
         let answered = Rc::<Signal>::default();
         self.state
@@ -284,9 +285,9 @@ impl Hub {
         answered.wait().await;
     }
 
-    /// Must be called only between revisions.
+    /// Responds to the progress requests that are due. Must not be called while a revision is partly delivered.
     fn answer_progress_requests(&self, state: &mut HubState) {
-        // Without watchers the cursor does not move.
+        // Without watchers the cursor does not advance, so all requests are due.
         let reached = if state.watchers.is_empty() {
             u64::MAX
         } else {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 const REVISION: i64 = 1234;
 
-/// A store at a revision, none of whose pages are in memory.
+/// A store at [`REVISION`] with none of its pages in memory.
 fn cold_store(disk: &mut FileDisk, path: &Path) -> Store {
     create_page_file(disk, path, [1, 2]).unwrap();
     let source = MappedSource::open(path, 64 << 20).unwrap();
@@ -82,8 +82,8 @@ fn hub(store: &Store) -> Rc<Hub> {
     Hub::new(Rc::new(handle), Duration::from_secs(1))
 }
 
-/// After a checkpoint, the page with the current revision may not be in memory. A watch for future events must then wait for it
-/// rather than start in the past.
+/// After a checkpoint, the page with the current revision may not be in memory. A watch for future events must then wait for that
+/// page, instead of starting at an older revision.
 #[test]
 fn a_new_watch_waits_for_the_page_with_the_current_revision() {
     let folder = tempfile::tempdir().unwrap();

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_name_keys_as_in_etcd() {
+    fn key_and_range_end_are_interpreted_as_in_etcd() {
         assert_eq!(
             Watched::new(text("a"), text("")),
             Some(Watched::Key(text("a")))

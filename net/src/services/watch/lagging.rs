@@ -1,4 +1,4 @@
-//! The watchers that lag, by stream. Metrics count them.
+//! The lagging watchers, grouped by stream. Their number is exported as the slow watcher metric.
 
 use super::index::WatcherNumber;
 use crate::metrics::{Gauge, shift};

@@ -40,8 +40,8 @@ use watcher::WatchOptions;
 /// How often lagging watchers and progress notifications are checked.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The delivery task's time slice. One task delivers the events of all writers, so under load it would fall behind with the usual
-/// slice, which other tasks may already have used up.
+/// How long the delivery task may run before it yields. This one task delivers the events of all writes. Under load it would fall
+/// behind with the executor's default time slice, which it would share with all other tasks.
 const TIME_SLICE: Duration = Duration::from_millis(3);
 
 /// Registers the service.
@@ -70,7 +70,7 @@ async fn deliver(hub: &Hub) {
         let mut busy = hub.deliver_live(&mut scratch).await;
         busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch.prefetcher).await;
         busy |= hub.remove_closed();
-        // This checks many watchers, so it does not run for each event.
+        // Checking for due progress notifications visits many watchers, so it is rate-limited.
         if notified.elapsed() >= TICK / 2 {
             notified = Instant::now();
             hub.notify_progress(notified);
@@ -83,13 +83,13 @@ async fn deliver(hub: &Hub) {
             };
             future::or(hub.wakeup().wait(), tick).await;
         } else {
-            // An idle server sleeps.
+            // No timer is needed, so an idle server does not wake up.
             hub.wakeup().wait().await;
         }
     }
 }
 
-/// Closes the stream when the call ends, however it ends.
+/// Removes the stream from the hub when dropped, so that every way of ending the call is covered.
 struct OpenStream {
     hub: Rc<Hub>,
     number: u64,

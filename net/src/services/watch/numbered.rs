@@ -26,7 +26,7 @@ impl Hasher for NumberHasher {
         self.write_u64(number as u64);
     }
 
-    /// The high bits are mixed best, but the table indexes by the low bits.
+    /// Rotates the hash, because its high bits are mixed best but the hash table indexes by the low bits.
     fn finish(&self) -> u64 {
         self.0.rotate_left(26)
     }

@@ -12,10 +12,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// The unsent bytes above which a stream's watchers start to lag: a sixteenth of the response budget, within these bounds.
+/// When a stream has more unsent bytes than a limit, its watchers stop getting live events and start to lag. The limit is 1/16 of
+/// the memory budget for responses, clamped to this range.
 const UNSENT_BYTES: std::ops::RangeInclusive<usize> = 1 << 20..=4 << 20;
 
-/// The threshold while the response budget is exhausted.
+/// The limit on unsent bytes while the memory budget for responses is exhausted.
 const STRICT_UNSENT_BYTES: usize = 4 * 1024;
 
 /// Events up to this size are copied into one buffer with their header, if the message can be sent immediately.
@@ -62,7 +63,7 @@ impl Sink {
             Sink::Client(outbox) if outbox.is_busy.get() => {
                 outbox.defer(Deferred::Message(first, rest.to_vec()))
             }
-            // The stream's task detects a disconnected client.
+            // On failure, defer the error: the stream's task returns it and ends the call.
             Sink::Client(outbox) => {
                 if let Err(status) = outbox.send(first, rest) {
                     outbox.defer(Deferred::Failure(status));
@@ -72,10 +73,12 @@ impl Sink {
         }
     }
 
-    /// Whether so much is unread that no further events should be queued.
+    /// Whether the receiver has so many unread bytes that no further events should be queued.
     pub(super) fn is_full(&self) -> bool {
         match self {
-            Sink::Client(outbox) => outbox.is_busy.get() || is_too_much(outbox.sink.unsent()),
+            Sink::Client(outbox) => {
+                outbox.is_busy.get() || exceeds_unsent_limit(outbox.sink.unsent())
+            }
             Sink::Service(inbox) => inbox.bytes() > *UNSENT_BYTES.start(),
         }
     }
@@ -88,7 +91,7 @@ impl Sink {
     }
 }
 
-fn is_too_much(unsent: usize) -> bool {
+fn exceeds_unsent_limit(unsent: usize) -> bool {
     unsent > STRICT_UNSENT_BYTES && unsent > unsent_limit()
 }
 
@@ -113,9 +116,9 @@ pub(super) struct Outbox {
     /// Blocks all further messages and ends the stream if a watcher loses its permission.
     guard: Rc<WatchGuard>,
     deferred: RefCell<VecDeque<Deferred>>,
-    /// An item is deferred or being sent, so further messages must queue behind it.
+    /// A deferred item is queued or being sent, so further messages must be queued behind it.
     is_busy: Cell<bool>,
-    /// The task of the stream should call [`Outbox::flush`].
+    /// Raised when the stream's task should call [`Outbox::flush`].
     pub(super) needs_attention: Signal,
 }
 

@@ -26,8 +26,8 @@ pub(super) fn read_previous(
     append_previous_pair(view, &State::load(view)?, event, into)
 }
 
-/// Prefetches previous values, which are scattered over the page file. Reading them from disk one at a time would be slower than
-/// the writes that cause the events, so those of the following events are requested together.
+/// Prefetches previous values, which are scattered over the page file. Reading them from disk one at a time could not keep up with
+/// the writes, so the previous values of several upcoming events are read concurrently.
 #[derive(Default)]
 pub(super) struct Prefetcher {
     /// The changes covered by the last prefetch.
@@ -35,8 +35,8 @@ pub(super) struct Prefetcher {
 }
 
 impl Prefetcher {
-    /// Waits for the missing pages of the previous value at `revision`. If they are not available immediately, also prefetches
-    /// those for the next changes to `wanted` keys.
+    /// Waits until the missing pages of the previous value at `revision` are loaded. If that requires waiting, also prefetches the
+    /// previous values of the next changes to `wanted` keys.
     pub(super) async fn resolve(
         &mut self,
         store: &Rc<StoreReader>,
@@ -72,7 +72,7 @@ fn prefetch(store: &Rc<StoreReader>, after: Revision, wanted: &dyn Fn(&[u8]) -> 
     let next = Revision::new(after.main, after.sub + 1);
     let mut scan =
         WatchScan::new(Interval::From(&[]), after.main, i64::MAX, usize::MAX).starting_at(next);
-    // Errors are ignored here, because the actual read hits them again.
+    // Errors are ignored here, because the actual read reports them later.
     let _ = scan.step_for(&view, &mut Budget::new(PREFETCH_CHANGES), &mut ahead);
     ahead.last
 }

@@ -16,10 +16,10 @@ const WATCH_ID_TAG: u8 = 2 << 3;
 /// `WatchResponse.fragment`, field 7, set to true.
 const FRAGMENT: [u8; 2] = [7 << 3, 1];
 
-/// The chunks of an [`EventBuffer`] are sealed at this size.
+/// An [`EventBuffer`] starts a new chunk when the current one reaches this size.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// Appends an event as a field of a response, with its encoded `prev_kv` field or nothing.
+/// Appends an event as an element of `WatchResponse.events`. `previous` is the event's encoded `prev_kv` field, or empty.
 pub(super) fn put_event(event: &[u8], previous: &[u8], into: &mut Vec<u8>) {
     into.reserve(event_length(event, previous));
     into.push(EVENTS_TAG);
@@ -86,7 +86,7 @@ impl EventBuffer {
         start..self.len
     }
 
-    /// Makes all events available to [`EventBuffer::share`].
+    /// Finishes the current chunk, which makes all appended events available to [`EventBuffer::share`].
     pub(super) fn seal(&mut self) {
         if !self.open.is_empty() {
             let mut chunk = std::mem::take(&mut self.open);
@@ -112,7 +112,7 @@ impl EventBuffer {
     }
 }
 
-/// The events of one message.
+/// The size of the events in one message, and whether that message is a fragment.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Part {
     pub(super) bytes: usize,
@@ -124,7 +124,7 @@ pub(super) struct Part {
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     finished: Vec<Part>,
-    /// The bytes of the last message, and how many of them belong to the last revision.
+    /// The size of the unfinished last message. `revision_bytes` is the part of it that belongs to the last revision.
     bytes: usize,
     revision_bytes: usize,
     /// Main revision of the last event.
@@ -159,7 +159,7 @@ impl Layout {
         self.bytes -= bytes;
     }
 
-    /// All messages.
+    /// All messages, including the unfinished last one.
     pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
         let last = Part {
             bytes: self.bytes,
@@ -217,7 +217,7 @@ mod tests {
         }
     }
 
-    /// Revisions and lengths.
+    /// The revision and encoded length of each event.
     const EVENTS: [(i64, usize); 6] = [(2, 5), (2, 6), (3, 7), (5, 8), (5, 5), (6, 5)];
 
     fn parts(bound: usize, fragment_bound: Option<usize>) -> Vec<(usize, bool)> {
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_end_where_revisions_do() {
+    fn messages_are_split_at_revision_boundaries() {
         let whole = |lengths: &[usize]| {
             lengths
                 .iter()
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn only_fragments_end_within_a_revision() {
+    fn only_fragmented_messages_are_split_within_a_revision() {
         let expected = [
             (5, true),
             (6, false),

@@ -1,7 +1,7 @@
-//! Events that do not fit the memory budget, such as the deletion of a million keys with `prev_kv`.
+//! Sends events that do not fit in the memory budget, such as the deletion of a million keys with `prev_kv`.
 //!
-//! A revision must arrive in one message. The shared scan has measured the messages; here they are read again for one watcher,
-//! piece by piece, as fast as its client reads.
+//! All events of a revision must arrive in one message. The catch-up scan has only computed the size of each message. This module
+//! reads the events again for one watcher and sends each message in pieces, as fast as the client reads.
 
 use super::index::Group;
 use super::previous::read_previous;
@@ -17,12 +17,12 @@ use reeve_engine::pages::Stop;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
-/// Changes that are scanned for one piece.
+/// The maximum number of changes that are scanned for one piece of a message.
 const SLICE: u32 = 512;
 
-/// The measured events of one watcher.
+/// The events for one watcher, of which only the sizes are known so far.
 pub(super) struct StreamedEvents {
-    /// The root that was measured, and its compacted revision.
+    /// The pinned version of the store in which the sizes were computed. `compacted` is its compacted revision.
     pub(super) read: Rc<PinnedRead>,
     pub(super) compacted: i64,
     pub(super) head: Rc<Head>,
@@ -52,7 +52,7 @@ impl StreamedEvents {
                 sink.push_piece(budget().responses.count(piece))?;
                 let is_done = self.read.finish_slice(step).await?.is_some();
                 if is_done && missing > 0 {
-                    // Clients resume such a watch, and then learn that its revision is compacted.
+                    // On this error, clients resume the watch, and are then told that its revision is compacted.
                     return Err(Status::unavailable(
                         "the events were compacted while they were being sent",
                     ));
@@ -72,7 +72,7 @@ impl StreamedEvents {
         .starting_at(first)
     }
 
-    /// Appends up to `limit` bytes of events to `piece`. Done if no more can follow.
+    /// Appends up to `limit` bytes of events to `piece`. Returns `Step::Done` if no more events can follow.
     fn produce(
         &self,
         view: &ReadView<'_>,
@@ -81,7 +81,8 @@ impl StreamedEvents {
         limit: usize,
         piece: &mut Vec<u8>,
     ) -> Result<Step<()>, Stop> {
-        // This can happen only after the pin was released. A compaction at the first revision is enough to remove previous values.
+        // The compacted revision can change only after the pin was released. Even a compaction exactly at the first event's
+        // revision removes that event's previous value.
         let compacted = State::load(view)?.compacted;
         if compacted != self.compacted && compacted >= self.first.main {
             return Ok(Step::Done(()));
@@ -107,7 +108,7 @@ impl StreamedEvents {
     }
 }
 
-/// Fills one piece.
+/// Encodes scanned events into one piece of a message.
 struct Encoder<'a, 'v> {
     events: &'a StreamedEvents,
     view: &'a ReadView<'v>,

@@ -36,16 +36,16 @@ pub(super) struct Watcher {
     pub(super) options: WatchOptions,
     /// The requested start revision, or 0 for future events only.
     pub(super) start: i64,
-    /// The first revision whose events it has not received.
+    /// The first revision whose events the watcher has not received.
     pub(super) next_revision: i64,
-    /// It receives events as they happen, instead of catching up from the store.
+    /// Whether the watcher receives events as they happen ("synced" in etcd), instead of catching up from the store.
     pub(super) live: bool,
-    /// When it was last sent a message.
+    /// When the last message was sent to the watcher.
     pub(super) last_sent: Instant,
 }
 
 impl Watcher {
-    /// Whether it is live and has reached its start, so that `revision` may be reported as its progress.
+    /// Whether `revision` may be reported as the watcher's progress: the watcher is live and its start revision is not later.
     pub(super) fn is_at(&self, revision: i64) -> bool {
         self.live && self.start <= revision
     }

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fmt, fs};
 
-/// File timestamps are coarse, so a file that changed this recently can change again with the same ctime. It is not cached.
-const SETTLED: Duration = Duration::from_secs(2);
+/// A file is not cached until it is this old. File timestamps are coarse, so a newer file could change again and keep the same
+/// ctime.
+const MIN_AGE: Duration = Duration::from_secs(2);
 
 /// Identifies one version of a file. Unlike mtime, ctime cannot be set by the writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     device: u64,
     inode: u64,
     bytes: u64,
@@ -19,7 +20,7 @@ struct Stamp {
 }
 
 /// One value that was parsed from a fixed set of files.
-pub(crate) struct FileCache<T>(Mutex<Option<(Vec<Stamp>, Arc<T>)>>);
+pub(crate) struct FileCache<T>(Mutex<Option<(Vec<FileVersion>, Arc<T>)>>);
 
 impl<T> Default for FileCache<T> {
     fn default() -> Self {
@@ -29,7 +30,7 @@ impl<T> Default for FileCache<T> {
 
 impl<T> fmt::Debug for FileCache<T> {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The value may be a private key.
+        // The cached value is omitted, because it may be a private key.
         to.write_str("FileCache")
     }
 }
@@ -50,28 +51,31 @@ impl<T> FileCache<T> {
         now: SystemTime,
         read: impl FnOnce() -> Result<T, E>,
     ) -> Result<Arc<T>, E> {
-        // Taken before reading, so that a concurrent change is noticed by the next call.
-        let stamps: Option<Vec<Stamp>> = paths.iter().map(|path| Stamp::of(path, now)).collect();
+        // Stat the files before reading them, so that the next call notices a change made during the read.
+        let versions: Option<Vec<FileVersion>> = paths
+            .iter()
+            .map(|path| FileVersion::of(path, now))
+            .collect();
         let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Some(stamps), Some((last, value))) = (&stamps, &*known())
-            && last == stamps
+        if let (Some(versions), Some((last, value))) = (&versions, &*known())
+            && last == versions
         {
             return Ok(Arc::clone(value));
         }
         let value = read().map(Arc::new);
-        *known() = stamps.zip(value.as_ref().ok().cloned());
+        *known() = versions.zip(value.as_ref().ok().cloned());
         value
     }
 }
 
-impl Stamp {
-    /// `None` if the file is missing or has not settled.
-    fn of(path: &Path, now: SystemTime) -> Option<Stamp> {
+impl FileVersion {
+    /// `None` if the file is missing, or changed less than [`MIN_AGE`] ago.
+    fn of(path: &Path, now: SystemTime) -> Option<FileVersion> {
         let known = fs::metadata(path).ok()?;
         let now = now.duration_since(UNIX_EPOCH).ok()?;
         let changed = Duration::from_secs(u64::try_from(known.ctime()).ok()?);
-        let is_settled = now.saturating_sub(changed) > SETTLED;
-        is_settled.then(|| Stamp {
+        let is_old_enough = now.saturating_sub(changed) > MIN_AGE;
+        is_old_enough.then(|| FileVersion {
             device: known.dev(),
             inode: known.ino(),
             bytes: known.size(),
@@ -90,7 +94,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (one, other) = (folder.path().join("one"), folder.path().join("other"));
         let write = |path: &Path, text: &str| {
-            // The clock of the file system moves in steps of some milliseconds.
+            // Wait for the file system's clock to advance: its resolution is a few milliseconds.
             std::thread::sleep(Duration::from_millis(20));
             fs::write(path, text).unwrap();
         };
@@ -111,16 +115,16 @@ mod tests {
             assert_eq!(*get(now).unwrap(), text);
             assert_eq!(reads.get(), count);
         };
-        // New files are not cached.
+        // Recently modified files are not cached.
         read(SystemTime::now(), "ab", 1);
         read(SystemTime::now(), "ab", 2);
         read(later(), "ab", 3);
         read(later(), "ab", 3);
-        // A change that keeps the size.
+        // A change is detected even if the size stays the same.
         write(&other, "c");
         read(later(), "ac", 4);
         read(later(), "ac", 4);
-        // A replacement with an older mtime.
+        // A replaced file is detected even if its mtime is older.
         let third = folder.path().join("third");
         write(&third, "d");
         let long_ago = UNIX_EPOCH + Duration::from_secs(1000);

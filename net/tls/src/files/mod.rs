@@ -55,7 +55,7 @@ pub enum FileError {
     /// rustls refuses the configuration, for this reason.
     #[error("{0}")]
     Config(String),
-    /// The validity of a self-signed certificate, in years, is out of range.
+    /// The validity period of a self-signed certificate, in years, is out of range.
     #[error("--self-signed-cert-validity {0} is invalid: it should be greater than 0 and at most {max} years", max = self_signed::MAX_YEARS)]
     Validity(u64),
     /// A self-signed certificate cannot be generated.
@@ -116,7 +116,7 @@ pub(crate) fn system_trust_store() -> Arc<TrustStore> {
     let found = rustls_native_certs::load_native_certs().certs;
     let parsed = found.iter().filter_map(|der| Certificate::parse(der).ok());
     let store = Arc::new(TrustStore(parsed.collect()));
-    // An empty result may come from a transient error, such as a lack of file descriptors.
+    // Do not cache an empty result: it may come from a transient error, such as running out of file descriptors.
     if store.0.is_empty() {
         return store;
     }
@@ -150,7 +150,7 @@ pub(crate) fn read_identity(
         .and_then(|der| PrivateKeyDer::try_from(der).ok())
         .and_then(|der| provider().key_provider.load_private_key(der).ok())
         .ok_or_else(|| FileError::InvalidKey(key_file.to_owned()))?;
-    // `CertifiedKey::keys_match` cannot parse version 1 certificates.
+    // Compare the keys here, because `CertifiedKey::keys_match` cannot parse version 1 certificates.
     if key
         .public_key()
         .is_none_or(|public| *public != *leaf.key.der)
@@ -163,8 +163,8 @@ pub(crate) fn read_identity(
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// The revoked serial numbers of one CRL in DER, or of any number of CRLs in PEM. A single malformed CRL is an error, since
-/// skipping it would readmit the certificates that it lists.
+/// Reads the revoked serial numbers from a file with one CRL in DER, or any number of CRLs in PEM. Fails if any CRL is malformed,
+/// because skipping it would accept the certificates that it revokes.
 pub(crate) fn read_revoked_serials(path: &Path) -> Result<HashSet<Vec<u8>>, FileError> {
     let file = read(path)?;
     let blocks = pem::blocks(&file)
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn every_crl_of_a_file_counts_and_a_truncated_one_is_an_error() {
+    fn all_crls_in_a_file_are_loaded_and_truncation_is_an_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (first, second) = (crl(1), crl(0xff));
         fs::write(&file, first.clone() + &second).unwrap();

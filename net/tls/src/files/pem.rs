@@ -1,5 +1,5 @@
-//! PEM files. rustls' reader picks the format of a block by its label and skips labels that it does not know; Go's callers go
-//! by the contents, so files with other labels work with etcd.
+//! A PEM parser. The parser of rustls chooses a block's format by its label and skips unknown labels. etcd detects the format from
+//! the block's contents instead, so it accepts files with nonstandard labels, and Reeve must too.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -83,7 +83,7 @@ fn generate(
 
 fn write_atomically(path: &Path, mode: u32, text: &str) -> io::Result<()> {
     let temporary = path.with_extension("pem.tmp");
-    // A leftover from an interrupted start may have other permissions.
+    // Remove any temporary file left by an interrupted start, because it may have the wrong permissions.
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

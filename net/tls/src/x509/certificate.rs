@@ -16,7 +16,7 @@ use x509_parser::prelude::{
     FromDer as _, ParsedExtension, X509Certificate, X509Extension, X509Version,
 };
 
-/// The extensions that Go parses, as the last arc of 2.5.29.N. A defect in any other extension is ignored.
+/// The extensions that Go parses, each given as the N in its OID 2.5.29.N. Other extensions are not checked for malformed contents.
 const PARSED_EXTENSIONS: [u8; 12] = [14, 15, 17, 19, 30, 31, 32, 33, 35, 36, 37, 54];
 
 /// The DER encoding of an empty sequence.
@@ -53,7 +53,7 @@ pub(super) struct Extensions {
     /// The CA flag of the basic constraints, if they are present.
     pub(super) is_ca: Option<bool>,
     pub(super) max_path_length: Option<u32>,
-    /// A key usage is present and lacks `keyCertSign`.
+    /// The key usage extension is present and lacks `keyCertSign`.
     pub(super) forbids_signing: bool,
     /// The purposes that the extended key usage rules out.
     forbidden_purposes: Vec<Purpose>,
@@ -86,7 +86,7 @@ impl Certificate {
             [] | [0, 0..=0x7f, ..] => return Err(Malformed("invalid serial number")),
             _ => {}
         }
-        // The issuer's strings must be well-formed too.
+        // Called only to check that the strings in the issuer's name are well-formed.
         common_name(parsed.issuer())?;
         Ok(Certificate {
             der: der.to_vec().into(),
@@ -110,7 +110,7 @@ impl Certificate {
         &self.subject
     }
 
-    /// The subject's common name, or an empty string. As in Go, the last of several counts.
+    /// The subject's common name, or an empty string. If there are several, the last one is used, as in Go.
     #[must_use]
     pub fn common_name(&self) -> &str {
         &self.common_name
@@ -192,7 +192,7 @@ impl Extensions {
         Ok(extensions)
     }
 
-    /// Returns whether the extension is fully understood.
+    /// Records an extension. Returns false if it has contents that validation cannot interpret.
     fn add(&mut self, extension: &X509Extension<'_>) -> Result<bool, Rejection> {
         match extension.parsed_extension() {
             ParsedExtension::ParseError { .. } => return Err(Malformed("invalid extension")),

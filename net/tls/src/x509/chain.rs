@@ -2,7 +2,7 @@
 
 use super::{Certificate, Purpose, Rejection, policies};
 
-/// Bounds the CPU time that an unauthenticated peer can cause. A real chain needs one check per CA.
+/// Limits the CPU time that an unauthenticated peer can consume. A legitimate chain needs one signature check per CA.
 const MAX_SIGNATURE_CHECKS: u32 = 32;
 
 /// The trusted certificates.
@@ -34,7 +34,7 @@ impl TrustStore {
     }
 }
 
-/// A depth-first search, because renewed and cross-signed CAs give a certificate several possible issuers.
+/// A depth-first search for a valid chain. With renewed or cross-signed CAs, a certificate can have several possible issuers.
 struct Search<'a> {
     roots: &'a [Certificate],
     intermediates: &'a [Certificate],
@@ -64,7 +64,7 @@ impl<'a> Search<'a> {
         Err(first_failure.unwrap_or(Rejection::UnknownAuthority))
     }
 
-    /// The possible issuers and whether each is a root. Those with the right key identifier come first.
+    /// The possible issuers of `child`, each with whether it is a root. Issuers that match its authority key identifier come first.
     fn candidates(&self, child: &Certificate) -> Vec<(&'a Certificate, bool)> {
         let roots = self.roots.iter().map(|root| (root, true));
         let intermediates = self
@@ -117,7 +117,7 @@ impl<'a> Search<'a> {
         is_root: bool,
     ) -> Result<(), Rejection> {
         let extensions = &issuer.extensions;
-        // Certificates before version 3 cannot say that they are CAs. They are accepted as such only if they are trusted.
+        // Certificates before version 3 have no CA flag. They are accepted as CAs only if they are in the trust store.
         let is_ca = extensions.is_ca.unwrap_or(is_root && !issuer.is_v3);
         if !is_ca || extensions.forbids_signing {
             return Err(Rejection::NotACa);
@@ -134,7 +134,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The checks that need the whole chain. They run last, so only certificates from a trusted CA can make them expensive.
+/// Checks name constraints and policies, which need the whole chain. These checks can be expensive, so they run only after the
+/// chain has been verified up to a trusted CA.
 fn check_constraints(chain: &[&Certificate]) -> Result<(), Rejection> {
     for (depth, ca) in chain.iter().enumerate() {
         if let Some(constraints) = &ca.extensions.name_constraints {

@@ -49,7 +49,8 @@ impl Certificate {
     }
 }
 
-/// A leading `*.` matches exactly one label. Names that are not valid host names only match exactly.
+/// Whether `pattern` matches `host`. A leading `*.` matches exactly one label. If `host` is not a valid host name, wildcards do not
+/// apply.
 fn matches(pattern: &str, host: &str) -> bool {
     let relative = host.strip_suffix('.').unwrap_or(host);
     if !is_hostname(relative) {

@@ -1,8 +1,8 @@
 //! Certificate validation by the rules of Go's `crypto/x509`.
 //!
-//! rustls' own validator implements the Web PKI profile. It rejects certificates that are common in private PKIs (version 1,
-//! leaves with `CA:TRUE`, critical policies, `*.etcd`) and ignores a root's validity period and basic constraints, so it can
-//! neither replace these rules nor be configured into them.
+//! rustls' own validator implements the Web PKI profile. It rejects certificates that are common in private PKIs (version 1, leaves
+//! with `CA:TRUE`, critical policies, `*.etcd`) and ignores a root's validity period and basic constraints. It cannot be configured
+//! to behave like Go.
 
 mod certificate;
 mod chain;

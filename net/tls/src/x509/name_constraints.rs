@@ -31,12 +31,12 @@ impl NameConstraints {
         der: &[u8],
     ) -> Result<Self, Rejection> {
         let lists = [&parsed.permitted_subtrees, &parsed.excluded_subtrees];
-        // The parser reports a list that it cannot read as absent, which would lift its constraints.
+        // `x509-parser` reports a malformed list as absent, which would disable its constraints, so count the encoded lists.
         let (_, encoded) = Vec::<Any<'_>>::from_der(der).map_err(|_| INVALID)?;
         if encoded.is_empty() || encoded.len() != lists.into_iter().flatten().count() {
             return Err(INVALID);
         }
-        if has_plain_bases(der) != Some(true) {
+        if has_unambiguous_name_types(der) != Some(true) {
             return Err(INVALID);
         }
         let [permitted, excluded] =
@@ -51,7 +51,7 @@ impl NameConstraints {
         !self.permitted.has_others && !self.excluded.has_others
     }
 
-    /// Checks the names of a certificate below this CA.
+    /// Checks the SANs of a certificate that this CA issued, directly or through intermediates.
     pub(super) fn check(&self, names: &AltNames) -> Result<(), Rejection> {
         let (permitted, excluded) = (&self.permitted, &self.excluded);
         let unmatchable = |kind: &str, name: &str| {
@@ -60,7 +60,7 @@ impl NameConstraints {
         };
         for ip in &names.ips {
             let name = ip.to_string();
-            // An IPv4-mapped address would get past the IPv4 constraints.
+            // An IPv4-mapped IPv6 address would bypass the IPv4 constraints.
             if *ip != ip.to_canonical()
                 && !(permitted.networks.is_empty() && excluded.networks.is_empty())
             {
@@ -115,8 +115,8 @@ impl NameConstraints {
     }
 }
 
-/// Whether no subtree has a base that the parser and Go read differently.
-fn has_plain_bases(der: &[u8]) -> Option<bool> {
+/// Whether `x509-parser` and Go agree on the name type of every constraint. `None` if the encoding is malformed.
+fn has_unambiguous_name_types(der: &[u8]) -> Option<bool> {
     for list in children_of(der)? {
         for subtree in elements(list.data)? {
             if is_disguised(elements(subtree.data)?.first()?) {
@@ -160,7 +160,8 @@ impl Subtrees {
     }
 }
 
-/// `contains` is called with a constraint and whether that is an exclusion.
+/// Checks one name against the permitted and excluded constraints. `contains(constraint, is_excluded)` returns whether the
+/// constraint covers the name.
 fn check_name<T>(
     kind: &str,
     name: &str,
@@ -181,7 +182,8 @@ fn check_name<T>(
     )))
 }
 
-/// A domain with a leading dot contains only its subdomains. A wildcard is excluded if any name that it matches is.
+/// Whether `name` is within `domain`. A domain with a leading dot contains only its subdomains. For an exclusion, a wildcard name
+/// is also within the domain if the wildcard could match the domain itself.
 fn in_domain(name: &str, domain: &str, is_excluded: bool) -> bool {
     let (name, domain) = (name.to_ascii_lowercase(), domain.to_ascii_lowercase());
     let is_inside = name.strip_suffix(&domain).is_some_and(|labels| {

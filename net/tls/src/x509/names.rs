@@ -22,7 +22,8 @@ pub(super) fn common_name(name: &X509Name<'_>) -> Result<String, Rejection> {
     Ok(last)
 }
 
-/// The parser stops silently at a component that it cannot read, whereas Go may go on and find another common name behind it.
+/// Whether `x509-parser` has read every component of the name. It stops silently at a component that it cannot read, whereas Go may
+/// continue and find a later common name.
 fn is_parsed_completely(name: &X509Name<'_>) -> bool {
     let Some(components) = children_of(name.as_raw()) else {
         return false;
@@ -31,7 +32,7 @@ fn is_parsed_completely(name: &X509Name<'_>) -> bool {
     encoded.eq(name.iter_rdn().map(|set| Some(set.iter().count())))
 }
 
-/// The DER elements that `bytes` consists of; `None` if anything is left over.
+/// Splits `bytes` into DER elements; `None` if any element is malformed or incomplete.
 pub(super) fn elements(mut bytes: &[u8]) -> Option<Vec<Any<'_>>> {
     let mut all = Vec::new();
     while !bytes.is_empty() {
@@ -47,7 +48,7 @@ pub(super) fn children_of(der: &[u8]) -> Option<Vec<Any<'_>>> {
     elements(Any::from_der(der).ok()?.1.data)
 }
 
-/// Whether the parser would take this element for an email address, DNS name, URI or IP address although Go does not.
+/// Whether `x509-parser` would interpret this element as an email address, DNS name, URI or IP address although Go does not.
 pub(super) fn is_disguised(name: &Any<'_>) -> bool {
     matches!(name.tag(), Tag(1 | 2 | 6 | 7))
         && (name.header.is_constructed() || name.class() != Class::ContextSpecific)
@@ -93,7 +94,7 @@ pub(super) struct AltNames {
 }
 
 impl AltNames {
-    /// `der` is the extension's value, from which `all` were parsed.
+    /// Collects the SANs in `all`, which were parsed from the extension value `der`.
     pub(super) fn parse(all: &[GeneralName<'_>], der: &[u8]) -> Result<Self, Rejection> {
         const INVALID: Rejection = Malformed("invalid subject alternative name");
         if children_of(der).is_none_or(|names| names.iter().any(is_disguised)) {
@@ -109,7 +110,7 @@ impl AltNames {
                     names.uri_hosts.push(ascii(uri_host(uri).ok_or(INVALID)?)?)
                 }
                 GeneralName::IPAddress(bytes) => names.ips.push(ip_address(bytes).ok_or(INVALID)?),
-                // An email address, DNS name or URI that is not text.
+                // An email address, DNS name or URI that is not a valid string.
                 GeneralName::Invalid(Tag(1 | 2 | 6), _) => return Err(INVALID),
                 _ => {}
             }
@@ -188,7 +189,7 @@ mod encoding_tests {
     }
 
     #[test]
-    fn a_name_that_is_parsed_only_in_part_names_no_user() {
+    fn a_partly_parsed_subject_yields_no_common_name() {
         let named = |tag, name: &[u8]| {
             let attribute = [&[6, 3, 0x55, 4, 3], &element(tag, name)[..]].concat();
             element(0x31, &element(0x30, &attribute))

@@ -14,7 +14,7 @@ const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 #[derive(Debug, Default)]
 pub(super) struct Policies {
     asserted: BTreeSet<Vec<u8>>,
-    /// From the issuer's policy to the subject's.
+    /// Policy mappings, as pairs of issuer policy and subject policy.
     mappings: Vec<(Vec<u8>, Vec<u8>)>,
     require_explicit: Option<u32>,
     inhibit_mapping: Option<u32>,
@@ -22,7 +22,7 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    /// Records an extension if it is about policies.
+    /// Records a policy-related extension, and ignores any other.
     pub(super) fn add(&mut self, extension: &ParsedExtension<'_>) -> Result<(), Rejection> {
         match extension {
             ParsedExtension::CertificatePolicies(policies) => {
@@ -67,12 +67,13 @@ impl Policies {
     }
 }
 
-/// Checks a chain that runs from the leaf to the root. The root's own policy extensions do not count.
+/// Checks the policies of a chain, which is ordered from the leaf to the root. The root's own policy extensions are ignored.
 pub(super) fn check(chain: &[&Certificate]) -> Result<(), Rejection> {
     let [leaf, intermediates @ .., _root] = chain else {
         return Ok(());
     };
-    // Each counts the certificates that may follow before the restriction applies.
+    // The `explicit_policy`, `policy_mapping` and `inhibit_anyPolicy` counters of RFC 5280. Each is the number of certificates that
+    // may follow before its restriction applies.
     let (mut explicit, mut mapping, mut any) = (u32::MAX, u32::MAX, u32::MAX);
     let mut expected = BTreeSet::from([ANY_POLICY]);
     for certificate in intermediates.iter().rev() {

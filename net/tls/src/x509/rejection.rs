@@ -1,4 +1,4 @@
-//! Why a certificate is rejected. The messages start with Go's, which etcd operators search for.
+//! The reasons for rejecting a certificate. Each message starts with Go's error text, which etcd operators search for.
 
 use time::OffsetDateTime;
 
@@ -58,22 +58,22 @@ pub enum Rejection {
     /// The signature uses the algorithm with this OID, or unsupported parameters.
     #[error("x509: cannot verify signature: unsupported algorithm or parameters ({0})")]
     UnsupportedAlgorithm(String),
-    /// The RSA key has this many bits.
+    /// The RSA key has an unsupported size, given in bits.
     #[error("x509: RSA key of {0} bits is not accepted: 2048 to 8192 bits are required")]
     RsaKeySize(usize),
-    /// The key is of this type.
+    /// The key has an unsupported type; the text names it.
     #[error("x509: {0} key is not accepted: RSA, P-256, P-384, P-521 or Ed25519 is required")]
     KeyType(String),
-    /// Building the chain would take too long.
+    /// Building the chain needs more signature checks than the limit allows.
     #[error("x509: signature check attempts limit reached while verifying certificate chain")]
     SignatureLimit,
-    /// The certificate is not valid for the host; the text lists its names.
+    /// The certificate is not valid for the host; the text lists the names that it is valid for.
     #[error("x509: {0}")]
     Hostname(String),
     /// The CRL lists this hexadecimal serial number.
     #[error("transport: certificate serial {0} revoked")]
     Revoked(String),
-    /// The certificate has none of the allowed names; the text lists them.
+    /// The certificate has none of the allowed common names or host names; the text lists the allowed names.
     #[error("client certificate authentication failed: {0}")]
     NotAllowed(String),
     /// The peer did not prove that it has the certificate's private key.

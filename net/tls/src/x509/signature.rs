@@ -17,7 +17,7 @@ pub(crate) struct PublicKey {
     /// The whole SubjectPublicKeyInfo.
     pub(crate) der: Vec<u8>,
     bits: Vec<u8>,
-    /// An unsupported key is an error only if the chain needs it.
+    /// The key's algorithm. An unsupported algorithm is reported only if the chain needs this key.
     kind: Result<AlgorithmIdentifier, Rejection>,
 }
 
@@ -38,7 +38,7 @@ impl PublicKey {
                     size => Err(Rejection::RsaKeySize(size)),
                 }
             }
-            // Go reads uncompressed points only.
+            // Go accepts only uncompressed elliptic curve points.
             "1.2.840.10045.2.1" if bits.starts_with(&[4]) => {
                 let curve = parameters.and_then(|curve| Oid::try_from(curve).ok());
                 match curve.map(|curve| curve.to_id_string()).as_deref() {
@@ -69,7 +69,7 @@ impl PublicKey {
         self.kind.clone().map(drop)
     }
 
-    /// Whether this key made the signature, with the one of `algorithms` that fits its type.
+    /// Whether `signature` is this key's signature of `message`. Uses the first of `algorithms` that matches the key type.
     pub(crate) fn has_signed<'a>(
         &self,
         algorithms: impl IntoIterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
@@ -90,7 +90,7 @@ impl PublicKey {
 /// The issuer's signature on a certificate.
 #[derive(Debug)]
 pub(super) struct Signature {
-    /// An unsupported algorithm is an error only if the signature is checked, which a root's is not.
+    /// An unsupported algorithm is reported only when the signature is verified. A root's signature is never verified.
     algorithm: Result<AlgorithmIdentifier, Rejection>,
     message: Vec<u8>,
     value: Vec<u8>,
@@ -98,8 +98,9 @@ pub(super) struct Signature {
 
 impl Signature {
     pub(super) fn parse(certificate: &X509Certificate<'_>, der: &[u8]) -> Result<Self, Rejection> {
-        // The parser tolerates encodings that Go rejects, and the signature does not cover the envelope.
-        if envelope(certificate).as_deref() != Some(der) {
+        // `x509-parser` tolerates encodings of the outer structure that Go rejects, and the signature does not cover that
+        // structure. So re-encode it and compare.
+        if reencode(certificate).as_deref() != Some(der) {
             return Err(Malformed(
                 "invalid encoding of the signature or its algorithm",
             ));
@@ -125,8 +126,9 @@ impl Signature {
     }
 }
 
-/// The only valid encoding of a certificate: the signed part, the algorithm that it names, and the signature.
-fn envelope(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
+/// Re-encodes a certificate in its only valid form: the `tbsCertificate`, the signature algorithm given inside it, and the
+/// signature.
+fn reencode(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
     let signed = certificate.tbs_certificate.as_ref();
     let mut fields = Any::from_der(signed).ok()?.1.data;
     // The algorithm is the first sequence, after the version and the serial number.
@@ -149,7 +151,8 @@ fn envelope(certificate: &X509Certificate<'_>) -> Option<Vec<u8>> {
     Sequence::new(contents.into()).to_der_vec().ok()
 }
 
-/// Issuers encode the same algorithm in several ways; rustls compares identifiers byte by byte.
+/// Maps a signature algorithm to the identifier that rustls uses. Issuers encode the same algorithm in several ways, but rustls
+/// compares identifiers byte by byte.
 fn canonical(
     algorithm: &parser::AlgorithmIdentifier<'_>,
 ) -> Result<AlgorithmIdentifier, Rejection> {
@@ -171,7 +174,7 @@ fn canonical(
     known.ok_or(Rejection::UnsupportedAlgorithm(oid))
 }
 
-/// RSA-PSS is accepted with MGF1 over the message's hash function and a salt as long as the hash.
+/// RSA-PSS is accepted only if MGF1 uses the same hash function as the message, and the salt is as long as the hash.
 fn canonical_pss(algorithm: &parser::AlgorithmIdentifier<'_>) -> Option<AlgorithmIdentifier> {
     let parameters = RsaSsaPssParams::try_from(algorithm.parameters.as_ref()?).ok()?;
     let (hash, mask) = (

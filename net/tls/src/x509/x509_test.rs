@@ -1,4 +1,4 @@
-//! The cases that `tests/certificates` cannot produce with `openssl`.
+//! Tests with certificates that `tests/certificates` cannot generate with `openssl`.
 
 use super::{Certificate, Purpose, Rejection, TrustStore};
 use rcgen::{
@@ -6,7 +6,7 @@ use rcgen::{
     Issuer, KeyPair, NameConstraints, SanType,
 };
 
-/// Within the validity period of rcgen's defaults.
+/// A Unix time within rcgen's default validity period.
 const NOW: i64 = 2_000_000_000;
 
 fn ca() -> (Certificate, Issuer<'static, KeyPair>) {
@@ -44,25 +44,25 @@ fn the_validity_period_includes_both_ends() {
 }
 
 #[test]
-fn many_cas_of_the_same_name_are_bounded_but_the_right_one_is_found() {
-    let mut namesakes: Vec<Certificate> = (0..40).map(|_| ca().0).collect();
+fn signature_checks_are_limited_and_the_issuer_is_found_by_key_id() {
+    let mut same_name_cas: Vec<Certificate> = (0..40).map(|_| ca().0).collect();
     let (root, issuer) = ca();
     let mut parameters = CertificateParams::default();
     parameters.use_authority_key_identifier_extension = true;
     let leaf = issue(&parameters, &issuer);
     assert_eq!(
-        TrustStore(Vec::new()).verify(&leaf, &namesakes, Purpose::Client, NOW),
+        TrustStore(Vec::new()).verify(&leaf, &same_name_cas, Purpose::Client, NOW),
         Err(Rejection::SignatureLimit)
     );
-    namesakes.push(root);
+    same_name_cas.push(root);
     assert_eq!(
-        TrustStore(namesakes).verify(&leaf, &[], Purpose::Client, NOW),
+        TrustStore(same_name_cas).verify(&leaf, &[], Purpose::Client, NOW),
         Ok(())
     );
 }
 
 #[test]
-fn the_last_common_name_counts_in_any_string_type() {
+fn the_last_common_name_is_used_whatever_its_string_type() {
     let issuer = ca().1;
     let bmp = DnValue::BmpString("änn".try_into().unwrap());
     for (last, expected) in [("ann".into(), "ann"), (bmp, "änn"), ("".into(), "")] {
@@ -71,7 +71,7 @@ fn the_last_common_name_counts_in_any_string_type() {
         parameters
             .distinguished_name
             .push(DnType::CommonName, "root");
-        // rcgen keeps one value per type, so the second common name goes by its OID.
+        // rcgen keeps one value per attribute type, so the second common name is added by its OID.
         parameters
             .distinguished_name
             .push(DnType::CustomDnType(vec![2, 5, 4, 3]), last);
@@ -80,7 +80,7 @@ fn the_last_common_name_counts_in_any_string_type() {
 }
 
 #[test]
-fn no_corrupted_certificate_is_accepted_or_causes_a_panic() {
+fn corrupt_certificates_are_rejected_without_a_panic() {
     let (root, issuer) = ca();
     let mut parameters = CertificateParams::new(["*.etcd".to_owned(), "::1".to_owned()]).unwrap();
     parameters
@@ -95,7 +95,10 @@ fn no_corrupted_certificate_is_accepted_or_causes_a_panic() {
     let verify = |der: &[u8]| store.verify(&Certificate::parse(der)?, &[], Purpose::Client, NOW);
     assert_eq!(verify(&leaf.der), Ok(()));
     for position in 0..leaf.der.len() {
-        assert!(verify(&leaf.der[..position]).is_err(), "cut at {position}");
+        assert!(
+            verify(&leaf.der[..position]).is_err(),
+            "truncated at byte {position}"
+        );
         for mask in [0x01, 0x20, 0x80, leaf.der[position].max(2)] {
             let mut der = leaf.der.to_vec();
             der[position] ^= mask;

@@ -1,4 +1,4 @@
-//! The roles that verify a client: the client port, the peer port and the gRPC proxy.
+//! Tests client certificate verification on the client port, on the peer port and in the gRPC proxy.
 
 use crate::matrix::Matrix;
 use crate::programs::{Program, Vendor, free_port, member_flags, programs};
@@ -37,7 +37,7 @@ fn check_server(matrix: &Matrix, server: &Program) -> Vec<String> {
             .all(is_listening)
     };
     assert!(member.starts(is_up), "{}", member.output());
-    // This returns once the member serves requests, which etcd's proxy needs at startup.
+    // This request returns once the member is serving. etcd's proxy needs a serving member when it starts.
     assert!(is_served(
         client_port,
         &matrix.own,

@@ -1,4 +1,5 @@
-//! The roles that verify a server: the command-line client, the load generator, the gRPC proxy and a member that dials peers.
+//! Tests server certificate verification in the command-line client, the load generator, the gRPC proxy and a member that dials its
+//! peers.
 
 use crate::matrix::{Case, Matrix};
 use crate::programs::{Process, Program, TIMEOUT, Vendor, free_port, member_flags, programs};
@@ -6,10 +7,11 @@ use crate::wire::present;
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 
-/// A member backs off from each peer separately, so more peers bring more handshakes per second.
+/// The number of fake peers. A member has a separate reconnect backoff for each peer, so more peers give more handshakes per
+/// second.
 const PEERS: usize = 30;
 
-/// A listener that does not block, and its URL.
+/// A non-blocking listener and its URL.
 fn listen() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -17,8 +19,9 @@ fn listen() -> (TcpListener, String) {
     (listener, url)
 }
 
-/// The verdict on a case of the client that is waiting at `listener`, if there is one.
-fn verdict(listener: &TcpListener, case: &Case) -> Option<bool> {
+/// Accepts a pending connection and presents the certificate of `case`. Returns whether the client accepted the certificate, or
+/// `None` if no client is waiting or it disconnected without an alert.
+fn present_to_next_client(listener: &TcpListener, case: &Case) -> Option<bool> {
     let (stream, _) = listener.accept().ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.set_nodelay(true).unwrap();
@@ -35,13 +38,13 @@ fn compare(role: &str, program: &Program, case: &Case, accepted: bool) -> Option
     })
 }
 
-/// The cases for a role that starts a process for each: all with `REEVE_THOROUGH`, otherwise every fourth.
+/// The cases for tests that start one process per case: all of them if `REEVE_THOROUGH` is set, otherwise every fourth.
 fn sample(matrix: &Matrix) -> impl Iterator<Item = &Case> {
     let is_thorough = std::env::var_os("REEVE_THOROUGH").is_some();
     matrix.cases.iter().step_by(if is_thorough { 1 } else { 4 })
 }
 
-/// Runs a client once per case. Reeve's must exit with the cause when they reject a certificate.
+/// Runs a client program once per case. When a Reeve program rejects a certificate, it must exit and print the cause.
 fn check_client<'a>(
     program: &Program,
     command: &str,
@@ -51,7 +54,7 @@ fn check_client<'a>(
     for case in cases {
         let (listener, url) = listen();
         let mut client = program.spawn(&format!("{command} --endpoints={url}"));
-        let accepted = client.wait_for(|_| verdict(&listener, case));
+        let accepted = client.wait_for(|_| present_to_next_client(&listener, case));
         drop(listener);
         failures.extend(compare(command, program, case, accepted));
         if let (Vendor::Reeve, false, Some(cause)) =
@@ -95,7 +98,7 @@ pub(crate) fn check_proxies(matrix: &Matrix) -> Vec<String> {
             let mut proxy = program.spawn(&format!(
                 "grpc-proxy start --endpoints={url} --cacert={ca} {identity} --listen-addr=127.0.0.1:{port}"
             ));
-            // A proxy may dial only when it has a request.
+            // Send a request, because a proxy may not connect to the cluster until it has one.
             let mut request = None;
             let accepted = proxy.wait_for(|_| {
                 request = request.take().or_else(|| {
@@ -105,7 +108,7 @@ pub(crate) fn check_proxies(matrix: &Matrix) -> Vec<String> {
                         .ok()?;
                     Some(stream)
                 });
-                verdict(&listener, case)
+                present_to_next_client(&listener, case)
             });
             failures.extend(compare("proxy", &program, case, accepted));
             proxy.check_wording(&mut failures);
@@ -114,7 +117,7 @@ pub(crate) fn check_proxies(matrix: &Matrix) -> Vec<String> {
     failures
 }
 
-/// A member keeps redialing its peers, and each connection is shown the next case.
+/// A member keeps reconnecting to its peers. Each new connection is presented with the certificate of the next case.
 pub(crate) fn check_members(matrix: &Matrix) -> Vec<String> {
     let mut failures = Vec::new();
     for program in programs(&["etcd", "reeve"]) {
@@ -137,7 +140,7 @@ pub(crate) fn check_members(matrix: &Matrix) -> Vec<String> {
             let accepted = member.wait_for(|_| {
                 peers
                     .iter()
-                    .find_map(|(listener, _)| verdict(listener, case))
+                    .find_map(|(listener, _)| present_to_next_client(listener, case))
             });
             failures.extend(compare("member", &program, case, accepted));
         }

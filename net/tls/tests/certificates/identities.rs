@@ -1,4 +1,4 @@
-//! A program's own certificate and key: key types, PEM labels and file layouts.
+//! Tests how programs load their own certificate and key, with various key types, PEM labels and file layouts.
 
 use crate::matrix::Verdict::{self, Accept, Insecure, Reject};
 use crate::pki::{Identity, Pki, leaf, read, root};
@@ -7,14 +7,15 @@ use crate::wire::is_listening;
 
 const PUT: &str = "put key value --dial-timeout=60s --command-timeout=60s";
 
-/// Starts a member with TLS on its client port. Returns it with its URL, or its output if it refuses to start.
+/// Starts a member with TLS on its client port. Returns the process and its client URL, or the process's output if it fails to
+/// start.
 fn start(server: &Program, tls_flags: &str) -> Result<(Process, String), String> {
     let port = free_port();
     let url = format!("https://127.0.0.1:{port}");
     let flags = member_flags(&url, &format!("http://127.0.0.1:{}", free_port()));
     let mut member = server.spawn(&format!("{flags} {tls_flags}"));
     let is_ready = || is_listening(port);
-    // etcd listens before it loads its certificate.
+    // An open port is not enough: etcd listens before it loads its certificate.
     let has_started = member.starts(is_ready)
         && member.wait_for(|member| {
             let serves = server.vendor == Vendor::Reeve
@@ -76,7 +77,7 @@ const CASES: [(&str, &str, Edit, Verdict); 12] = [
         Accept,
     ),
     (
-        "a label of its own",
+        "nonstandard key label",
         "Ed25519",
         |_, cert, key| (cert, key.replace("PRIVATE KEY", "ED25519 PRIVATE KEY")),
         Accept,
@@ -97,7 +98,7 @@ const CASES: [(&str, &str, Edit, Verdict); 12] = [
         Reject("private key is encrypted"),
     ),
     (
-        "another key",
+        "mismatched key",
         "P-256",
         |pki, cert, _| (cert, read(&pki.path("P-256.0.key"))),
         Reject("private key does not match public key"),
@@ -123,7 +124,8 @@ fn client_flags(identity: &Identity, ca: &str, url: &str) -> String {
     )
 }
 
-/// Each identity serves as the certificate of both servers and of both clients.
+/// Each certificate and key is used as the server certificate of etcd and reeve, and as the client certificate of etcdctl and
+/// reevectl.
 #[test]
 fn servers_and_clients_load_the_same_files_as_etcd() {
     let (servers, clients) = (
@@ -201,7 +203,7 @@ fn reevectl_presents_a_v1_certificate_and_reports_a_rejection() {
 }
 
 #[test]
-fn auto_tls_works_across_vendors() {
+fn auto_tls_interoperates_with_etcd() {
     let servers = programs(&["etcd", "reeve"]);
     for server in &servers {
         let (member, url) = start(server, "--auto-tls").unwrap();
@@ -217,7 +219,7 @@ fn auto_tls_works_across_vendors() {
                 assert!(works, "{client:?} with {server:?}, {trust}: {output}");
             }
         }
-        // A data directory that changes vendor brings its certificate along.
+        // After a migration between etcd and Reeve, the other server must be able to load the generated certificate.
         for other in servers.iter().filter(|other| other.vendor != server.vendor) {
             start(other, &generated.flags("--")).unwrap();
         }

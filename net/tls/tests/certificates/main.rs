@@ -1,5 +1,5 @@
-//! Differential tests: certificates made by `openssl` must get the same verdict from Reeve's programs as from etcd's, in every
-//! role. The expected verdicts are in the tables, so Reeve is also tested where etcd has not been built.
+//! Differential tests: Reeve's programs must accept and reject the same `openssl` certificates as etcd's, both as TLS clients and
+//! as TLS servers. Each case lists its expected result, so Reeve is tested even if etcd has not been built.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test code")]
 
@@ -13,7 +13,7 @@ mod programs;
 mod wire;
 
 #[test]
-fn every_role_accepts_the_same_chains_as_etcd() {
+fn clients_and_servers_accept_the_same_chains_as_etcd() {
     let matrix = &matrix::Matrix::generate();
     println!("{} chains", matrix.cases.len());
     let roles = [

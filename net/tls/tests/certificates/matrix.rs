@@ -1,16 +1,16 @@
-//! The matrix of certificate chains, each with the verdict that it must get.
+//! The certificate chains under test, each with its expected result.
 
 use crate::pki::{Cert, Identity, Pki, Place, intermediate, leaf, read, root};
 use crate::programs::Vendor;
 use Verdict::{Accept, Insecure, Reject};
 use std::path::PathBuf;
 
-/// The expected verdict. The text is the cause that Reeve's message must name.
+/// Whether a chain should be accepted. The text is the cause that Reeve's error message must contain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Verdict {
     Accept,
     Reject(&'static str),
-    /// etcd accepts it and Reeve does not.
+    /// etcd accepts the chain, but Reeve rejects it as insecure.
     Insecure(&'static str),
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Matrix {
     pub(crate) cases: Vec<Case>,
     /// A valid identity for the program under test.
     pub(crate) own: Identity,
-    /// One without a common name, which etcd's proxy requires towards the cluster.
+    /// A valid identity without a common name. etcd's proxy requires that for its connections to the cluster.
     pub(crate) anonymous: Identity,
     pub(crate) der_crl: PathBuf,
     pub(crate) pem_crls: PathBuf,
@@ -300,7 +300,7 @@ impl Table {
         std::fs::write(file, read(file) + spare).unwrap();
     }
 
-    /// Each defect of a CA, in a root and in an intermediate.
+    /// Adds cases for CA certificates with various extensions and defects, each once as a root and once as an intermediate.
     fn issuers(&mut self) {
         let ca = intermediate;
         for (name, ca, as_client, as_server) in [
@@ -419,7 +419,7 @@ impl Table {
             Accept,
         );
         self.add("cycle", &[hidden(), ca(), ca().twin_of(0), leaf()], UNKNOWN);
-        // Only the accepting side has a CRL.
+        // Only servers are given a CRL, so a revoked server certificate is accepted.
         self.by_role(
             "revoked leaf",
             &[root(), leaf().revoked()],

@@ -1,4 +1,4 @@
-//! Host names and wildcards: in a server's certificate, and in that of a peer that connects.
+//! Tests how host names and wildcards are matched, in server certificates and in the client certificates of peers.
 
 use crate::pki::{Identity, Pki, leaf, root};
 use crate::programs::{Process, Program, assert_none, free_port, member_flags, programs, skip};
@@ -15,7 +15,7 @@ const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 54);
 const HOSTS: &str =
     "127.0.0.1 localhost etcd-0.etcd etcd-1.etcd etcd-2.etcd\n127.0.0.2 listed.example\n";
 
-/// The PTR records of 127.0.0.3: a pod that two services select.
+/// The PTR records of 127.0.0.3, which plays a Kubernetes pod that belongs to two services.
 const POD_NAMES: [&str; 2] = [
     "127-0-0-3.db.infra.svc.cluster.local",
     "db-0.db-headless.infra.svc.cluster.local",
@@ -25,7 +25,7 @@ fn with_names(pki: &mut Pki, names: &str) -> Identity {
     pki.issue(&[root(), leaf().with(&format!("subjectAltName={names}"))])
 }
 
-/// The name of a Unix socket is the server's host name, so this needs no resolver.
+/// With a Unix socket, clients use the socket's file name as the server's host name, so this test needs no DNS.
 #[test]
 fn clients_match_host_names_like_etcdctl() {
     let mut pki = Pki::new();
@@ -74,7 +74,7 @@ fn can_unshare() -> bool {
     is_permitted
 }
 
-/// Starts a program that sees [`HOSTS`] and [`NAME_SERVER`] instead of the system's.
+/// Starts a program in a mount namespace, with [`HOSTS`] as `/etc/hosts` and [`NAME_SERVER`] as its DNS server.
 fn spawn_with_resolver(program: &Program, pki: &Pki, arguments: &str) -> Process {
     const SCRIPT: &str = r#"mount --bind "$1" /etc/hosts && mount --bind "$2" /etc/resolv.conf && shift 2 && exec "$@""#;
     let files = [
@@ -99,7 +99,7 @@ fn spawn_with_resolver(program: &Program, pki: &Pki, arguments: &str) -> Process
     )
 }
 
-/// Answers with [`POD_NAMES`] or NXDOMAIN until the test process ends.
+/// A DNS server that responds with [`POD_NAMES`] or NXDOMAIN until the test process exits.
 fn serve_names(socket: &UdpSocket) {
     let mut buffer = [0; 1500];
     while let Ok((length, client)) = socket.recv_from(&mut buffer) {

@@ -14,15 +14,15 @@ pub(crate) struct Cert {
     options: &'static str,
     /// The position of the issuer in the chain; by default the preceding certificate.
     issuer: Option<usize>,
-    /// The position of the certificate whose subject and key it has.
+    /// The position in the chain of a certificate whose subject and key this one reuses.
     twin: Option<usize>,
-    /// Likewise for the subject alone.
+    /// The position in the chain of a certificate whose subject, but not key, this one reuses.
     namesake: Option<usize>,
     place: Place,
     is_revoked: bool,
 }
 
-/// Where a certificate ends up. The last of a chain is presented in any case.
+/// Whether a certificate goes into the CA file, into the presented chain, or into neither. The leaf is always presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     Trusted,
@@ -64,7 +64,7 @@ impl Cert {
         self
     }
 
-    /// Adds subject alternative names to the loopback address.
+    /// Sets the subject alternative names to 127.0.0.1 plus `names`.
     pub(crate) fn names(self, names: &str) -> Self {
         self.with(&format!("subjectAltName=IP:127.0.0.1,{names}"))
     }
@@ -251,7 +251,8 @@ impl Pki {
         }
     }
 
-    /// Writes the revoked serial numbers as a CRL without a CRL number: in DER, and in PEM after an empty CRL.
+    /// Writes two CRL files with the revoked serial numbers: one in DER, and one in PEM that starts with an additional empty CRL.
+    /// The CRLs have no CRL number extension.
     pub(crate) fn write_crls(&self, signer: &Identity) -> (PathBuf, PathBuf) {
         self.write(
             "crl.conf",

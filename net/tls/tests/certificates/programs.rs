@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The limit for anything that is expected to happen.
+/// The timeout of every wait in these tests.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,8 @@ pub(crate) fn skip(why: &str) {
     println!("skipped: {why}");
 }
 
-/// Those of the named programs that have been built. Reeve's are next to `REEVE_BIN` if that is set.
+/// Finds the named programs, skipping those that have not been built. If `REEVE_BIN` is set, Reeve's programs are looked up in the
+/// same directory as that file.
 pub(crate) fn programs(names: &[&str]) -> Vec<Program> {
     let variable = |name| std::env::var_os(name).map(PathBuf::from);
     let oracle = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle");
@@ -69,7 +70,8 @@ pub(crate) fn free_port() -> u16 {
     }
 }
 
-/// The flags of a member named `m0`, alone unless `--initial-cluster` follows.
+/// The flags of a single-member cluster with the member `m0`. They end with `--initial-cluster`, so the caller can append more
+/// members.
 pub(crate) fn member_flags(client_urls: &str, peer_url: &str) -> String {
     format!(
         "--name=m0 --data-dir=data --heartbeat-interval=50 --election-timeout=500 --listen-client-urls={client_urls} \
@@ -114,7 +116,7 @@ impl Process {
             .into_owned()
     }
 
-    /// Whether it succeeded, once it has exited.
+    /// Whether the program exited successfully; `None` while it is running.
     pub(crate) fn exit(&mut self) -> Option<bool> {
         self.child
             .try_wait()
@@ -122,7 +124,7 @@ impl Process {
             .map(|status| status.success())
     }
 
-    /// Polls until `condition` returns a value. Fails if the program exits before.
+    /// Polls until `condition` returns a value. Panics if the program exits first.
     pub(crate) fn wait_for<T>(&mut self, mut condition: impl FnMut(&mut Self) -> Option<T>) -> T {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -140,7 +142,7 @@ impl Process {
         }
     }
 
-    /// Waits until `is_ready`, which is false if the program exits first.
+    /// Waits until `is_ready` returns true. Returns false if the program exits first.
     pub(crate) fn starts(&mut self, is_ready: impl Fn() -> bool) -> bool {
         self.wait_for(|process| {
             process
@@ -150,7 +152,7 @@ impl Process {
         })
     }
 
-    /// Records any error text of rustls that has reached the output.
+    /// Adds a failure if the output contains a raw rustls error instead of Go's message.
     pub(crate) fn check_wording(&self, failures: &mut Vec<String>) {
         const RAW: [&str; 5] = [
             "invalid peer certificate",

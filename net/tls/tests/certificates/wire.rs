@@ -1,4 +1,4 @@
-//! A TLS client and a TLS server that present any chain and report the other side's verdict.
+//! A TLS client and a TLS server that present an arbitrary certificate chain and report whether the other side accepted it.
 
 use crate::pki::Identity;
 use crate::programs::TIMEOUT;
@@ -14,7 +14,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::Arc;
 
-/// Loads an identity without any of the checks under test.
+/// Loads a certificate chain and key without validating them.
 fn load(identity: &Identity) -> Arc<SingleCertAndKey> {
     let chain = CertificateDer::pem_file_iter(&identity.certificate).unwrap();
     let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();
@@ -59,7 +59,8 @@ pub(crate) fn is_served(
     response == *b"HTTP/"
 }
 
-/// Presents an identity to a client. Returns whether it was accepted, or `None` if the client left without a verdict.
+/// Presents a server certificate to a client. Returns whether the client accepted it, or `None` if the handshake failed without a
+/// TLS alert.
 pub(crate) fn present(mut stream: impl Read + Write, identity: &Identity) -> Option<bool> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()

@@ -1,7 +1,7 @@
 //! The Snapshot RPC: streams the member's state as a bbolt file that etcd's tools can verify and restore.
 //!
-//! The file is generated from a pinned root while it is sent, in time slices and only as fast as the client reads. It is never
-//! written to disk, and only a few pieces of it are in memory at a time.
+//! The file is generated while it is sent, from a pinned root (an immutable version of the store), and only as fast as the client
+//! reads. It is never written to disk, and only a few pieces of it are in memory at a time.
 
 use super::check_leader;
 use super::permit::Permit;
@@ -23,7 +23,7 @@ use ring::digest::{Context, SHA256};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Records that are processed per slice.
+/// The number of records that are processed per slice (one bounded step, after which the task may yield).
 const SLICE: u32 = 512;
 
 /// The bytes per response message, as in etcd.
@@ -60,7 +60,7 @@ async fn snapshot(
     )
     .await?;
     let begun = Instant::now();
-    // During a downgrade the file is written for the target version, which would reject a newer storage version.
+    // During a downgrade the file has the target's storage version, because that etcd version would reject a newer one.
     let target = downgrade::target(&handle).await?;
     let version = target.and_then(|target| Version::parse(&target));
     let version = version.unwrap_or(Version::NEWEST);

@@ -1,4 +1,4 @@
-//! The hub's part of catching up: selects the watchers for a scan, and delivers its results to them.
+//! Selects the lagging watchers for a catch-up scan, and delivers the scan's results to them.
 
 use super::{Hub, HubState, Stream, WATCHERS_PER_SLICE, send};
 use crate::reactor::yield_if_needed;
@@ -13,7 +13,7 @@ use crate::services::watch::watcher::WatchOptions;
 use reeve_api::etcdserverpb as pb;
 use std::rc::Rc;
 
-/// Watchers that share one scan.
+/// The maximum number of watchers that share one scan.
 pub(super) const WATCHERS_PER_SCAN: usize = 8192;
 
 /// A watcher that takes part in a scan.
@@ -26,9 +26,10 @@ pub(in super::super) struct Member {
 /// A scan for lagging watchers.
 pub(in super::super) struct CatchUp {
     pub(in super::super) members: Vec<Member>,
-    /// Positions in `members` by key.
+    /// Maps a key to the indexes in `members` of its watchers.
     pub(in super::super) index: WatcherIndex,
-    /// Internal watchers get separate scans, because their events cannot be streamed in pieces.
+    /// Whether the watchers belong to clients. Internal watchers get separate scans, because their events cannot be streamed in
+    /// pieces.
     pub(in super::super) is_for_clients: bool,
     pub(in super::super) from: i64,
     pub(in super::super) to: i64,
@@ -39,7 +40,7 @@ pub(in super::super) struct Scanned {
     pub(in super::super) deliveries: Deliveries,
     /// The first revision that was not scanned.
     pub(in super::super) next: i64,
-    /// The root that was read, and its compacted revision.
+    /// The pinned version of the store that was scanned. `compacted` is its compacted revision.
     pub(in super::super) read: Rc<PinnedRead>,
     pub(in super::super) compacted: i64,
 }
@@ -107,7 +108,7 @@ impl Hub {
     /// Cancels the watchers of a scan whose next revision has been compacted.
     pub(in super::super) fn end_compacted(&self, catch_up: &CatchUp, compacted: i64) {
         let response = pb::WatchResponse {
-            // The revision is left out, as etcd does.
+            // As in etcd, the header has no revision.
             header: Some(self.handle.header(0)),
             canceled: true,
             compact_revision: compacted,

@@ -1,4 +1,4 @@
-//! Delivers new events from the ring to the live watchers.
+//! Delivers new events from the event ring to the live watchers.
 //!
 //! Delivery yields often, even within a revision, so watchers may be created and cancelled meanwhile. A new watcher never becomes
 //! live at the revision that is being delivered, and progress is reported only between revisions.
@@ -26,11 +26,11 @@ pub(in super::super) struct Scratch {
     pub(in super::super) prefetcher: Prefetcher,
     /// The live watchers that match the current event.
     matched: Vec<(WatcherNumber, WatchOptions)>,
-    /// Its encoded `prev_kv` field, if one of them wants that.
+    /// The current event's encoded `prev_kv` field, if any matching watcher wants it.
     previous: Vec<u8>,
 }
 
-/// The events of a revision have to be read from the store instead.
+/// A revision cannot be delivered live, so the watchers must read its events from the store.
 struct Undeliverable;
 
 impl Hub {
@@ -47,7 +47,8 @@ impl Hub {
             self.deliver_batch(&batch, number == first && first > cursor, scratch)
                 .await;
             let state = &mut *self.state.borrow_mut();
-            // Both may already be further ahead, if the last watcher left and a new one was created meanwhile.
+            // The cursor and the revision may already be further ahead, if the last watcher was removed and a new one was created
+            // meanwhile.
             state.cursor = state.cursor.max(number + 1);
             state.revision = state.revision.max(batch.revision);
             self.answer_progress_requests(state);
@@ -60,7 +61,7 @@ impl Hub {
         is_full
     }
 
-    /// `follows_loss` is set if the ring has dropped the batches before this one.
+    /// Delivers one batch of events. `follows_loss` is true if the ring dropped earlier batches before they were delivered.
     async fn deliver_batch(&self, batch: &EventBatch, follows_loss: bool, scratch: &mut Scratch) {
         let delivered = self.state.borrow().revision;
         if batch.revision <= delivered {
@@ -73,7 +74,7 @@ impl Hub {
             .as_ref()
             .filter(|events| !has_gap && events.oversized().is_empty());
         let Some(events) = events else {
-            return self.all_lag(delivered + 1).await;
+            return self.mark_all_lagging(delivered + 1).await;
         };
         // Each transaction is sent in its own message, as in etcd.
         let mut events = events.iter().peekable();
@@ -88,7 +89,7 @@ impl Hub {
                 self.deliver_single(&first, scratch).await
             };
             if outcome.is_err() {
-                return self.all_lag(revision).await;
+                return self.mark_all_lagging(revision).await;
             }
         }
     }
@@ -144,7 +145,7 @@ impl Hub {
         }
     }
 
-    /// Delivers a revision with a single event. This is the common case, and needs no gathering.
+    /// Delivers a revision with a single event. This common case needs no per-watcher buffers.
     async fn deliver_single(
         &self,
         event: &Event<'_>,
@@ -159,7 +160,7 @@ impl Hub {
             event_length(event.message, &scratch.previous) <= STRICT_BYTES || !pool.is_exhausted();
         let revision = event.revision.main;
         let head = Head::new(self.handle.header(revision));
-        // Without and with `prev_kv`.
+        // The event encoded without `prev_kv` (index 0) and with it (index 1).
         let mut encoded = [None, None];
         for (slice, watchers) in scratch.matched.chunks(WATCHERS_PER_SLICE).enumerate() {
             if slice > 0 {
@@ -232,7 +233,7 @@ impl Hub {
     }
 
     /// Makes every live watcher catch up from the store, starting at `revision`.
-    async fn all_lag(&self, revision: i64) {
+    async fn mark_all_lagging(&self, revision: i64) {
         let numbers: Vec<WatcherNumber> = self.state.borrow().watchers.keys().copied().collect();
         for numbers in numbers.chunks(WATCHERS_PER_SLICE) {
             for &number in numbers {

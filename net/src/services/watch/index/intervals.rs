@@ -12,7 +12,7 @@ struct Node {
     group: Rc<Group>,
     /// The heap priority, which is at least that of every descendant.
     priority: u64,
-    /// The group of this subtree with the greatest end.
+    /// The group in this subtree whose interval has the greatest end.
     furthest: Rc<Group>,
     left: Tree,
     right: Tree,
@@ -85,7 +85,7 @@ impl Node {
     }
 }
 
-/// The nodes before and after `watched`. One that equals it is dropped.
+/// Splits a tree into the nodes before and after `watched`. A node that equals `watched` is dropped.
 fn split(tree: Tree, watched: &Watched) -> (Tree, Tree) {
     let Some(mut node) = tree else {
         return (None, None);
