@@ -1,8 +1,8 @@
 //! The network layer without a store, for measuring the cost of an RPC and testing the protocol.
 //!
 //! `cargo run --release -p reeve-net --example wire -- [PORT] [REACTORS]` serves on 127.0.0.1. `/wire.Wire/Empty` returns an empty
-//! message, `/wire.Wire/Echo` returns the request, `/wire.Wire/Later` returns it on the next turn, and `/wire.Wire/Stream` echoes
-//! every request as it arrives.
+//! message, `/wire.Wire/Echo` returns the request, `/wire.Wire/Later` returns the request after yielding to the event loop once,
+//! and `/wire.Wire/Stream` echoes every request as it arrives.
 
 use bytes::Bytes;
 use reeve_net::client_port::{Server, ServerOptions};

@@ -1,8 +1,10 @@
-//! The memory budget of the process: the bytes held on behalf of clients, across all reactors.
+//! The memory budget of the process: the bytes held on behalf of clients, across all reactors (event loop threads).
 //!
-//! The budget is a share of the memory limit, split into pools so that one kind of use cannot block another: unread responses
-//! never stop requests from arriving, and unfinished requests never stop finished ones from being served. Counting never
-//! fails. Code that is about to allocate checks its pool first, and waits or works in smaller pieces while it is exhausted.
+//! The budget is a share of the memory limit, split into pools so that one kind of use cannot block another. Unread responses never
+//! stop requests from arriving, and partly received requests never stop complete ones from being served.
+//!
+//! Charging a pool always succeeds, even above its limit. Code that is about to allocate checks its pool first, and waits or works
+//! in smaller pieces while the pool is exhausted.
 
 use bytes::Bytes;
 use reeve_engine::mvcc::ANSWER_BYTES;
@@ -11,8 +13,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// A [`Charge`] is updated in steps of this many bytes, so small requests never write to a shared cache line.
 const STEP_BYTES: usize = 16 * 1024;
 
-/// The limit of [`MemoryBudget::serving`] on large hosts. Twice this much may be in use, which must stay below a reactor's limit on
-/// pending proposal bytes.
+/// The upper bound on the size of [`MemoryBudget::serving`]. Usage can reach twice the pool's size, and that must stay below a
+/// reactor's limit on pending proposal bytes.
 const MAX_SERVING_BYTES: usize = 48 << 20;
 
 /// The memory that is assumed if the limit is unknown.
@@ -30,7 +32,8 @@ pub(crate) fn budget() -> &'static MemoryBudget {
 pub(crate) struct MemoryBudget {
     /// Requests that are partly received, or complete and not yet started.
     pub(crate) buffered: Pool,
-    /// Requests that are being served, at their decompressed size, and reservations for those that may finish arriving.
+    /// Requests that are being served, at their decompressed size, plus reservations for partly received requests that have been
+    /// allowed to complete.
     pub(crate) serving: Pool,
     /// Responses and watch events that are being built or wait for their clients. A shared buffer counts once.
     pub(crate) responses: Pool,
@@ -62,7 +65,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Bytes of key-values that the response of a write may have. Unlike that of a range, it is built whole.
+    /// The maximum size of the key-values in a write's response. Unlike a range response, a write's response is built in memory all
+    /// at once.
     pub(crate) fn write_response_limit(&self) -> u64 {
         ANSWER_BYTES.min(self.responses.limit() as u64)
     }
@@ -114,13 +118,13 @@ impl Pool {
         }
     }
 
-    /// Counts a buffer until its last slice is dropped, however many clients share it.
+    /// Charges a buffer to this pool until its last slice is dropped. It is charged once, no matter how many clients share it.
     pub(crate) fn count(&'static self, buffer: Vec<u8>) -> Bytes {
         let bytes = buffer.capacity();
         self.count_as(buffer, bytes)
     }
 
-    /// [`Pool::count`] for any owner of `bytes` bytes of memory.
+    /// Like [`Pool::count`], for a buffer of any type that occupies `bytes` bytes.
     pub(crate) fn count_as(
         &'static self,
         buffer: impl AsRef<[u8]> + Send + 'static,
@@ -143,7 +147,7 @@ pub(crate) struct Charge {
 }
 
 impl Charge {
-    /// Changes the amount, rounded down to a step.
+    /// Sets the charged amount to `bytes`, rounded down to a multiple of [`STEP_BYTES`].
     #[inline]
     pub(crate) fn set(&mut self, bytes: usize) {
         self.set_exactly(bytes / STEP_BYTES * STEP_BYTES);

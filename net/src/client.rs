@@ -12,7 +12,7 @@ pub(crate) use reeve_client::Connection;
 /// The maximum response size. The largest responses are member lists.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
-/// Connection settings without TLS or a login. Requests fail immediately if no endpoint is reachable.
+/// Connection settings without TLS or credentials. Requests fail immediately if no endpoint is reachable.
 pub(crate) fn plain_connection() -> Connection {
     Connection {
         waits_for_server: false,

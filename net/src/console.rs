@@ -1,4 +1,4 @@
-//! `/console/`: the files of the web console, and the checks in front of its API.
+//! Serves `/console/`: the static files of the web console, and the checks that precede each call to its API.
 
 use crate::config::Config;
 use crate::http::{Request, Response};
@@ -12,7 +12,7 @@ pub(crate) fn console_mode(config: &Config) -> Option<Mode> {
     (config.enable_grpc_gateway && config.console != Mode::Off).then_some(config.console)
 }
 
-/// The result of a survey.
+/// A future that resolves to the state of all members.
 pub(crate) type Surveyed = Pin<Box<dyn Future<Output = Result<ClusterState, ApiError>>>>;
 
 /// Queries all members for the console's cluster view.
@@ -21,7 +21,7 @@ pub(crate) trait Survey {
     fn picture(self: Rc<Self>) -> Surveyed;
 }
 
-/// The console on one reactor.
+/// The console handler of one reactor (event loop thread).
 pub(crate) struct Console {
     pub(crate) mode: Mode,
     pub(crate) survey: Rc<dyn Survey>,
@@ -59,7 +59,7 @@ impl Console {
         } else if request.path.starts_with(ROOT) {
             Response::not_found()
         } else {
-            // Relative, so that it also works behind a reverse proxy with a path prefix.
+            // The redirect target is relative, so that it also works behind a reverse proxy with a path prefix.
             Response::empty(307).with("Location", ROOT.trim_start_matches('/'))
         };
         Some(Self::secured(response))

@@ -19,7 +19,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const USAGE_ERROR: u8 = 2;
 
 /// The exit code when the member's data needs repair before it can start (EX_DATAERR in sysexits.h). The systemd unit does not
-/// restart on it.
+/// restart the server after this code.
 const DATA_ERROR: u8 = 65;
 
 fn main() -> ExitCode {
@@ -74,7 +74,7 @@ fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
 /// Runs the server until it is stopped, or runs `reeve rebuild`.
 fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOptions>) -> ExitCode {
     let options = loaded.config.log_options();
-    // Block the signals before any other thread exists, so that only the waiting thread receives them.
+    // Block the stop signals before any other thread is spawned, so that only the thread that waits for them receives them.
     let prepared = reactor::block_stop_signals().and_then(|()| log::init(options));
     reactor::end_with_reactors();
     reeve_net::info!("Running: ", "args" => arguments);
@@ -132,7 +132,7 @@ fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOpt
 }
 
 fn fail(reason: &str, code: ExitCode) -> ExitCode {
-    // Not at level fatal: after such a line, Bitnami's start script deletes the data directory.
+    // Do not log at level fatal: Bitnami's start script deletes the data directory when it sees a fatal line.
     reeve_net::error!("cannot serve", "error" => reason);
     log::flush();
     code

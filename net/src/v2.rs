@@ -1,4 +1,4 @@
-//! Hosts the v2 API of `reeve_v2`: passes HTTP requests to it, and its v3 calls to the gRPC router.
+//! Connects `reeve_v2` to the server: passes v2 HTTP requests to that crate, and the v3 calls that it makes to the gRPC router.
 
 use crate::gateway::LocalCall;
 use crate::grpc::{ConnectionInfo, Metadata, Router, Status};
@@ -16,10 +16,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The requests of one HTTP/2 connection may buffer this many bodies of the maximum size.
+/// The requests on one HTTP/2 connection may together buffer this many times the maximum body size.
 const MAX_BODIES_PER_CONNECTION: usize = 4;
 
-/// The v2 API on one reactor.
+/// The v2 API of one reactor (event loop thread).
 pub(crate) struct V2Api {
     pub(crate) service: Arc<Service>,
     pub(crate) status: Rc<dyn Fn() -> MemberStatus>,
@@ -148,7 +148,7 @@ struct RouterBackend {
 
 impl Backend for RouterBackend {
     fn call(&self, method: &'static str, request: Bytes, credentials: &Credentials) -> Responses {
-        // As in the JSON gateway, a client's certificate is not an identity.
+        // As in the JSON gateway, a client certificate does not authenticate a user.
         let (token, user) = match credentials {
             Credentials::Anonymous => (None, None),
             Credentials::Token(token) => (Some(token.clone().into_bytes()), None),

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use prost::Message;
 
 #[test]
-fn a_put_has_the_known_bytes() {
+fn a_put_encodes_to_the_expected_bytes() {
     let put = etcdserverpb::PutRequest {
         key: Bytes::from_static(b"foo"),
         value: Bytes::from_static(b"bar"),
@@ -28,7 +28,7 @@ fn decoding_borrows_the_request() {
 }
 
 #[test]
-fn high_field_numbers_are_etcds() {
+fn high_field_numbers_match_etcd() {
     let response = etcdserverpb::WatchResponse {
         events: vec![mvccpb::Event::default()],
         ..Default::default()

@@ -1,4 +1,4 @@
-//! What the console needs from the program that serves it.
+//! The interface that the server and `reevectl console` implement to give the console access to the cluster.
 
 use bytes::Bytes;
 use reeve_doctor::ClusterState;
@@ -15,11 +15,11 @@ pub trait Backend {
         request: Bytes,
     ) -> impl Future<Output = Result<Bytes, ApiError>>;
 
-    /// Queries all members. Fails unless the user is allowed to call the Status RPC.
+    /// Collects the state of all members. Fails unless the user is allowed to call the Status RPC.
     fn picture(&self) -> impl Future<Output = Result<ClusterState, ApiError>>;
 }
 
-/// Why a request of the console failed.
+/// The error of a console API request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApiError {
     /// The cluster returned an error.
@@ -33,10 +33,10 @@ pub enum ApiError {
     /// No such route.
     #[error("not found")]
     NotFound,
-    /// The request is not a POST with the guard header, so it may come from another site.
+    /// The request is not a POST with [`GUARD_HEADER`](crate::GUARD_HEADER), so it may be a cross-site request.
     #[error("the console API only accepts POST requests from the console's own page")]
     Foreign,
-    /// `reevectl console` did not issue this session.
+    /// The request has no session token that `reevectl console` issued.
     #[error("invalid console session: open the link that reevectl console printed")]
     NoSession,
     /// The request would write, and the console is read-only.

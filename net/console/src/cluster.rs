@@ -1,4 +1,4 @@
-//! The cluster report: status, chart counters and the findings of `reevectl doctor`.
+//! The cluster report: member status, the counters that the charts plot, and the findings of `reevectl doctor`.
 
 use reeve_api::etcdserverpb::AlarmMember;
 use reeve_doctor::certificates::Certificate;
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 
 const STARTED: &str = "grpc_server_started_total";
 const LATENCY: &str = "etcd_server_request_duration_seconds";
-/// Older etcd releases have only this latency histogram, and only with `--metrics=extensive`.
+/// The only request latency histogram in older etcd releases, which export it only with `--metrics=extensive`.
 const GRPC_LATENCY: &str = "grpc_server_handling_seconds";
 const FSYNC: &str = "etcd_disk_wal_fsync_duration_seconds";
 const KEYS: &str = "etcd_debugging_mvcc_keys_total";
 const REEVE_VERSION: &str = "reeve_version";
 
-/// The lines of a Reeve member's metrics that the report and the findings use.
+/// Filters a Reeve member's metrics down to the lines that the report and the findings use.
 #[must_use]
 pub fn needed_metrics(text: &str) -> String {
     const NAMES: [&str; 7] = [
@@ -29,16 +29,16 @@ pub fn needed_metrics(text: &str) -> String {
     text.split_inclusive('\n').filter(is_needed).collect()
 }
 
-pub(crate) fn report(picture: &ClusterState) -> Value {
-    let members = picture.members.iter().map(|each| member(picture, each));
+pub(crate) fn report(cluster: &ClusterState) -> Value {
+    let members = cluster.members.iter().map(|each| member(cluster, each));
     json!({
         "members": Vec::from_iter(members),
-        "alarms": Vec::from_iter(picture.alarms.iter().map(alarm)),
-        "findings": Vec::from_iter(findings(picture).iter().map(finding)),
+        "alarms": Vec::from_iter(cluster.alarms.iter().map(alarm)),
+        "findings": Vec::from_iter(findings(cluster).iter().map(finding)),
     })
 }
 
-fn member(picture: &ClusterState, member: &Member) -> Value {
+fn member(cluster: &ClusterState, member: &Member) -> Value {
     let version = member.metrics().and_then(|text| {
         let (labels, _) = metrics::lines(text, REEVE_VERSION).next()?;
         metrics::label(labels, "version")
@@ -50,7 +50,7 @@ fn member(picture: &ClusterState, member: &Member) -> Value {
             "leader": status.leader == member.id,
             "term": status.raft_term,
             "revision": status.header.map_or(0, |header| header.revision),
-            "lag": picture.behind(status),
+            "lag": cluster.behind(status),
             // etcd counts the whole file against the quota, Reeve only the pages in use.
             "size": if member.is_reeve() { status.db_size_in_use } else { status.db_size },
             "quota": status.db_size_quota,
@@ -85,7 +85,7 @@ fn counters(text: &str) -> Value {
     })
 }
 
-/// A histogram summed over its labels, without streaming calls and without the infinite bucket.
+/// Sums a histogram over all label values. Streaming RPCs and the `+Inf` bucket are left out.
 fn histogram(text: &str, name: &str) -> Value {
     let is_unary =
         |labels: &str| metrics::label(labels, "grpc_type").is_none_or(|kind| kind == "unary");

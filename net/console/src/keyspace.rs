@@ -1,4 +1,6 @@
-//! The key space as a tree. These scans take many small Range calls, so they run next to the cluster and not in the browser.
+//! Presents the key space as a tree of folders, which are key prefixes that end in `/`.
+//!
+//! A scan makes many small Range requests, so it runs in the backend rather than in the browser.
 
 use crate::backend::{ApiError, Backend};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -7,17 +9,18 @@ use prost::Message as _;
 use reeve_api::etcdserverpb::{RangeRequest, RangeResponse, kv_methods};
 use serde_json::{Value, json};
 
-/// The most entries in one page of the tree.
+/// The maximum number of entries in one page of the tree.
 const MAX_CHILDREN: i64 = 1000;
 
-/// The most keys in one Range call.
+/// The maximum number of keys per Range request.
 const MAX_KEYS: i64 = 2048;
 
-/// One usage request reads about this many bytes of values, in at most this many calls.
+/// One usage request stops after about `USAGE_BYTES` of keys and values, or after `USAGE_CALLS` Range requests.
 const USAGE_BYTES: usize = 8 << 20;
 const USAGE_CALLS: usize = 16;
 
-/// The folder that holds `key` below its first `depth` bytes, with the trailing slash. A key's leading slash starts no folder.
+/// The folder of `key`: its prefix up to and including the first slash after `depth` bytes. A slash at the very start of the key is
+/// ignored.
 fn folder_of(key: &Bytes, depth: usize) -> Option<Bytes> {
     let from = depth.max(1);
     let slash = key.get(from..)?.iter().position(|byte| *byte == b'/')?;
@@ -34,12 +37,12 @@ fn after_key(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Whether `key` is before a range end, of which a single zero byte means no end.
+/// Whether `key` sorts before the range end `end`. An `end` of one zero byte means that the range is unbounded.
 fn is_before(key: &[u8], end: &[u8]) -> bool {
     end == [0] || key < end
 }
 
-/// Reads from the member's own state, so that browsing works without a quorum.
+/// Does a serializable read, so that browsing works without a quorum.
 async fn read(backend: &impl Backend, request: RangeRequest) -> Result<RangeResponse, ApiError> {
     let request = RangeRequest {
         serializable: true,
@@ -57,7 +60,8 @@ fn interval(key: &Bytes, range_end: &Bytes) -> RangeRequest {
     }
 }
 
-/// Up to `limit` keys and folders of a range. A folder is counted and skipped, so the cost does not depend on its size.
+/// Lists up to `limit` keys and folders in a range. The keys inside a folder are counted but not fetched, so a large folder needs
+/// no extra requests.
 pub(crate) async fn children(
     backend: &impl Backend,
     range: RangeRequest,
@@ -110,7 +114,8 @@ pub(crate) async fn children(
         }
         let has_more = !rest.is_empty() || page.count > page.kvs.len() as i64 + skipped;
         next = (has_more && is_before(&cursor, end)).then_some(cursor);
-        // Larger pages pay off only while most of their keys are used.
+        // Fetch more keys per request, unless the last page ended in a large folder: most keys of a larger page would then be
+        // skipped.
         page_keys = if skipped > page_keys {
             16
         } else {
@@ -121,7 +126,8 @@ pub(crate) async fn children(
     Ok(json!({ "entries": entries, "next": next, "total": total }))
 }
 
-/// Sizes of the keys and values at the start of a range, by folder. Keys outside any folder are summed under the empty name.
+/// Scans the first part of a range and sums the sizes of its keys and values by folder. Keys outside any folder are summed under
+/// the empty name.
 pub(crate) async fn usage(
     backend: &impl Backend,
     range: RangeRequest,

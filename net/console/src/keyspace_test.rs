@@ -1,4 +1,4 @@
-//! The scans against a sorted map.
+//! Tests of the keyspace scans, with a `BTreeMap` as the backend.
 
 use super::*;
 use crate::backend::MAX_PAGE_BYTES;
@@ -58,8 +58,8 @@ fn decoded(value: &Value) -> Option<Bytes> {
     Some(STANDARD.decode(value.as_str()?).unwrap().into())
 }
 
-/// All pages of the top level, as names with counts.
-fn tree(store: &Store, end: &'static [u8], limit: i64) -> Vec<(Bytes, i64)> {
+/// Pages through the top-level entries and returns each name with its key count.
+fn list_top_level(store: &Store, end: &'static [u8], limit: i64) -> Vec<(Bytes, i64)> {
     let (mut all, mut next) = (Vec::new(), Some(Bytes::from_static(&[0])));
     while let Some(from) = next {
         let range = RangeRequest {
@@ -93,7 +93,10 @@ fn pages_of_any_size_list_each_child_once() {
         }
         assert!(expected.contains_key(&b"/a/"[..]));
         for limit in [1, 2, 7, 1000] {
-            assert_eq!(tree(&store, end, limit), Vec::from_iter(expected.clone()));
+            assert_eq!(
+                list_top_level(&store, end, limit),
+                Vec::from_iter(expected.clone())
+            );
         }
     }
 }
@@ -104,12 +107,12 @@ fn large_folders_are_counted_without_being_read() {
     store.fill(10_000, &Bytes::new(), |index| {
         format!("{}/{index}", index % 10)
     });
-    assert_eq!(tree(&store, b"\0", 100).len(), 10);
+    assert_eq!(list_top_level(&store, b"\0", 100).len(), 10);
     assert!(store.keys_read.get() <= 160, "{:?}", store.keys_read);
 }
 
 #[test]
-fn usage_survives_large_values_after_small_ones() {
+fn usage_is_correct_when_large_values_follow_small_ones() {
     let mut store = Store::default();
     store.fill(200, &Bytes::from_static(b"x"), |index| {
         format!("a/{index:03}")

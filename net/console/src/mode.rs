@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-/// What the console offers.
+/// Whether the console is disabled, read-only or writable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// No console.

@@ -14,11 +14,12 @@ use reeve_api::schema::{self, Message, Method};
 /// The prefix of all API paths.
 pub const API: &str = "/console/api/";
 
-/// A header that every API request must carry. A browser sends its client certificate for any site's request, but lets another
-/// origin set this header only after a CORS preflight, which the console never approves.
+/// A header that every API request must carry, as protection against cross-site request forgery. A browser presents the user's
+/// client certificate even if another site makes the request. That site can set this header only after a CORS preflight, which the
+/// console never approves.
 pub const GUARD_HEADER: &str = "x-reeve-console";
 
-/// The JSON gateway's routes that the console uses, by the mode that they need.
+/// The JSON gateway routes that the console uses. `READS` are always available; `WRITES` need [`Mode::Write`].
 const READS: &[(&str, &str)] = &[
     ("kv/range", kv::RANGE),
     ("watch", watch::WATCH),
@@ -47,14 +48,14 @@ const WRITES: &[(&str, &str)] = &[
     ("auth/role/revoke", auth::ROLE_REVOKE_PERMISSION),
 ];
 
-/// What an API path asks for.
+/// An endpoint of the console's API.
 #[derive(Clone, Copy, Debug)]
 pub enum Route {
     /// `v3/…`: a method of the JSON gateway.
     Rpc(&'static Method),
-    /// `children/N`: one page of the tree below the first N bytes of a range's keys.
+    /// `children/N`: one page of the keys and folders directly below a prefix of N bytes.
     Children(usize),
-    /// `usage/N`: one page of sizes, grouped in the same way.
+    /// `usage/N`: one page of total sizes for the folders directly below a prefix of N bytes.
     Usage(usize),
     /// `cluster`: members, alarms, metrics and findings.
     Cluster,
@@ -87,10 +88,10 @@ impl Route {
         }
     }
 
-    /// The JSON response to a request in protobuf form. Streaming methods are left to the caller.
+    /// Handles a protobuf-encoded request and returns the response as JSON. The caller must handle streaming methods itself.
     ///
     /// # Errors
-    /// The request is invalid, or the cluster refuses it.
+    /// The request is invalid, or the cluster rejects it.
     pub async fn answer(self, backend: &impl Backend, request: Bytes) -> Result<Vec<u8>, ApiError> {
         let range = |request: Bytes| {
             RangeRequest::decode(request).map_err(|error| ApiError::Invalid(error.to_string()))
@@ -121,7 +122,8 @@ fn rpc(name: &str, mode: Mode) -> Result<&'static Method, ApiError> {
     }
 }
 
-/// The body of `settings`, the page's first request. `user` is the identity that requests have without a login.
+/// The response to `settings`, the first request that the page makes. `user` is the user that requests run as if no password is
+/// entered.
 #[must_use]
 pub fn settings(mode: Mode, user: Option<&str>) -> String {
     let version = env!("CARGO_PKG_VERSION");

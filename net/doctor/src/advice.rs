@@ -33,10 +33,11 @@ pub struct Finding {
 /// A member that lags by this many entries gets a warning.
 const MAX_LAG_ENTRIES: u64 = 5_000;
 
-/// The clock skew, in seconds, that gets a warning. Measurements are accurate to half a second.
+/// The clock skew, in seconds, that triggers a warning. Measurements are accurate to half a second.
 const MAX_CLOCK_SKEW: f64 = 2.0;
 
-/// The p99 WAL fsync latencies, in seconds, above which there is a note or a warning, and the minimum number of samples.
+/// A p99 WAL fsync latency (in seconds) above `HEALTHY_FSYNC` produces a note, and one above `SLOW_FSYNC` a warning. The check
+/// needs at least `MIN_FSYNC_SAMPLES` samples.
 const HEALTHY_FSYNC: f64 = 0.032;
 const SLOW_FSYNC: f64 = 0.256;
 const MIN_FSYNC_SAMPLES: f64 = 100.0;
@@ -361,7 +362,7 @@ mod tests {
         }
     }
 
-    fn texts(change: impl FnOnce(&mut ClusterState)) -> Vec<(Severity, String)> {
+    fn findings_after(change: impl FnOnce(&mut ClusterState)) -> Vec<(Severity, String)> {
         let mut cluster = ClusterState {
             members: (1..=3).map(member).collect(),
             ..ClusterState::default()
@@ -373,20 +374,20 @@ mod tests {
             .collect()
     }
 
-    /// The only finding after a change to the second member.
-    fn one(change: impl FnOnce(&mut Member)) -> (Severity, String) {
-        let mut found = texts(|cluster| change(&mut cluster.members[1]));
+    /// Applies `change` to the second member, and returns the single finding that must result.
+    fn single_finding(change: impl FnOnce(&mut Member)) -> (Severity, String) {
+        let mut found = findings_after(|cluster| change(&mut cluster.members[1]));
         assert_eq!(found.len(), 1, "{found:?}");
         found.remove(0)
     }
 
     fn with_status(change: impl FnOnce(&mut pb::StatusResponse)) -> (Severity, String) {
-        one(|member| change(member.status.as_mut().unwrap()))
+        single_finding(|member| change(member.status.as_mut().unwrap()))
     }
 
     #[test]
-    fn a_healthy_cluster_needs_no_advice() {
-        assert_eq!(texts(|_| ()), []);
+    fn a_healthy_cluster_has_no_findings() {
+        assert_eq!(findings_after(|_| ()), []);
     }
 
     #[test]
@@ -415,7 +416,7 @@ mod tests {
                 .contains("no leader")
         );
         assert!(
-            one(|member| member.clock = Some(-3.0))
+            single_finding(|member| member.clock = Some(-3.0))
                 .1
                 .contains("3 s apart")
         );
@@ -427,19 +428,19 @@ mod tests {
             }]
         };
         assert!(
-            one(|member| member.certificates = ends(0))
+            single_finding(|member| member.certificates = ends(0))
                 .1
                 .contains("days ago: CN=x")
         );
         let slow = "reeve_version 1\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.512\"} 500\n\
                     etcd_disk_wal_fsync_duration_seconds_count 500";
-        let slow = one(|member| member.pages = vec![("metrics", Ok(slow.to_owned()))]);
+        let slow = single_finding(|member| member.pages = vec![("metrics", Ok(slow.to_owned()))]);
         assert!(slow.1.contains("up to 512 ms"), "{slow:?}");
     }
 
     #[test]
     fn a_member_without_a_report_still_counts_for_the_quorum() {
-        let (severity, text) = one(|member| {
+        let (severity, text) = single_finding(|member| {
             member.status = Err("404".to_owned());
             member.lacks_report = true;
         });
@@ -450,13 +451,13 @@ mod tests {
     #[test]
     fn unreachable_members_are_rated_against_the_quorum() {
         let lost = |member: &mut Member| member.status = Err("refused".to_owned());
-        let found = texts(|cluster| lost(&mut cluster.members[2]));
+        let found = findings_after(|cluster| lost(&mut cluster.members[2]));
         assert!(
             found[0].1.contains("2 of 3 voters are reachable: one more"),
             "{found:?}"
         );
         assert_eq!(found.len(), 2);
-        let found = texts(|cluster| cluster.members[1..].iter_mut().for_each(lost));
+        let found = findings_after(|cluster| cluster.members[1..].iter_mut().for_each(lost));
         assert!(found[0].1.contains("writes need a quorum"), "{found:?}");
     }
 }

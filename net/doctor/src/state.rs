@@ -11,7 +11,7 @@ pub struct ClusterState {
     pub members: Vec<Member>,
     /// Active alarms.
     pub alarms: Vec<pb::AlarmMember>,
-    /// The observer's own client and CA certificates.
+    /// The client and CA certificates of the tool that collected this state.
     pub own_certificates: Vec<Certificate>,
 }
 
@@ -28,13 +28,13 @@ pub struct Member {
     pub is_learner: bool,
     /// Its client URL; empty until its first start.
     pub endpoint: String,
-    /// Its status, or why there is none.
+    /// Its status, or the error from querying it.
     pub status: Result<pb::StatusResponse, String>,
     /// The member is up, but its release does not report a status to peers.
     pub lacks_report: bool,
-    /// Its HTTP endpoints (`metrics`, `health`, `version`) by name.
+    /// The response bodies of its HTTP endpoints (`metrics`, `health`, `version`), by endpoint name.
     pub pages: Vec<(&'static str, Result<String, String>)>,
-    /// Its clock minus the observer's, in seconds, accurate to half a second.
+    /// The offset of its clock from the local clock, in seconds, accurate to half a second.
     pub clock: Option<f64>,
     /// Its certificates.
     pub certificates: Vec<Certificate>,
@@ -90,7 +90,7 @@ impl Member {
 }
 
 impl ClusterState {
-    /// The number of entries that the leader has committed and this member has not applied.
+    /// The number of entries that the leader has committed but that the member with this `status` has not applied.
     #[must_use]
     pub fn behind(&self, status: &pb::StatusResponse) -> Option<u64> {
         let is_leader = |status: &&pb::StatusResponse| {

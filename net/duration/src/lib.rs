@@ -77,7 +77,7 @@ pub fn describe_duration_error(text: &str) -> String {
     format!("time: invalid duration {text:?}")
 }
 
-/// `number`, which may have a fraction, times `size`.
+/// Multiplies the decimal `number`, which may have a fractional part, by the unit's `size` in nanoseconds.
 fn scale(number: &str, size: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if (whole.is_empty() && fraction.is_empty()) || fraction.contains('.') {
@@ -94,7 +94,7 @@ fn scale(number: &str, size: u64) -> Option<u64> {
         part = part * 10 + u128::from(digit - b'0');
         scale *= 10;
     }
-    // The fraction, as a part of the unit: part * size / 10^digits.
+    // Convert the fractional digits to nanoseconds: part * size / 10^digits.
     let divisor = scale / u128::from(size);
     let part = part * u128::from(size) / divisor;
     whole
@@ -129,7 +129,7 @@ pub fn format_duration(duration: Duration) -> String {
     }
 }
 
-/// `value / size` without trailing zeros.
+/// Formats `value / size` as a decimal number without trailing zeros.
 fn decimal(value: u128, size: u128) -> String {
     let digits = size.ilog10() as usize;
     let text = format!("{}.{:0digits$}", value / size, value % size);

@@ -15,7 +15,7 @@ use reeve_engine::lease::{LeaseRow, save_lease};
 use reeve_engine::mvcc::{EtcdRecord, HistoryImport, ImportedState, Revision, save_bump};
 use reeve_node::RestoredMembers;
 
-/// What was imported.
+/// A summary of an import.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TakenOver {
     /// The current revision.
@@ -24,7 +24,8 @@ pub struct TakenOver {
     pub changes: u64,
 }
 
-/// Fills an empty store, and raises its revision by `bump`. `progress` is called with the size of each record.
+/// Imports the etcd database `file` into an empty store, and raises the store's revision by `bump`. `progress` is called with the
+/// size of each record.
 pub fn take_over(
     file: &SnapshotFile,
     store: &mut NewStore<'_>,
@@ -34,19 +35,19 @@ pub fn take_over(
 ) -> Result<TakenOver, Failure> {
     file.storage_version()?;
     let compactions = Compactions::read(file)?;
-    let mut taken = TakenOver {
+    let mut summary = TakenOver {
         revision: compactions.asked_for.max(1),
         changes: 0,
     };
     let mut history = HistoryImport::new(compactions.finished);
     each_change(file, |revision, value, pair| {
-        taken.revision = taken.revision.max(revision.main);
+        summary.revision = summary.revision.max(revision.main);
         if value.is_empty() {
             let bumped = Revision::new(revision.main, revision.sub);
             return store.change(|store| save_bump(store, bumped));
         }
         progress(value.len() as u64);
-        taken.changes += 1;
+        summary.changes += 1;
         let record = EtcdRecord {
             revision: Revision::new(revision.main, revision.sub),
             is_tombstone: revision.is_tombstone,
@@ -54,29 +55,29 @@ pub fn take_over(
         };
         store.change(|store| history.add(store, &record))
     })?;
-    take_over_leases(file, store)?;
+    import_leases(file, store)?;
     take_over_auth(file, store)?;
     let mut compacted = compactions.asked_for;
     if bump > 0 {
-        let raised = taken.revision.checked_add(bump);
+        let raised = summary.revision.checked_add(bump);
         let raised = raised.filter(|revision| *revision <= schema::HIGHEST_REVISION);
-        taken.revision = raised.ok_or_else(|| {
+        summary.revision = raised.ok_or_else(|| {
             Failure::Arguments("--bump-revision leaves no revision for later writes".to_owned())
         })?;
-        compacted = taken.revision;
+        compacted = summary.revision;
         store.change(|store| save_bump(store, Revision::new(compacted, 0)))?;
     }
     let state = ImportedState {
-        revision: taken.revision,
+        revision: summary.revision,
         compacted,
         applied: members.applied(),
     };
     store.change(|store| members.write(store))?;
     store.change(|store| history.finish(store, &state))?;
-    Ok(taken)
+    Ok(summary)
 }
 
-fn take_over_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
+fn import_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
     file.each(schema::LEASE, |_, value| {
         let lease = leasepb::Lease::decode(value).map_err(|_| file.unreadable("a lease"))?;
         let row = LeaseRow {

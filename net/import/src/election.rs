@@ -1,21 +1,22 @@
-//! Chooses the one member whose etcd data the Reeve cluster continues with: the seed. The others receive it as a Raft snapshot.
+//! Elects the seed of a migration: the one member whose etcd data becomes the data of the Reeve cluster. The other members receive
+//! that data as a Raft snapshot.
 //!
-//! Members stop at different indexes, so they must not each continue with their own data. Each goes through these stages, and
-//! makes a stage durable before it reports it:
+//! etcd members stop at different log indexes, so they would diverge if each kept its own data. Each member goes through the
+//! following stages, and persists a stage before reporting it to its peers:
 //!
-//! 1. [`Stage::Ready`]: it has imported its data beside etcd's files. etcd can still be started on them.
-//! 2. [`Stage::Fenced`], once a majority is ready: etcd cannot start on the directory, so its position is final.
-//! 3. [`Stage::Follows`] a fenced member with a higher rank, or [`Stage::Seed`] if it and its direct and indirect followers are a
-//!    majority. This choice is made once and never revoked.
+//! 1. [`Stage::Ready`]: the member has imported its data into a separate directory. etcd can still start on the original files.
+//! 2. [`Stage::Fenced`], once a majority is ready: etcd can no longer start on the data directory, so the member's log is final.
+//! 3. [`Stage::Follows`], if another fenced member has a higher rank (log position, then member ID). Or [`Stage::Seed`], if the
+//!    member and its direct and indirect followers form a majority. This choice is made once and never revoked.
 //!
-//! **There is at most one seed.** A member follows at most one other, and a seed follows none. So the supporters of two seeds
-//! would be disjoint majorities.
+//! **There is at most one seed.** A member follows at most one other member, and a seed follows none. Two seeds would therefore
+//! need two disjoint majorities, which is impossible.
 //!
-//! **The seed has every committed entry.** Its log is at least as up to date as those of a majority, which is Raft's election
-//! restriction (section 5.4.1 of the paper). It needs a majority of every voter set from its commit index on: a majority of one
-//! set includes a member with the next committed membership change, so none is missed.
+//! **The seed has every committed entry.** Its log is at least as up to date as the logs of a majority, which is Raft's election
+//! restriction (section 5.4.1 of the paper). The seed needs a majority in every voter configuration from its commit index on. A
+//! majority of one configuration includes a member that has the next committed membership change, so no change is missed.
 //!
-//! **etcd commits nothing more.** That majority is fenced for good.
+//! **etcd cannot commit any more entries.** The majority that supports the seed is permanently fenced.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,28 +32,28 @@ pub struct Position {
 /// A member's stage in the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// It has changed none of etcd's files.
+    /// The member has imported its data, and etcd's files are unchanged.
     Ready,
-    /// etcd cannot start on its directory. It has promised nothing, so the fence may be removed again.
+    /// etcd cannot start on the member's data directory. The member supports no candidate yet, so the fence can still be removed.
     Fenced,
-    /// It supports the member with this ID, and any member that this one supports.
+    /// The member supports the candidate with this ID and, transitively, any candidate that this candidate follows.
     Follows(u64),
-    /// The cluster continues with its data.
+    /// The member won the election: the Reeve cluster starts from its data.
     Seed,
-    /// The Reeve cluster exists, and this member joins it without data.
+    /// The Reeve cluster already exists, and the member joins it without data.
     Joins,
 }
 
-/// What a member reports to the others.
+/// The election state that a member reports to its peers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// The cluster ID.
     pub cluster: u64,
     /// The member ID.
     pub member: u64,
-    /// The end of its etcd log.
+    /// The last entry of the member's etcd Raft log.
     pub position: Position,
-    /// The voters at its commit index, and after each later membership change.
+    /// The voter IDs at the member's commit index, followed by the voter IDs after each later membership change.
     pub voter_sets: Vec<Vec<u64>>,
     /// Its stage.
     pub stage: Stage,
@@ -96,7 +97,7 @@ impl Report {
         let mut all: Vec<&Report> = peers.chain([self]).collect();
         match self.stage {
             Stage::Ready => {
-                // The most advanced member has the most recent membership.
+                // The member with the most up-to-date log has the most recent membership.
                 let best = best(&all)?;
                 let is_needed = best
                     .voter_sets
@@ -114,7 +115,7 @@ impl Report {
                 if self.is_voter() && self.has_quorum(&supporters.collect::<Vec<_>>()) {
                     return Some(Stage::Seed);
                 }
-                // Following cannot be undone, so it waits until etcd has lost its quorum.
+                // Following a candidate cannot be undone, so wait until a majority is fenced and etcd has lost its quorum.
                 let best = best(&all)?;
                 (best.rank() > self.rank() && best.has_quorum(&all))
                     .then_some(Stage::Follows(best.member))
@@ -144,9 +145,10 @@ mod tests {
         }
     }
 
-    /// Members act on arbitrary old reports. Until they have chosen, they may go back to etcd, whose log then changes.
+    /// Members act on arbitrarily stale reports. A member that is not yet a follower or the seed may restart as etcd and extend its
+    /// log.
     #[test]
-    fn one_seed_is_chosen_and_a_fenced_majority_is_no_further() {
+    fn exactly_one_seed_is_elected_and_is_as_up_to_date_as_a_majority() {
         for seed in 0..3000 {
             let mut random = SplitMix64::new(seed);
             let mut below = |limit: u64| random.draw() % limit;
@@ -154,13 +156,13 @@ mod tests {
             let mut members: Vec<Report> = (1..=size).map(|id| ready(id, below(4), size)).collect();
             let mut history: Vec<Vec<Report>> = vec![Vec::new(); members.len()];
             for step in 0..120 {
-                let is_calm = step >= 60;
+                let is_fault_free = step >= 60;
                 for (reports, member) in history.iter_mut().zip(&members) {
                     reports.push(member.clone());
                 }
                 let mut seen = members.clone();
                 let mut actor = step % members.len();
-                if !is_calm {
+                if !is_fault_free {
                     let old = |reports: &Vec<Report>| {
                         reports
                             .get(below(2 * reports.len() as u64) as usize)
@@ -171,7 +173,7 @@ mod tests {
                 }
                 let member = &mut members[actor];
                 let may_return = matches!(member.stage, Stage::Ready | Stage::Fenced);
-                if !is_calm && may_return && below(6) == 0 {
+                if !is_fault_free && may_return && below(6) == 0 {
                     *member = ready(member.member, member.position.index + below(2), size);
                 } else if let Some(stage) = member.next_stage(&seen) {
                     member.stage = stage;

@@ -4,7 +4,7 @@ use reeve_bbolt::FileError;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// Why a command has failed.
+/// The error of an import or export.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The arguments are inconsistent.
@@ -32,7 +32,7 @@ pub enum Failure {
     At {
         /// The file or directory.
         path: PathBuf,
-        /// What is wrong, and what to do.
+        /// The problem and, if known, how to fix it.
         what: String,
     },
 }
@@ -41,7 +41,7 @@ impl Failure {
     /// An error about a file or directory.
     pub fn at(path: &Path, what: impl Display) -> Self {
         let what = what.to_string();
-        // The engine's errors may name the file themselves.
+        // The engine's errors may already start with the path; do not repeat it.
         let named = format!("{}: ", path.display());
         Failure::At {
             path: path.to_path_buf(),

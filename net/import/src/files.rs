@@ -73,7 +73,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
     sync_parent(path)
 }
 
-/// The names in a directory; none if it does not exist.
+/// The file names in a directory. Empty if the directory does not exist.
 pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Failure> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -88,7 +88,7 @@ pub(crate) fn names(directory: &Path) -> Result<Vec<String>, Failure> {
         .collect())
 }
 
-/// Moves the selected entries of a directory into another one, which is created if it is needed.
+/// Moves the selected entries of the directory `from` to the directory `to`, which is created if necessary.
 pub(crate) fn move_entries(
     from: &Path,
     to: &Path,
@@ -112,7 +112,7 @@ pub(crate) fn keep_as(directory: &Path, name: &str) -> Result<PathBuf, Failure> 
     Ok(path)
 }
 
-/// Bytes that this user may still write, if the file system reports it.
+/// The free space available to unprivileged users, in bytes, if the file system reports it.
 pub(crate) fn free_bytes(directory: &Path) -> Option<u64> {
     let status = rustix::fs::statvfs(directory).ok();
     let status = status.filter(|status| status.f_blocks > 0)?;

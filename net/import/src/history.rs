@@ -35,7 +35,8 @@ impl Compactions {
     }
 }
 
-/// Calls `change` for each revision. The one that `etcdutl snapshot restore --bump-revision` adds has no key.
+/// Calls `change` for each revision. The placeholder revision that `etcdutl snapshot restore --bump-revision` adds has an empty
+/// key.
 pub fn each_change(
     file: &SnapshotFile,
     mut change: impl FnMut(RevisionKey, &[u8], KeyValue<'_>) -> Result<(), Failure>,

@@ -1,12 +1,13 @@
-//! Whose data a directory holds, and the files that keep etcd from starting on Reeve's data.
+//! Detects whether a data directory belongs to etcd or Reeve, and writes the marker files that keep etcd from starting on Reeve's
+//! data.
 //!
 //! ```text
-//! member/snap/db           etcd: its database. Reeve: a symbolic link to ../reeve.pages. In between: the fence, a text file.
-//!                          etcd can open neither, and exits.
-//! member/wal/*.wal         etcd: its WAL. Reeve: one text file, for scripts that test whether a member has data.
-//! member/reeve.import/     an import in progress; renamed to etcd-original/ when it is complete
-//! member/reeve.imported    the etcd version that was imported
-//! member/reeve.rollback/   a rollback in progress; renamed to reeve-original/ when it is complete
+//! member/snap/db           Under etcd: the database. During an import or rollback: a text file (the fence). Under Reeve: a
+//!                          symbolic link to ../reeve.pages. etcd exits if it finds the fence or the link.
+//! member/wal/*.wal         Under etcd: the WAL. Under Reeve: one text file, for scripts that test whether a member has data.
+//! member/reeve.import/     An import in progress. Renamed to etcd-original/ when it is complete.
+//! member/reeve.imported    The etcd version that was imported.
+//! member/reeve.rollback/   A rollback in progress. Renamed to reeve-original/ when it is complete.
 //! ```
 
 use crate::failure::Failure;
@@ -24,14 +25,14 @@ const LINK_TARGET: &str = "../reeve.pages";
 const FENCE: &[u8] = b"This data directory belongs to Reeve. This file keeps etcd from starting on it: do not remove it.\n";
 const WAL_MARKER: &[u8] = b"This member has data. Its WAL is Reeve's, in ../reeve-wal or in the directory of --wal-dir.\n";
 
-/// Whose data a directory holds.
+/// The kind of data in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Reeve's, or none.
+    /// Reeve data, or no data.
     Reeve,
-    /// etcd's, which etcd can start on.
+    /// etcd data, on which etcd can start.
     Etcd,
-    /// etcd's, but fenced: an import has passed the point where etcd can start.
+    /// etcd data that an import in progress has fenced, so that etcd can no longer start on it.
     Fenced,
     /// A rollback was interrupted.
     RollingBack,
@@ -39,7 +40,7 @@ pub enum Kind {
     Both,
 }
 
-/// The paths of a member.
+/// The file paths in a member's data directory.
 #[derive(Clone, Debug)]
 pub struct Layout {
     pub(crate) member: PathBuf,
@@ -82,18 +83,18 @@ impl Layout {
         self.member.join("reeve.imported")
     }
 
-    /// Examines the directory, and changes nothing.
+    /// Determines the kind of data in the directory, without modifying it.
     #[must_use]
     pub fn kind(&self) -> Kind {
         if exists(&self.member.join(ROLLBACK)) {
             return Kind::RollingBack;
         }
         let database = self.database();
-        let is_fenced = has_at(&database, 0, FENCE);
+        let is_fenced = has_bytes_at(&database, 0, FENCE);
         if is_fenced && exists(&self.member.join(IMPORT)) {
             return Kind::Fenced;
         }
-        // A copy of the directory may have turned the link into a file.
+        // Copying the directory may have replaced the symbolic link with a copy of the page file.
         let is_own = is_fenced || is_own_link(&database) || is_page_file(&database);
         let has_etcd = (exists(&database) && !is_own) || self.has_etcd_wal();
         match (has_etcd, exists(&self.member.join(PAGES))) {
@@ -110,12 +111,13 @@ impl Layout {
                 let names = files::names(directory).unwrap_or_default();
                 names.iter().any(|name| {
                     etcd_segment_number(name).is_some()
-                        && !has_at(&directory.join(name), 0, WAL_MARKER)
+                        && !has_bytes_at(&directory.join(name), 0, WAL_MARKER)
                 })
             })
     }
 
-    /// Excludes other imports and rollbacks until the file is closed. It locks the directory, so that a refusal leaves no file.
+    /// Locks out other imports and rollbacks until the returned file is closed. The lock is on the directory itself, so that a
+    /// failed command leaves no lock file behind.
     pub fn lock(&self) -> Result<File, Failure> {
         let directory = File::open(&self.member).map_err(at(&self.member))?;
         let in_use = "locked by another process: a server is running on this data directory";
@@ -129,14 +131,14 @@ impl Layout {
     }
 }
 
-/// Whether [`write_markers`] or an import has been run on this directory `member`.
+/// Whether the directory `member` has a `snap/db`, which [`write_markers`] and an import both create.
 #[must_use]
 pub fn has_markers(member: &Path) -> bool {
     exists(&member.join("snap").join("db"))
 }
 
-/// Creates `snap/db` and `wal/*.wal` in the directory `member`, whose page file must exist: etcd would create a database
-/// through a dangling link.
+/// Creates the markers `snap/db` and `wal/*.wal` in the directory `member`. The page file must already exist; otherwise the link
+/// would dangle, and etcd would create a new database through it.
 pub fn write_markers(member: &Path) -> Result<(), Failure> {
     let (snap, wal) = (member.join("snap"), member.join("wal"));
     let database = snap.join("db");
@@ -148,11 +150,11 @@ pub fn write_markers(member: &Path) -> Result<(), Failure> {
         linked = symlink(LINK_TARGET, &link).map_err(at(&database));
         match linked {
             Ok(()) => files::rename(&link, &database)?,
-            // The file system has no symbolic links. etcd is kept out all the same.
+            // The file system does not support symbolic links. The fence file also keeps etcd from starting.
             Err(_) => files::replace(&database, FENCE)?,
         }
     }
-    // `--wal-dir` may name this directory, which then has real segments.
+    // If `--wal-dir` points to this directory, it already has real segments and needs no marker.
     if !files::names(&wal)?
         .iter()
         .any(|name| name.ends_with(".wal"))
@@ -163,16 +165,16 @@ pub fn write_markers(member: &Path) -> Result<(), Failure> {
     linked
 }
 
-/// Whether a file is a page file of Reeve, by the magic number in either meta page.
+/// Whether a file is a Reeve page file, that is, whether either meta page has Reeve's magic number.
 #[must_use]
 pub fn is_page_file(path: &Path) -> bool {
-    // bbolt has its own magic number there, and user data where the second meta page would be.
-    let is_bbolt = has_at(path, 16, &0xed0c_daed_u32.to_le_bytes());
+    // Rule out bbolt files first: they have user data at the offset of the second meta page, which could match by accident.
+    let is_bbolt = has_bytes_at(path, 16, &0xed0c_daed_u32.to_le_bytes());
     let offsets = [32, reeve_engine::pages::PAGE_BYTES as u64 + 32];
     !is_bbolt
         && offsets
             .into_iter()
-            .any(|offset| has_at(path, offset, b"reevepgs"))
+            .any(|offset| has_bytes_at(path, offset, b"reevepgs"))
 }
 
 /// The sequence number in the name of an etcd segment, `<sequence>-<first index>.wal`.
@@ -182,7 +184,7 @@ pub(crate) fn etcd_segment_number(name: &str) -> Option<u64> {
     u64::from_str_radix(sequence, 16).ok()
 }
 
-/// Whether a name in a WAL directory is a segment of Reeve, or a spare one.
+/// Whether a file name in a WAL directory is that of a Reeve WAL segment, in use or spare.
 pub(crate) fn is_reeve_segment(name: &str) -> bool {
     name.ends_with(".spare") || (name.ends_with(".wal") && etcd_segment_number(name).is_none())
 }
@@ -192,7 +194,7 @@ fn is_own_link(path: &Path) -> bool {
         .is_ok_and(|target| target == Path::new(LINK_TARGET))
 }
 
-fn has_at(path: &Path, offset: u64, expected: &[u8]) -> bool {
+fn has_bytes_at(path: &Path, offset: u64, expected: &[u8]) -> bool {
     let mut found = vec![0; expected.len()];
     let read = File::open(path).and_then(|file| file.read_exact_at(&mut found, offset));
     read.is_ok() && found == expected
@@ -213,7 +215,7 @@ mod tests {
         fs::write(&pages, [&[0; 32][..], b"reevepgs"].concat()).unwrap();
         write_markers(&layout.member).unwrap();
         assert_eq!(layout.kind(), Kind::Reeve);
-        // As `cp -L` leaves it.
+        // Replace the link with a copy of its target, as `cp -L` does.
         fs::remove_file(layout.database()).unwrap();
         fs::copy(&pages, layout.database()).unwrap();
         assert_eq!(layout.kind(), Kind::Reeve);

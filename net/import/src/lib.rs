@@ -1,11 +1,12 @@
-//! Converts between the files of etcd and those of Reeve, for the server and for `reeveutl`.
+//! Converts between etcd's and Reeve's data files, for the server and for `reeveutl`.
 //!
-//! - [`etcd`] reads a stopped etcd member; [`contents`] copies its database into a [`new_store`].
+//! - [`etcd`] reads the files of a stopped etcd member, and [`contents`] copies its database into a [`new_store`].
 //! - [`export`] writes a store as an etcd database.
-//! - [`switch`] converts a data directory in place and [`rollback`] converts it back; [`election`] decides whose data a cluster
-//!   continues with. [`layout`] describes the directory at each step.
+//! - [`switch`] migrates a data directory to Reeve in place, and [`rollback`] converts it back.
+//! - [`election`] chooses the member whose data the migrated cluster starts from.
+//! - [`layout`] describes the data directory at each step.
 //!
-//! Everything here blocks, and nothing opens a socket.
+//! All functions do blocking file I/O. None uses the network.
 
 pub mod contents;
 pub mod election;

@@ -1,4 +1,4 @@
-//! The advisory locks that keep tools and servers from using the same files.
+//! Advisory file locks, which keep tools and servers from using the same files concurrently.
 
 use crate::failure::Failure;
 use std::fs::{File, TryLockError};
@@ -11,7 +11,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Locks `file`, which was opened from `path`. The error says `in_use` if another process keeps the lock.
+/// Locks `file`, which was opened from `path`. Fails with the message `in_use` if another process does not release the lock in
+/// time.
 pub(crate) fn acquire(file: File, path: &Path, in_use: &str) -> Result<File, Failure> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {
@@ -31,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_that_is_released_soon_is_acquired_and_one_that_is_kept_is_not() {
+    fn acquire_waits_briefly_for_the_lock_to_be_released() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("lock");
         let try_acquire = || acquire(File::create(&path).unwrap(), &path, "in use");

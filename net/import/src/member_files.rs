@@ -9,10 +9,10 @@ use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
-/// Address space for the page file, as much as the server takes.
+/// The virtual address space reserved for mapping the page file, the same as in the server.
 const RANGE_BYTES: u64 = 1 << 40;
 
-/// Room in memory for pages that were read.
+/// The size of the page cache.
 const CACHE_BYTES: u64 = 256 << 20;
 
 const RESERVE_BYTES: u64 = 32 << 20;
@@ -30,7 +30,7 @@ pub const WAL_LOCK: &str = "reeve-wal.lock";
 /// The file in [`MEMBER`] that marks a member which failed a corruption check.
 pub const FENCED: &str = "reeve.fenced";
 
-/// Sizes of a store that only a tool uses.
+/// The cache and reserve sizes for a store that an offline tool opens.
 pub fn sizes() -> StoreOptions {
     StoreOptions {
         reserve_bytes: RESERVE_BYTES,
@@ -38,18 +38,18 @@ pub fn sizes() -> StoreOptions {
     }
 }
 
-/// The disk, through io_uring if the host permits it.
+/// Creates the disk I/O backend, which uses io_uring if the system allows it.
 pub fn disk() -> Result<FileDisk, Failure> {
     FileDisk::for_this_host().map_err(|error| Failure::Arguments(error.to_string()))
 }
 
-/// Maps a page file.
+/// Memory-maps a page file.
 pub fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
     let source = MappedSource::open_up_to(path, RANGE_BYTES);
     Ok(Box::new(source.map_err(|error| Failure::at(path, error))?))
 }
 
-/// The files of a stopped member, locked.
+/// The files of a stopped member. This value holds their locks.
 #[derive(Debug)]
 pub struct MemberFiles {
     /// The page file.
@@ -81,7 +81,7 @@ impl MemberFiles {
         })
     }
 
-    /// Opens the log as a start does. Each group in it is read and checked.
+    /// Opens the WAL as the server does at startup, reading and verifying all of it.
     pub fn open_log(&self, disk: &mut FileDisk) -> Result<Recovered, Failure> {
         let named = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
         let identity = Wal::peek(disk, &self.log).map_err(|error| named(&error))?;
@@ -90,32 +90,33 @@ impl MemberFiles {
         Wal::open(disk, &self.log, options).map_err(|error| named(&error))
     }
 
-    /// Opens the trees at the newest checkpoint from which the log goes on.
+    /// Opens the page file at the newest checkpoint from which the WAL can be replayed without a gap.
     pub fn open_pages(&self, disk: &mut FileDisk, wal: &Wal) -> Result<OpenedStore, Failure> {
-        let goes_on = |it: &CheckpointSummary| {
-            it.applied_index + 1 >= wal.first_index() && it.applied_index <= wal.last_index()
+        let is_covered_by_wal = |checkpoint: &CheckpointSummary| {
+            checkpoint.applied_index + 1 >= wal.first_index()
+                && checkpoint.applied_index <= wal.last_index()
         };
         let source = source(&self.pages)?;
-        let opened = Store::open(disk, &self.pages, source, &sizes(), goes_on);
+        let opened = Store::open(disk, &self.pages, source, &sizes(), is_covered_by_wal);
         opened.map_err(|error| Failure::at(&self.pages, error))
     }
 }
 
-/// Where a store stands in the history.
+/// Loads the store's state (its revision and applied index), reading pages from disk as needed.
 pub fn state(store: &Store, path: &Path) -> Result<State, Failure> {
     loop {
         match State::load(store) {
             Ok(state) => return Ok(state),
             Err(Stop::NeedPages(faults)) => {
-                let brought = store.space().bring_in(&faults);
-                brought.map_err(|damage| Failure::at(path, damage))?;
+                let loaded = store.space().bring_in(&faults);
+                loaded.map_err(|corruption| Failure::at(path, corruption))?;
             }
             Err(stop) => return Err(Failure::at(path, stop)),
         }
     }
 }
 
-/// Creates a WAL with the records that `append` adds, and seals it.
+/// Creates a WAL with the records that `append` adds, and seals it as a clean shutdown does.
 pub fn create_wal(
     disk: &mut FileDisk,
     path: &Path,
@@ -140,7 +141,7 @@ pub fn create_wal(
     Ok(())
 }
 
-/// Locks a directory by a file in it, as a server does.
+/// Locks a directory through the lock file `name` in it, as the server does.
 pub fn lock(directory: &Path, name: &str, in_use: &str) -> Result<File, Failure> {
     let path = directory.join(name);
     let opened = OpenOptions::new()

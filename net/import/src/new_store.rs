@@ -20,11 +20,11 @@ const DIRTY_BYTES: u64 = 128 << 20;
 /// The bytes written between two fsyncs.
 const SYNC_BYTES: u64 = 64 << 20;
 
-/// The rows that a compaction scans between two checks of the dirty-page limit.
+/// The number of rows that a compaction scans between two checks of the dirty-page limit.
 const COMPACTION_BATCH: u32 = 100_000;
 
-/// The applied index and term in the checkpoints of an incomplete store. No server starts from them, because its WAL would have to
-/// begin at that index.
+/// The applied index and term recorded in the checkpoints of an unfinished import. A server never starts from such a checkpoint,
+/// because its WAL does not reach back to index 0.
 const INCOMPLETE: (u64, u64) = (0, 0);
 
 /// What to do when the dirty pages reach their limit.
@@ -32,7 +32,7 @@ const INCOMPLETE: (u64, u64) = (0, 0);
 enum OnDirtyLimit {
     /// Write a checkpoint. If the import is interrupted, the next one starts over.
     Checkpoint,
-    /// Write the pages out, but keep the last checkpoint until the caller makes a new one.
+    /// Write the dirty pages to disk without a checkpoint. The last checkpoint stays current until the caller makes a new one.
     Spill,
 }
 
@@ -113,7 +113,7 @@ impl<'a> NewStore<'a> {
         Ok(done)
     }
 
-    /// Applies an encoded command as the entry with this index and term. Returns why it was refused, if it was.
+    /// Applies an encoded command as the Raft entry with this index and term. Returns the reason if the command was rejected.
     pub fn apply(
         &mut self,
         applier: &mut Applier,
@@ -147,7 +147,7 @@ impl<'a> NewStore<'a> {
         }
     }
 
-    /// Frees the space of compacted revisions, where that is worth the work.
+    /// Frees the space of compacted revisions. May skip work that would free little space.
     pub fn compact(&mut self, compacted: i64) -> Result<(), Failure> {
         let mut task = CompactTask::new();
         loop {
@@ -173,7 +173,7 @@ impl<'a> NewStore<'a> {
         }
     }
 
-    /// Publishes the root, which frees the pages that were replaced since the last call.
+    /// Makes the changes so far the store's current version, which frees the pages that were replaced since the last call.
     pub fn publish(&mut self) {
         self.store.publish();
     }
@@ -188,8 +188,8 @@ impl<'a> NewStore<'a> {
         match stop {
             Stop::NeedPages(faults) => {
                 let space = Arc::clone(self.store.space());
-                let brought = space.bring_in(&faults);
-                brought.map_err(|damage| self.failed(&damage))
+                let loaded = space.bring_in(&faults);
+                loaded.map_err(|corruption| self.failed(&corruption))
             }
             Stop::NoSpace(_) if self.store.space_wanted().is_some() => self.grow_file(),
             stop => Err(self.failed(&stop)),
@@ -210,7 +210,7 @@ impl<'a> NewStore<'a> {
         Ok(())
     }
 
-    /// Writes all dirty pages: as a checkpoint at the entry `applied`, or else only to free memory.
+    /// Writes all dirty pages to disk. With `applied`, this is a checkpoint at that index and term; without, it only frees memory.
     fn write_out(&mut self, applied: Option<(u64, u64)>) -> Result<(), Failure> {
         self.grow_file()?;
         self.store.publish();
@@ -232,7 +232,7 @@ impl<'a> NewStore<'a> {
         Ok(())
     }
 
-    /// Makes the store durable and closes it. Both meta pages then hold the complete state.
+    /// Makes the store durable and closes it. Two checkpoints are written, so that both meta pages refer to the complete state.
     pub fn finish(mut self, applied: (u64, u64)) -> Result<(), Failure> {
         for _ in 0..2 {
             self.write_out(Some(applied))?;
@@ -240,7 +240,7 @@ impl<'a> NewStore<'a> {
         self.close()
     }
 
-    /// Closes the file, which stays at its last checkpoint.
+    /// Closes the file. Changes since the last checkpoint are discarded.
     pub fn close(self) -> Result<(), Failure> {
         let (path, file) = (self.path, self.file);
         drop(self.store);

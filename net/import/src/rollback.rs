@@ -1,8 +1,8 @@
 //! Converts the data directory of a stopped member back to etcd's format, in place.
 //!
-//! etcd's files are written to a temporary directory, whose rename to `member/reeve.rollback` commits the rollback: Reeve refuses
-//! to start from then on. `member/snap/db` is put in place last, so etcd refuses until everything is there. Running the command
-//! again completes an interrupted rollback.
+//! etcd's files are first written to a temporary directory. Renaming that directory to `member/reeve.rollback` commits the
+//! rollback, and Reeve refuses to start from then on. `member/snap/db` is moved into place last, so etcd cannot start until all its
+//! files are present. Running the command again completes an interrupted rollback.
 
 use crate::etcd::messages::{ConfState, Metadata, WalSnapshot};
 use crate::etcd::{v2, wal};
@@ -20,7 +20,7 @@ use reeve_engine::wal::Replay;
 use reeve_raft::EntryKind;
 use std::path::Path;
 
-/// Makes a data directory one that etcd starts on. Returns a message for the operator.
+/// Converts a data directory so that etcd can start on it. Returns a message for the operator.
 pub fn roll_back(
     data_dir: &Path,
     wal_dir: Option<&Path>,
@@ -78,7 +78,8 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
     let mut store = NewStore::of(&mut reading, &member.pages, opened);
     store.keep_checkpoints();
     let mut applier = store.read(Applier::open)?;
-    // A single voter commits every entry in its WAL, so the entries after the checkpoint are applied in memory.
+    // With a single voter, every entry in the WAL counts as committed, so apply all entries after the checkpoint. The checkpoint on
+    // disk is not changed.
     loop {
         let batch = replay.next_batch(&mut wal, &mut disk);
         let batch = batch.map_err(|error| Failure::at(&member.log, error))?;
@@ -130,12 +131,13 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
     Ok(state.revision)
 }
 
-/// Exchanges Reeve's files with those in `member/reeve.rollback`. Every step can be repeated.
+/// Swaps Reeve's files with the etcd files in `member/reeve.rollback`. Every step is idempotent.
 fn install(layout: &Layout) -> Result<String, Failure> {
     let staging = layout.member.join(ROLLBACK);
     let database = staging.join("db");
     if exists(&database) {
-        // The link would dangle, and etcd would create a database through it.
+        // Replace the `snap/db` link before moving the page file. Otherwise the link would dangle, and etcd would create a new
+        // database through it.
         layout.fence()?;
         let is_data = |name: &str| {
             name == LOG || (name.starts_with("reeve.") && ![ROLLBACK, MEMBER_LOCK].contains(&name))

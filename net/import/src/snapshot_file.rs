@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// The read size for hashing.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// A file as the source of a bbolt database.
+/// Adapts a file to the [`Source`] trait of the bbolt reader.
 #[derive(Debug)]
 pub struct FileSource {
     file: File,
@@ -34,7 +34,7 @@ impl Source for FileSource {
 pub struct SnapshotFile {
     /// The path, for error messages.
     pub path: PathBuf,
-    /// The buckets.
+    /// The bbolt database in the file.
     pub database: Database<FileSource>,
 }
 
@@ -65,7 +65,7 @@ impl SnapshotFile {
         }
     }
 
-    /// A bucket that every etcd database must have.
+    /// Opens a bucket that every etcd database must have. Fails if it is missing.
     pub fn bucket(&self, name: &'static str) -> Result<Bucket, Failure> {
         let found = self.database.bucket(name.as_bytes());
         let found = found.map_err(|error| self.named(error))?;
@@ -111,7 +111,7 @@ impl SnapshotFile {
         Ok(u64::from_be_bytes(bytes))
     }
 
-    /// The storage version, which etcd writes since 3.6. A newer one than this release knows is an error.
+    /// The storage version, which etcd records since 3.6. Fails if it is newer than this Reeve release supports.
     pub fn storage_version(&self) -> Result<Option<Version>, Failure> {
         let Some(text) = self.value(schema::META, schema::STORAGE_VERSION)? else {
             return Ok(None);

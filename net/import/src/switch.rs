@@ -1,9 +1,12 @@
-//! Converts the data directory of an etcd member in place. A crash at any point leaves either etcd's files as they were, or a
-//! directory that etcd refuses and from which the next start continues.
+//! Migrates the data directory of an etcd member to Reeve, in place. After a crash at any point, either etcd's files are unchanged,
+//! or etcd cannot start and the next start of Reeve resumes the migration.
 //!
-//! 1. [`Switch::import`] builds a page file in `member/reeve.import`. An unfenced import is never reused: etcd may have run since.
-//! 2. [`Switch::advance`] saves the record there, hard-links etcd's database into it, and replaces `member/snap/db` with the fence.
-//! 3. [`Switch::install`] moves etcd's other files there, puts Reeve's in place and renames the directory to `etcd-original`.
+//! 1. [`Switch::import`] builds a page file in the staging directory, `member/reeve.import`. If the data directory was not fenced
+//!    yet, a later attempt imports again, because etcd may have run in between.
+//! 2. [`Switch::advance`] saves the migration state in the staging directory and hard-links etcd's database into it. It then
+//!    replaces `member/snap/db` with the fence, a file that etcd cannot open.
+//! 3. [`Switch::install`] moves etcd's other files to the staging directory, puts Reeve's files in place, and renames the staging
+//!    directory to `etcd-original`.
 
 use crate::contents::take_over;
 use crate::election::{Report, Stage};
@@ -28,10 +31,10 @@ const ORIGINALS: &str = "etcd-original";
 /// Free space for the reserve of the page file and for the first WAL segments.
 const SPARE_BYTES: u64 = 64 << 20;
 
-/// An estimate of what the indexes need for each revision.
+/// The estimated index overhead per revision, in bytes.
 const BYTES_PER_CHANGE: u64 = 128;
 
-/// Everything that is needed to continue once etcd's files are fenced.
+/// The persistent state that is needed to resume the migration after etcd's files are fenced.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Record {
     report: Report,
@@ -54,12 +57,12 @@ struct Peer {
 pub struct Switch {
     layout: Layout,
     record: Record,
-    /// `None` when a fenced directory is resumed.
+    /// etcd's files. `None` when the migration resumes on a fenced directory.
     source: Option<EtcdMember>,
 }
 
 impl Switch {
-    /// Reads etcd's files, or the record of a fenced directory. Changes nothing.
+    /// Reads etcd's files or, if the directory is fenced, the saved migration state. Modifies nothing.
     pub fn open(layout: Layout) -> Result<Self, Failure> {
         if layout.kind() == Kind::Fenced {
             let path = layout.member.join(IMPORT).join(RECORD);
@@ -118,7 +121,7 @@ impl Switch {
         &self.record.report
     }
 
-    /// The members, as this member's log has them.
+    /// The cluster's members according to this member's Raft log.
     #[must_use]
     pub fn members(&self) -> Vec<MemberRecord> {
         let record = |peer: &Peer| MemberRecord {
@@ -130,7 +133,7 @@ impl Switch {
         self.record.members.iter().map(record).collect()
     }
 
-    /// The size of etcd's database, which bounds the sum of what [`Switch::import`] reports as progress.
+    /// The size of etcd's database, an upper bound on the total bytes that [`Switch::import`] reports as progress.
     #[must_use]
     pub fn database_bytes(&self) -> u64 {
         self.source
@@ -155,7 +158,8 @@ impl Switch {
         members.map_err(|error| Failure::at(&self.layout.member, error))
     }
 
-    /// Imports etcd's data, and leaves nothing behind if that fails. `None` if the directory is fenced, and so imported already.
+    /// Imports etcd's data, and removes the partial import on failure. Returns `None` if the directory is fenced, which means that
+    /// the import is already done.
     pub fn import(&self, progress: &mut dyn FnMut(u64)) -> Result<Option<Replayed>, Failure> {
         let Some(source) = self
             .source
@@ -173,7 +177,7 @@ impl Switch {
         built.map(Some)
     }
 
-    /// Removes an import, unless the directory is fenced.
+    /// Removes the staging directory, unless the data directory is fenced.
     pub fn discard(&self) -> Result<(), Failure> {
         if self.layout.kind() == Kind::Etcd {
             files::remove(&self.staging())?;
@@ -188,7 +192,7 @@ impl Switch {
         if free / 3 >= source.file.database.bytes() + SPARE_BYTES {
             return Ok(());
         }
-        // Much of the database may be free pages.
+        // Much of etcd's file may be free pages, so estimate the space from the actual records.
         let mut needed = SPARE_BYTES;
         each_change(&source.file, |_, value, _| {
             needed += value.len() as u64 * 5 / 4 + BYTES_PER_CHANGE;
@@ -218,7 +222,8 @@ impl Switch {
         for removed in &source.membership.removed {
             store.change(|store| remove_member(store, *removed))?;
         }
-        // Without this, logins would fail until the last member has been replaced. Every release that imports reads this format.
+        // Without a cluster version, authentication would fail until the last member has been migrated. Every Reeve release that
+        // can import supports this format.
         let version = AgreedVersion {
             format: DOWNGRADE_FORMAT,
             text: CLUSTER_VERSION.to_owned(),
@@ -233,11 +238,11 @@ impl Switch {
         Ok(replayed)
     }
 
-    /// Enters a later stage, durably. Leaving [`Stage::Ready`] fences the directory.
+    /// Moves to a later stage and persists it. Leaving [`Stage::Ready`] fences the directory.
     pub fn advance(&mut self, stage: Stage) -> Result<(), Failure> {
-        let was = std::mem::replace(&mut self.record.report.stage, stage);
+        let previous = std::mem::replace(&mut self.record.report.stage, stage);
         let (staging, database) = (self.staging(), self.layout.database());
-        if was == Stage::Ready {
+        if previous == Stage::Ready {
             if stage == Stage::Joins {
                 self.discard()?;
             }
@@ -250,13 +255,13 @@ impl Switch {
         let path = staging.join(RECORD);
         let text = serde_json::to_vec(&self.record).map_err(|error| Failure::at(&path, error))?;
         files::replace(&path, &text)?;
-        if was == Stage::Ready {
+        if previous == Stage::Ready {
             self.layout.fence()?;
         }
         Ok(())
     }
 
-    /// Gives the directory back to etcd. Only [`Stage::Fenced`] allows it.
+    /// Removes the fence, so that etcd can start again. Allowed only in [`Stage::Fenced`].
     pub(crate) fn unfence(self) -> Result<(), Failure> {
         if self.report().stage != Stage::Fenced {
             let what = "this member has taken part in choosing the data of the Reeve cluster, so etcd could now form a second cluster \
@@ -270,13 +275,14 @@ impl Switch {
         self.discard()
     }
 
-    /// Puts Reeve's files in place, in [`Stage::Seed`] or [`Stage::Joins`]. Returns the directories with etcd's files.
+    /// Puts Reeve's files in place. The stage must be [`Stage::Seed`] or [`Stage::Joins`]. Returns the directories in which etcd's
+    /// original files are kept.
     pub fn install(self) -> Result<Vec<PathBuf>, Failure> {
         let (layout, staging) = (&self.layout, self.staging());
         let is_seed = self.report().stage == Stage::Seed;
         assert!(
             is_seed || self.report().stage == Stage::Joins,
-            "the election is over"
+            "install requires the stage Seed or Joins"
         );
         let mut kept = Vec::new();
         files::move_entries(&layout.snap(), &staging.join("snap"), |name| name != "db")?;
@@ -286,7 +292,7 @@ impl Switch {
             is_etcd_wal_file,
         )?;
         if let Some(wal_dir) = &layout.wal_dir {
-            // It is usually on another file system.
+            // `--wal-dir` is usually on another file system, so etcd's WAL files are kept in a subdirectory of it.
             let outside = wal_dir.join("etcd-original.new");
             files::move_entries(wal_dir, &outside, is_etcd_wal_file)?;
             if exists(&outside) {
@@ -311,7 +317,7 @@ impl Switch {
     fn create_wal(&self, is_seed: bool) -> Result<(), Failure> {
         let directory = self.layout.reeve_wal();
         files::create_directory(&directory)?;
-        // These are from an interrupted attempt: no server has run yet.
+        // Any Reeve segments here are left over from an interrupted attempt, because no server has run on this directory yet.
         for name in files::names(&directory)?
             .iter()
             .filter(|name| is_reeve_segment(name))
@@ -324,7 +330,7 @@ impl Switch {
             if is_seed {
                 return members.begin_log(wal);
             }
-            // A member with an empty WAL would bootstrap a new cluster from its flags.
+            // Write a hard state, because a member with an empty WAL would bootstrap a new cluster from its flags.
             let state = HardState {
                 term: 1,
                 vote: 0,
@@ -340,7 +346,8 @@ fn is_etcd_wal_file(name: &str) -> bool {
     etcd_segment_number(segment).is_some() || ["0.tmp", "1.tmp"].contains(&name)
 }
 
-/// Unlike io_uring writes, writes from threads cannot complete after the process has died and released its lock.
+/// Uses a thread pool for disk I/O. Unlike io_uring writes, its writes cannot complete after the process has died and released its
+/// lock.
 fn threaded_disk(path: &Path) -> Result<FileDisk, Failure> {
     FileDisk::new(Access::Threads).map_err(|error| Failure::at(path, error))
 }

@@ -7,7 +7,7 @@ use std::fmt;
 pub struct Version(u32, u32);
 
 impl Version {
-    /// The oldest version that files are written for.
+    /// The oldest version for which Reeve can export files.
     pub const OLDEST: Version = Version(3, 4);
     /// The first version that records its storage version, and keeps its members in the database rather than the v2 store.
     pub const WITH_STORAGE_VERSION: Version = Version(3, 6);

@@ -111,7 +111,7 @@ mod tests {
         let message = recvmsg(&listener, &mut slices, &mut ancillary, RecvFlags::empty()).unwrap();
         assert_eq!(message.bytes, 0);
         let Some(RecvAncillaryMessage::ScmRights(mut files)) = ancillary.drain().next() else {
-            panic!("no file came")
+            panic!("expected a file descriptor in the message")
         };
         let mut file = std::fs::File::from(files.next().unwrap());
         file.rewind().unwrap();

@@ -31,11 +31,11 @@ pub fn authority(host: &str, port: u16) -> String {
     }
 }
 
-/// The client endpoints of a domain's cluster. `suffix` selects one of several clusters, and is empty for the unnamed one. Blocks
-/// if `lookup` does.
+/// Looks up the client endpoints of the cluster in `domain`. `suffix` selects one of several clusters in the domain, and is empty
+/// for the default cluster. Blocks if `lookup` blocks.
 ///
 /// # Errors
-/// Both lookups failed. The message is etcd's.
+/// Both the TLS and the plaintext lookup failed. The error message is the same as etcd's.
 pub fn client_endpoints(
     domain: &str,
     suffix: &str,

@@ -201,11 +201,11 @@ impl Resolver {
             name: name.to_owned(),
             why: why.to_string(),
         };
-        let asked = Name::new(name).map_err(unusable)?;
+        let query_name = Name::new(name).map_err(unusable)?;
         let mut last = None;
         for _ in 0..self.attempts {
             for &server in &self.servers {
-                let why = match self.query(server, &asked) {
+                let why = match self.query(server, &query_name) {
                     Ok(records) => return Ok(records),
                     Err(why) => why,
                 };
@@ -262,7 +262,7 @@ impl Resolver {
         let deadline = Instant::now() + self.timeout;
         let mut buffer = vec![0; MAX_DATAGRAM];
         loop {
-            socket.set_read_timeout(Some(left(deadline)?))?;
+            socket.set_read_timeout(Some(time_left(deadline)?))?;
             let length = socket.recv(&mut buffer)?;
             // Skip datagrams that are spoofed or that respond to an earlier query.
             if let Some(answer) = buffer
@@ -276,12 +276,12 @@ impl Resolver {
 
     fn exchange_by_tcp(&self, server: SocketAddr, query: &[u8]) -> Result<Vec<u8>, Failure> {
         let deadline = Instant::now() + self.timeout;
-        let mut stream = TcpStream::connect_timeout(&server, left(deadline)?)?;
+        let mut stream = TcpStream::connect_timeout(&server, time_left(deadline)?)?;
         let length = u16::try_from(query.len())
             .map_err(|_| Failure::Other("the name is too long".to_owned()))?;
         let mut framed = length.to_be_bytes().to_vec();
         framed.extend_from_slice(query);
-        stream.set_write_timeout(Some(left(deadline)?))?;
+        stream.set_write_timeout(Some(time_left(deadline)?))?;
         stream.write_all(&framed)?;
         let mut length = [0; 2];
         read_with_deadline(&mut stream, &mut length, deadline)?;
@@ -317,7 +317,7 @@ fn read_with_deadline(
 ) -> Result<(), Failure> {
     let mut filled = 0;
     while filled < into.len() {
-        stream.set_read_timeout(Some(left(deadline)?))?;
+        stream.set_read_timeout(Some(time_left(deadline)?))?;
         let Some(rest) = into.get_mut(filled..) else {
             break;
         };
@@ -329,12 +329,12 @@ fn read_with_deadline(
     Ok(())
 }
 
-fn left(deadline: Instant) -> Result<Duration, Failure> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() {
+fn time_left(deadline: Instant) -> Result<Duration, Failure> {
+    let time_left = deadline.saturating_duration_since(Instant::now());
+    if time_left.is_zero() {
         return Err(Failure::Timeout);
     }
-    Ok(left)
+    Ok(time_left)
 }
 
 /// An unpredictable query ID, which makes spoofing a response harder.

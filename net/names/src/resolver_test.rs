@@ -27,7 +27,7 @@ struct NameServer {
     address: SocketAddr,
     /// The number of UDP queries received.
     queries: Arc<AtomicU32>,
-    ends: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
@@ -35,17 +35,17 @@ impl NameServer {
     fn start(records: &[Record], behavior: Behavior) -> Self {
         let (udp, tcp) = sockets();
         let address = udp.local_addr().unwrap();
-        let (queries, ends) = (
+        let (queries, stop) = (
             Arc::new(AtomicU32::new(0)),
             Arc::new(AtomicBool::new(false)),
         );
         let records = Arc::new(Mutex::new(records.to_vec()));
         let by_udp = {
-            let (queries, ends) = (Arc::clone(&queries), Arc::clone(&ends));
+            let (queries, stop) = (Arc::clone(&queries), Arc::clone(&stop));
             let records = Arc::clone(&records);
             std::thread::spawn(move || {
                 let mut buffer = [0; 1500];
-                while !ends.load(Ordering::Relaxed) {
+                while !stop.load(Ordering::Relaxed) {
                     let Ok((length, from)) = udp.recv_from(&mut buffer) else {
                         continue;
                     };
@@ -64,9 +64,9 @@ impl NameServer {
             })
         };
         let by_tcp = {
-            let ends = Arc::clone(&ends);
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || {
-                while !ends.load(Ordering::Relaxed) {
+                while !stop.load(Ordering::Relaxed) {
                     let Ok((mut stream, _)) = tcp.accept() else {
                         std::thread::sleep(Duration::from_millis(5));
                         continue;
@@ -91,7 +91,7 @@ impl NameServer {
         NameServer {
             address,
             queries,
-            ends,
+            stop,
             threads: vec![by_udp, by_tcp],
         }
     }
@@ -110,7 +110,7 @@ impl NameServer {
 
 impl Drop for NameServer {
     fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             let ended = thread.join();
             assert!(ended.is_ok() || std::thread::panicking());
@@ -187,8 +187,8 @@ const ORDERED: [&str; 3] = [
 fn records_are_sorted_by_priority_and_weight() {
     let server = NameServer::start(&RECORDS, Behavior::default());
     assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
-    let whole = format!("{NAME}.");
-    assert_eq!(hosts(server.resolver().services(&whole)), ORDERED);
+    let absolute = format!("{NAME}.");
+    assert_eq!(hosts(server.resolver().services(&absolute)), ORDERED);
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn responses_to_other_queries_are_ignored() {
 }
 
 #[test]
-fn errors_have_gos_messages() {
+fn error_messages_match_go() {
     let server = NameServer::start(&RECORDS, Behavior::default());
     let address = server.address;
     let resolver = server.resolver();
@@ -260,7 +260,7 @@ fn errors_have_gos_messages() {
 }
 
 #[test]
-fn the_systems_configuration_is_followed() {
+fn resolv_conf_settings_are_used() {
     let text =
         b"# made by hand\nnameserver 192.0.2.7\nnameserver ::1\nsearch a.example b.example\n\
                  options ndots:3 timeout:2 attempts:4 use-vc\nnonsense\n";

@@ -1,5 +1,5 @@
-//! Reverse lookups. `getnameinfo` returns a single name, but a Kubernetes pod has one per service that selects it, and a
-//! certificate may cover any of them.
+//! Reverse DNS lookups that return all names of an address. `getnameinfo` returns a single name, but a Kubernetes pod has one name
+//! per service that selects it, and a certificate may list any of these names.
 
 use crate::resolver::Resolver;
 use std::net::IpAddr;

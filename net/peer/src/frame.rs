@@ -15,7 +15,7 @@ pub(crate) const VERSION: u8 = 1;
 /// The maximum content size of a frame during the handshake.
 pub const HANDSHAKE_BYTES: usize = 1 << 10;
 
-/// While a frame is incomplete, the reader grows its buffer by at least this much, regardless of the announced length.
+/// The minimum step by which the reader grows its buffer for an incomplete frame, unless fewer bytes are missing.
 const STEP_BYTES: usize = 256 << 10;
 
 /// The type of a frame's content.
@@ -29,7 +29,7 @@ pub enum FrameKind {
     Refusal,
     /// A Raft message.
     Message,
-    /// An opaque message for the node.
+    /// A parcel: a message between members that is not part of Raft, and is opaque to the transport.
     Parcel,
     /// A liveness probe from the dialer. Its content is echoed.
     Ping,
@@ -82,7 +82,7 @@ pub enum FrameError {
     /// The frame version was not negotiated.
     #[error("frame of version {0}, which this release does not know")]
     Version(u8),
-    /// A later version has set must-understand bits that this one does not know.
+    /// The sender, a later release, has set must-understand bits that this release does not know.
     #[error("frame of a later version: must-understand bits {0:#x}")]
     MustUnderstand(u16),
     /// The frame kind is unknown.

@@ -77,7 +77,7 @@ pub struct Hello {
     pub to: MemberId,
     /// The lane that the connection carries.
     pub lane: Lane,
-    /// The dialer's peer URLs, for an acceptor that does not know it yet. Older builds send none.
+    /// The dialer's peer URLs, in case the acceptor does not know the dialer yet. Older builds send none.
     pub peer_urls: Vec<String>,
 }
 
@@ -90,13 +90,13 @@ pub struct Welcome {
     pub from: Local,
 }
 
-/// The dialer's status in the acceptor's view of the membership.
+/// The status of the dialer (the connecting member) in the membership known to the acceptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DialerStatus {
     /// It is a member of the cluster.
     Member,
-    /// It is unknown, but accepted provisionally: it has sent its URLs, and the acceptor has no leader from which to learn the
-    /// membership.
+    /// The dialer is unknown but provisionally accepted, because it has sent its peer URLs and the acceptor has no leader from
+    /// which to learn the membership.
     Remote,
     /// It is unknown, possibly because its addition has not been applied yet.
     Unknown,
@@ -281,7 +281,7 @@ impl Welcome {
     /// Reads the content of a frame of kind [`FrameKind::Welcome`], sent in response to `hello`.
     ///
     /// # Errors
-    /// [`Malformed`], also if the response does not match the hello.
+    /// [`Malformed`] if the content is invalid or does not match the hello.
     pub fn read(content: &[u8], hello: &Hello) -> Result<Welcome, Malformed> {
         let table = Table::root(content, WELCOME)?;
         let protocol = table.u16(welcome_field::PROTOCOL)?;

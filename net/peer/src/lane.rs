@@ -5,7 +5,7 @@ use reeve_raft::{Body, Message};
 /// Proposals larger than this use the bulk lane.
 const PROMPT_PROPOSAL_BYTES: usize = 64 << 10;
 
-/// Each connection carries one lane, so that urgent messages never wait behind large ones.
+/// One of the two connections to a peer. Urgent messages have their own connection, so that they never wait behind large messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Lane {
     /// Heartbeats, votes, acknowledgements, reads, small proposals.
@@ -18,8 +18,8 @@ impl Lane {
     /// Both lanes.
     pub const ALL: [Lane; 2] = [Lane::Prompt, Lane::Bulk];
 
-    /// The lane of a message. Commit messages use the same lane as the entries that they refer to. One that overtook its entries
-    /// would be ignored, and they would be applied only after the next heartbeat.
+    /// The lane of a message. A commit message uses the same lane as the entries that it refers to. If it arrived before them, the
+    /// follower would ignore it and apply the entries only after the next heartbeat.
     #[must_use]
     pub fn of(message: &Message) -> Lane {
         match &message.body {

@@ -1,14 +1,14 @@
-//! The wire protocol between members, without sockets, clocks or threads.
+//! The wire protocol between members. This crate uses no sockets, clocks or threads.
 //!
-//! A member dials every other member once per [`Lane`] and sends on those connections; the acceptor only responds on them. A
-//! connection starts with [`MAGIC`] and a [`Hello`]. The response is [`MAGIC`] and either a [`Welcome`] or a [`Refusal`] with the
-//! reason. After that, [frames](FrameReader) carry messages, parcels and pings. Pings are echoed, so that each side knows that the
-//! other is alive.
+//! A member (the dialer) opens one connection per [`Lane`] to every other member (the acceptor) and sends its messages on it. The
+//! acceptor sends only handshake and ping responses on that connection. A connection starts with [`MAGIC`] and a [`Hello`]. The
+//! response is [`MAGIC`] and either a [`Welcome`] or a [`Refusal`] with the reason. After that, [frames](FrameReader) carry Raft
+//! messages, parcels (messages outside Raft) and pings. Pings are echoed, so that each side knows that the other is alive.
 //!
-//! Every frame has a version, must-understand bits, a length and a checksum. Every table is a flatbuffer (`peer.fbs`). Entry
-//! payloads are sent as the same bytes that the log stores.
+//! Every frame has a version, must-understand bits, a length and a checksum. Handshakes and Raft messages are FlatBuffers tables
+//! (`peer.fbs`). Entry payloads are sent exactly as the Raft log stores them.
 //!
-//! All input is validated: arbitrary bytes produce an error, and never allocate more than the frame size limit.
+//! All input is validated: invalid bytes produce an error, and never cause an allocation larger than the frame size limit.
 
 #![forbid(unsafe_code)]
 

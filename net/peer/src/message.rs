@@ -1,7 +1,7 @@
 //! The encoding of Raft messages as frames.
 //!
-//! A frame holds the length of the table (4 bytes, little-endian), the table (`Message` in `peer.fbs`), and then the concatenated
-//! payloads of the entries or proposals.
+//! A frame holds the length of a FlatBuffers table (4 bytes, little-endian), the table (`Message` in `peer.fbs`), and then the
+//! concatenated payloads of the entries or proposals.
 
 use crate::frame::FrameKind;
 use crate::output::Output;
@@ -249,10 +249,10 @@ fn length(data: &Bytes) -> u32 {
     u32::try_from(data.len()).unwrap_or(u32::MAX)
 }
 
-/// Reads the content of a frame of kind [`FrameKind::Message`]. Entry payloads share its memory.
+/// Decodes the content of a frame of kind [`FrameKind::Message`]. Entry payloads are slices of `content`, not copies.
 ///
 /// # Errors
-/// [`Malformed`]. Raft checks whether the values are consistent with each other.
+/// [`Malformed`] if the encoding is invalid. Whether the decoded values are consistent is left to Raft to check.
 pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
     let (head, _) = content.split_first_chunk::<4>().ok_or(Malformed::Bounds)?;
     let length = u32::from_le_bytes(*head) as usize;
@@ -406,8 +406,8 @@ impl Data<'_> {
     }
 }
 
-/// For a proposal, the rejection that its recipient would send; `None` for other messages. A link uses it when it knows for certain
-/// that the proposal was not sent.
+/// Builds the rejection that the recipient of a proposal would send; `None` if `message` is not a proposal. The transport delivers
+/// this rejection locally when it is certain that the proposal was never sent.
 #[must_use]
 pub fn refused_proposal(message: &Message) -> Option<Message> {
     match message.body {

@@ -22,7 +22,7 @@ mod field {
 /// Why a link was rejected. Both sides log the message, which names the values that differ and what to check.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The two belong to different clusters.
+    /// The dialer and the acceptor belong to different clusters.
     #[error(
         "cluster ID mismatch: the dialling member is of cluster {dialling:x}, the answering one of cluster {answering:x}; \
          check --initial-cluster-token, --initial-cluster and --data-dir of both. A member that was meant to join but was started without \
@@ -106,7 +106,7 @@ impl Refusal {
         }
     }
 
-    /// The text that is sent with the reason. `tests/released.rs` compares it with that of released builds.
+    /// The text that is sent with the reason code. `tests/released.rs` checks that it is the same as in released builds.
     fn text(&self) -> String {
         let text = match self {
             Refusal::Greeting(text) | Refusal::Other(text) => text.clone(),

@@ -1,11 +1,11 @@
-//! A bounds-checked reader for flatbuffer tables.
+//! A bounds-checked reader for FlatBuffers tables.
 //!
-//! The library's reader needs a fully verified buffer and `unsafe` accessors. These tables are flat and each field is read once, so
-//! checking each access costs no more and needs neither.
+//! The reader in the `flatbuffers` crate needs a verification pass over the buffer and `unsafe` accessors. The peer protocol's
+//! tables are not nested and each field is read once, so checking every access is as fast and needs no `unsafe`.
 //!
-//! The layout is described in "FlatBuffer internals" in the flatbuffers documentation. A buffer starts with the root's offset and
-//! an identifier. A table starts with the distance back to its vtable, which holds its own length, the table's length and the
-//! offset of each field.
+//! The layout is described under "FlatBuffer internals" in the FlatBuffers documentation. A buffer starts with the offset of the
+//! root table and an identifier. A table starts with the distance back to its vtable. The vtable holds its own length, the table's
+//! length and the offset of each field.
 
 /// Why a table is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum Malformed {
     /// A field is inconsistent with another field or with the frame.
     #[error("invalid field {0}")]
     Field(&'static str),
-    /// A later version has set must-understand bits that this one does not know.
+    /// The sender, a later release, has set must-understand bits that this release does not know.
     #[error("written by a later version: must-understand bits {0:#x}")]
     MustUnderstand(u64),
 }

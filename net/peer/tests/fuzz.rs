@@ -1,4 +1,4 @@
-//! Arbitrary bytes never cause a panic or allocate more than the frame size limit.
+//! Fuzz tests: arbitrary input must never cause a panic or an allocation above the frame size limit.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -78,7 +78,7 @@ fn streams_of_bytes() {
             }
             assert!(piece.is_empty());
         }
-        // Bytes that were announced but not received are not allocated.
+        // The reader allocates for the bytes that it has received, not for the length that a header announces.
         assert!(reader.held_bytes() <= 2 * input.len() + (256 << 10));
         frames
     });
@@ -88,11 +88,11 @@ fn streams_of_bytes() {
 fn contents_of_frames() {
     let urls = vec!["http://10.0.0.1:2380".to_owned(), "unix:x".to_owned()];
     let hello = Hello::new(&local(), 9, Lane::Bulk).with_peer_urls(urls);
-    let here = Local {
+    let acceptor = Local {
         member: 9,
         ..local()
     };
-    let welcome = check_hello(&hello, &here, DialerStatus::Member).unwrap();
+    let welcome = check_hello(&hello, &acceptor, DialerStatus::Member).unwrap();
     let seeds = [
         content(|output| Encoder::default().push_message(&append(), output)),
         content(|output| Refusal::UnknownMember { member: 7 }.push(output)),
@@ -113,7 +113,7 @@ fn contents_of_frames() {
         kind |= u64::from(Welcome::read(input, &hello).is_ok()) << 2;
         if let Ok(hello) = Hello::read(input) {
             kind |= 8;
-            let _ = check_hello(&hello, &here, DialerStatus::Member);
+            let _ = check_hello(&hello, &acceptor, DialerStatus::Member);
         }
         kind
     });
@@ -137,16 +137,16 @@ fn an_oversized_length_is_rejected_and_a_large_one_is_not_preallocated() {
 
 #[test]
 fn every_changed_byte_and_every_truncation_is_detected() {
-    let whole = frames(|output| Encoder::default().push_message(&append(), output));
-    for place in 0..whole.len() {
-        let mut changed = whole.clone();
-        changed[place] ^= 0x20;
+    let frame = frames(|output| Encoder::default().push_message(&append(), output));
+    for offset in 0..frame.len() {
+        let mut changed = frame.clone();
+        changed[offset] ^= 0x20;
         let outcome = FrameReader::new(LIMIT).next(&mut &changed[..]);
         assert!(
             matches!(outcome, Err(_) | Ok(None)),
-            "byte {place}: {outcome:?}"
+            "byte {offset}: {outcome:?}"
         );
-        let cut = FrameReader::new(LIMIT).next(&mut &whole[..place]);
-        assert_eq!(cut, Ok(None), "cut at {place}");
+        let cut = FrameReader::new(LIMIT).next(&mut &frame[..offset]);
+        assert_eq!(cut, Ok(None), "cut at {offset}");
     }
 }

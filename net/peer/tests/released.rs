@@ -1,9 +1,9 @@
-//! Wire compatibility with released builds. Each line of a file in `released` holds a name and the bytes that the release at that
-//! commit sends for a hello, a handshake response or a message.
+//! Tests wire compatibility with released builds. Each file in `released` is named after the commit of a release. Each line holds a
+//! name and the bytes that this release sends for a hello, a handshake response or a message.
 //!
 //! This build must decode those bytes to the same values. It must also encode the values to the same bytes, which proves that the
-//! release can read this build. A new table field changes nothing while it is empty. If a newer build has more to send, a test must
-//! show that it is not sent to older ones.
+//! release can read what this build sends. A new table field does not change the encoding while it is empty. If a newer build sends
+//! additional data, a test must show that the data is not sent to older builds.
 //!
 //! To record such a file, run `REEVE_RECORD=FILE cargo test -p reeve-peer --test released` in a work tree of the release.
 
@@ -52,8 +52,8 @@ fn hello_on(lane: Lane) -> Hello {
     Hello::new(&local(0xa1), 0xb2, lane).with_peer_urls(urls.map(str::to_owned).to_vec())
 }
 
-/// The name under which a message is recorded. A new body type is unknown to all earlier releases: give it a name, and the test
-/// reports the releases to which it must not be sent.
+/// The name under which a message type is recorded. When you add a message type, name it here. The test then reports the releases
+/// that do not know the type and must not receive it.
 fn name(body: &Body) -> &'static str {
     match body {
         Body::PreVote { .. } => "pre-vote",
@@ -263,13 +263,21 @@ fn the_wire_format_matches_released_builds() {
         assert_eq!(
             recorded.len(),
             items.len(),
-            "{release} says all of this and nothing else"
+            "the recording of {release} must have one line per item"
         );
         for (name, item) in items {
             let theirs = recorded.get(&*name);
             let theirs = theirs.unwrap_or_else(|| panic!("{release} does not know {name}"));
-            assert_eq!(decode(&bytes_of(theirs)), item, "{name} of {release}");
-            assert_eq!(hexadecimal(&encode(&item)), *theirs, "{name} for {release}");
+            assert_eq!(
+                decode(&bytes_of(theirs)),
+                item,
+                "decode {name} of {release}"
+            );
+            assert_eq!(
+                hexadecimal(&encode(&item)),
+                *theirs,
+                "encode {name} for {release}"
+            );
         }
     }
 }

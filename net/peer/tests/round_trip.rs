@@ -1,4 +1,4 @@
-//! Every message and handshake round-trips, however the byte stream is split.
+//! Tests that every message and handshake round-trips, no matter where the byte stream is split.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -26,7 +26,7 @@ fn context() -> impl Strategy<Value = ReadContext> {
     })
 }
 
-/// Usually short, but sometimes long enough to be sent without copying.
+/// Generates payloads. Most are short, but some are long enough to take the zero-copy path.
 fn data() -> impl Strategy<Value = Bytes> {
     prop_oneof![
         8 => vec(any::<u8>(), 0..400),
@@ -182,12 +182,12 @@ proptest! {
             output.push_frame(FrameKind::Parcel, content);
             let mut slices = [std::io::IoSlice::new(&[]); 3];
             let count = output.slices(&mut slices);
-            let mut room = parts.next().unwrap();
+            let mut writable = parts.next().unwrap();
             let before = written.len();
             for slice in &slices[..count] {
-                let now = room.min(slice.len());
+                let now = writable.min(slice.len());
                 written.extend_from_slice(&slice[..now]);
-                room -= now;
+                writable -= now;
             }
             output.advance(written.len() - before);
         }
@@ -200,21 +200,21 @@ proptest! {
     #[test]
     fn handshakes(
         from in local(),
-        here in local(),
+        acceptor in local(),
         prompt in any::<bool>(),
         urls in vec("http://[a-z]{1,20}:[1-9][0-9]{3}", 0..9),
     ) {
         let lane = if prompt { Lane::Prompt } else { Lane::Bulk };
-        let here = Local { cluster: from.cluster, ..here };
-        let hello = Hello::new(&from, here.member, lane).with_peer_urls(urls);
+        let acceptor = Local { cluster: from.cluster, ..acceptor };
+        let hello = Hello::new(&from, acceptor.member, lane).with_peer_urls(urls);
         let mut output = Output::default();
         hello.push(&mut output);
         let bytes = output.to_vec();
         prop_assert!(bytes.starts_with(MAGIC));
         let frames = read(&bytes[MAGIC.len()..], &[7]);
         prop_assert_eq!(Hello::read(&frames[0].content).unwrap(), hello.clone());
-        prop_assume!(from.member != here.member);
-        let welcome = check_hello(&hello, &here, DialerStatus::Member).unwrap();
+        prop_assume!(from.member != acceptor.member);
+        let welcome = check_hello(&hello, &acceptor, DialerStatus::Member).unwrap();
         let mut output = Output::default();
         welcome.push(&mut output);
         let frames = read(&output.to_vec(), &[]);
@@ -224,29 +224,29 @@ proptest! {
 
 #[test]
 fn refusals_round_trip_and_name_the_mismatch() {
-    let here = Local {
+    let acceptor = Local {
         cluster: 7,
         member: 1,
         process: 11,
         format: 1,
         release: "0.1".to_owned(),
     };
-    let there = Local {
+    let dialer = Local {
         member: 2,
         process: 22,
-        ..here.clone()
+        ..acceptor.clone()
     };
-    let right = Hello::new(&there, 1, Lane::Bulk);
-    assert!(check_hello(&right, &here, DialerStatus::Member).is_ok());
-    let mut other_cluster = right.clone();
+    let valid = Hello::new(&dialer, 1, Lane::Bulk);
+    assert!(check_hello(&valid, &acceptor, DialerStatus::Member).is_ok());
+    let mut other_cluster = valid.clone();
     other_cluster.from.cluster = 0xabc;
-    let mut later = right.clone();
+    let mut later = valid.clone();
     (later.protocol_oldest, later.protocol_newest) = (8, 9);
-    let mut own_id = right.clone();
+    let mut own_id = valid.clone();
     own_id.from.member = 1;
     let elsewhere = Hello {
         to: 5,
-        ..right.clone()
+        ..valid.clone()
     };
     let cases = [
         (
@@ -266,23 +266,23 @@ fn refusals_round_trip_and_name_the_mismatch() {
             "member 5 was dialled, but member 1 listens",
         ),
         (
-            &right,
+            &valid,
             DialerStatus::Unknown,
             "member 2 is not in the cluster",
         ),
         (
-            &right,
+            &valid,
             DialerStatus::Removed,
             "member 2 has been permanently removed",
         ),
         (
-            &right,
+            &valid,
             DialerStatus::Doubled,
             "another process is connected as member 2",
         ),
     ];
-    for (hello, standing, text) in cases {
-        let refusal = check_hello(hello, &here, standing).unwrap_err();
+    for (hello, status, text) in cases {
+        let refusal = check_hello(hello, &acceptor, status).unwrap_err();
         assert!(refusal.to_string().contains(text), "{refusal}");
         let mut output = Output::default();
         refusal.push(&mut output);
@@ -310,26 +310,29 @@ fn peer_urls_are_sent_up_to_the_size_limit() {
     let frames = read(&output.to_vec()[MAGIC.len()..], &[]);
     let content = &frames[0].content;
     assert!(content.len() <= HANDSHAKE_BYTES, "{}", content.len());
-    let heard = Hello::read(content).unwrap().peer_urls;
-    assert!(heard.len() > 10 && urls.starts_with(&heard), "{heard:?}");
+    let received = Hello::read(content).unwrap().peer_urls;
+    assert!(
+        received.len() > 10 && urls.starts_with(&received),
+        "{received:?}"
+    );
 }
 
 #[test]
 fn a_later_build_with_a_common_version_is_accepted() {
-    let here = Local {
+    let acceptor = Local {
         cluster: 7,
         member: 1,
         process: 11,
         format: 1,
         release: String::new(),
     };
-    let mut from = here.clone();
+    let mut from = acceptor.clone();
     from.member = 2;
     from.format = 2;
     let mut hello = Hello::new(&from, 1, Lane::Prompt);
     hello.protocol_newest = 9;
     assert_eq!(
-        check_hello(&hello, &here, DialerStatus::Member)
+        check_hello(&hello, &acceptor, DialerStatus::Member)
             .unwrap()
             .protocol,
         1

@@ -79,7 +79,7 @@ fn compare(compare: &pb::Compare) -> Compare<'_> {
     }
 }
 
-/// An operand that is missing, or that belongs to another target, counts as zero or empty.
+/// As in etcd, an operand that is missing, or whose type does not match the compare target, is treated as zero or empty.
 fn compare_target(compare: &pb::Compare) -> CompareTarget<'_> {
     use pb::compare::{CompareTarget as Target, TargetUnion};
     let operand = compare.target_union.as_ref();
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_or_foreign_operand_is_zero() {
+    fn a_missing_or_mismatched_operand_is_zero() {
         let mut compare = pb::Compare {
             target: pb::compare::CompareTarget::Mod as i32,
             ..pb::Compare::default()

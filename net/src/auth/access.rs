@@ -1,4 +1,4 @@
-//! Authorizes requests against the root that serves them.
+//! Authorizes each request against the same version of the store (root) from which the request is served.
 
 use super::authentication::{Authentication, CallerIdentity};
 use super::credentials::CallCredentials;
@@ -13,17 +13,17 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The maximum number of verified JWTs that a reactor caches.
+/// The maximum number of verified JWTs that each reactor (event loop thread) caches.
 const MAX_CACHED_TOKENS: usize = 4096;
 
-/// On whose behalf a command is proposed.
+/// The identity on whose behalf a command is proposed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Proposer<'a> {
     /// The client that sent this request.
     Client(&'a RequestContext),
     /// This member itself. Commands that require a permission are rejected.
     Member,
-    /// A client that is logging in, whose password was checked at this auth revision.
+    /// A client in an Authenticate request, whose password was checked at this auth revision.
     LoggingIn(u64),
 }
 
@@ -86,7 +86,7 @@ impl Access {
         self.authentication.index_of(&credentials)
     }
 
-    /// Runs one step of the permission check of a request against `view`.
+    /// Runs one step of a request's incremental permission check against `view`.
     pub(crate) fn step(
         &self,
         view: &impl View,
@@ -125,7 +125,8 @@ impl Access {
         })
     }
 
-    /// Why the holder of `token` is not an administrator, if auth is enabled. For requests that are not gRPC calls.
+    /// Checks that `token` belongs to a user with the root role, and returns the refusal if it does not. Always passes while auth
+    /// is disabled. Used for HTTP endpoints outside gRPC.
     pub(crate) fn root_refusal(
         &self,
         view: &impl View,
@@ -153,7 +154,7 @@ impl Access {
         })
     }
 
-    /// Runs one step of a read, if the same view grants the caller the required permissions.
+    /// Checks the caller's permissions in `view` and, if they suffice, runs one step of a read on that same view.
     pub(crate) fn with_permission<V: View, T>(
         &self,
         view: &V,

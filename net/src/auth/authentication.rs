@@ -11,10 +11,10 @@ use std::time::{Duration, Instant, SystemTime};
 const PASSWORD_BYTES: usize = 72;
 
 /// The hash that a password is compared with if the user does not exist, so that the response takes as long as for a real user. It
-/// hashes random letters at etcd's default cost.
+/// is the hash of a random string at etcd's default cost.
 const DUMMY_HASH: &[u8] = b"$2a$10$7EqJtq98hPqEX7fNZaFWoOa5hnhtNGRjukMEmwhtAqKTwqOM1yQIO";
 
-/// The hashing queue for new passwords, which only administrators can set.
+/// The name of the hashing queue for new passwords. One queue is enough, because only administrators can set passwords.
 const NEW_PASSWORDS: &[u8] = b"\0new";
 
 /// The parsed value of `--auth-token`.
@@ -142,8 +142,8 @@ impl Authentication {
         }
     }
 
-    /// The generation of the JWT keys. A verified JWT may be cached until it expires or the generation changes. `None` for other
-    /// tokens, which must not be cached.
+    /// The generation of the JWT keys. A verified JWT may be cached until it expires or the generation changes. `None` if JWTs are
+    /// not in use; other kinds of token must not be cached.
     pub(super) fn key_generation(&self) -> Option<u64> {
         match &self.tokens {
             Tokens::Jwt(tokens) => Some(tokens.key_generation()),
@@ -203,17 +203,17 @@ impl Authentication {
         user: &str,
         revision: u64,
     ) -> Result<Secret<String>, String> {
-        let (own, name) = (std::sync::Arc::clone(self), user.to_owned());
+        let (auth, name) = (std::sync::Arc::clone(self), user.to_owned());
         let signed = self
             .hashing
-            .run(user.as_bytes(), move || match &own.tokens {
+            .run(user.as_bytes(), move || match &auth.tokens {
                 Tokens::Jwt(tokens) => tokens.sign(&name, revision, SystemTime::now()),
                 _ => Err("auth: tokens are not signed".to_owned()),
             });
         signed.await.map_err(|busy| busy.to_string())?
     }
 
-    /// Verifies a password against a user's name and hash. `None` means that the user does not exist.
+    /// Verifies `password` against the hash in `user`, a `(name, hash)` pair. `user` is `None` if the user does not exist.
     pub(crate) async fn is_password(
         &self,
         user: Option<(&[u8], Secret<Vec<u8>>)>,
@@ -257,22 +257,22 @@ mod tests {
 
     #[test]
     fn passwords_are_verified_against_their_hashes() {
-        let own = Authentication::for_tests();
+        let auth = Authentication::for_tests();
         let secret = |text: &str| Secret(text.to_owned());
         block_on(async {
             for password in ["", "pass", &"x".repeat(72), "ein \0 Paßwort"] {
-                let hash = own.hash(secret(password)).await.unwrap().0;
+                let hash = auth.hash(secret(password)).await.unwrap().0;
                 assert!(hash.starts_with("$2a$04$"));
                 let is_password = |candidate: &str| {
                     let user = Some((&b"ann"[..], Secret(hash.clone().into_bytes())));
-                    block_on(own.is_password(user, secret(candidate))).unwrap()
+                    block_on(auth.is_password(user, secret(candidate))).unwrap()
                 };
                 assert!(is_password(password));
                 assert!(!is_password("other"));
             }
-            let long = own.hash(secret(&"x".repeat(73))).await;
+            let long = auth.hash(secret(&"x".repeat(73))).await;
             assert_eq!(long, Err(PasswordError::TooLong));
-            assert!(!own.is_password(None, secret("")).await.unwrap());
+            assert!(!auth.is_password(None, secret("")).await.unwrap());
         });
     }
 
@@ -305,10 +305,10 @@ mod tests {
     fn hashes_from_go_are_verified() {
         // golang.org/x/crypto/bcrypt: GenerateFromPassword("allmine", 10).
         let hash = b"$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga";
-        let own = Authentication::for_tests();
+        let auth = Authentication::for_tests();
         let candidate = |password: &str| {
             let user = Some((&b"ann"[..], Secret(hash.to_vec())));
-            block_on(own.is_password(user, Secret(password.to_owned()))).unwrap()
+            block_on(auth.is_password(user, Secret(password.to_owned()))).unwrap()
         };
         assert!(candidate("allmine") && !candidate("allmines"));
     }

@@ -30,7 +30,7 @@ impl<'a> CallCredentials<'a> {
             return CallCredentials::token(token);
         }
         match context.certificate_name() {
-            // A gateway presents its own certificate, not that of its client.
+            // Ignore the certificate on requests from a gRPC gateway, because it is the gateway's own and not the client's.
             Some(name) if metadata.get_bytes("grpcgateway-accept").is_none() => {
                 CallCredentials::CommonName(name)
             }

@@ -1,7 +1,7 @@
-//! How current the auth state must be before each method is authorized against it.
+//! Defines, for each method, how up to date this member's auth state must be before a request is authorized.
 //!
-//! A member that is partitioned or has stopped applying may not know that a user was deleted or that auth was enabled. Its own
-//! state is sufficient only for a request that reveals and changes nothing newer than that state.
+//! A member that is partitioned or has stopped applying entries may not know that a user was deleted or that auth was enabled. Its
+//! local auth state is sufficient only for a request that neither reveals nor changes anything newer than that state.
 
 use reeve_api::etcdserverpb::{
     auth_methods, cluster_methods, kv_methods, lease_methods, maintenance_methods, watch_methods,
@@ -13,18 +13,19 @@ use reeve_api::v3lockpb::lock_methods;
 /// What the router does before it checks a method's [`Rule`](super::Rule).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Freshness {
-    /// Nothing. The request is authorized when it is applied, or against the same root that it reads.
+    /// No extra check. The request is authorized when it is applied, or against the same version of the store that it reads.
     WithRequest,
-    /// Nothing. The handler confirms the auth state itself, after the checks that need no quorum or once per batch.
+    /// No check in the router. The handler confirms the auth state itself, either after the checks that need no quorum or once per
+    /// batch.
     InHandler,
-    /// Confirms the auth state with a quorum, whether or not auth is enabled here.
+    /// The router confirms with a quorum that the auth state is current, even if auth is disabled on this member.
     Confirmed,
-    /// Tries to confirm it, and refuses the request if the leader reports a newer auth state. For administrative requests
-    /// that concern this member alone and are needed to recover a cluster that has lost its quorum.
+    /// The router tries to confirm the auth state, and rejects the request only if the leader reports a newer one. Used for
+    /// administrative requests that affect only this member and must work while the cluster has no quorum.
     NotOutdated,
 }
 
-/// The requirement of a method. A method that is not listed gets the strictest one.
+/// The freshness requirement of a method. Unlisted methods get the strictest requirement.
 pub(crate) fn freshness(path: &str) -> Freshness {
     match path {
         kv_methods::RANGE

@@ -10,10 +10,11 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 /// The maximum number of queued jobs per user, about two seconds of work at the default cost.
 const MAX_JOBS_PER_USER: usize = 32;
 
-/// The maximum number of users with queued jobs. With more, requests would time out before their turn.
+/// The maximum number of users with queued jobs. With more users, requests would time out while still queued.
 const MAX_USERS: usize = 128;
 
-/// Lowers the thread's priority only slightly. With a higher value it would starve on a busy machine, and logins would fail.
+/// The nice value of the thread. It is small, because a lower priority would starve the thread on a busy machine and make
+/// authentication fail.
 const NICENESS: i32 = 2;
 
 /// The queue is full, or the server is stopping.
@@ -168,7 +169,7 @@ mod tests {
         block_on(async {
             let mut held = Box::pin(hashing.run(b"eve", move || gate.recv().is_ok()));
             assert!(poll_once(&mut held).await.is_none());
-            // The job occupies the queue until the thread has taken it.
+            // Wait until the thread has dequeued the blocking job, which counts towards the queue limit until then.
             while !hashing.0.0.lock().turns.is_empty() {
                 std::thread::yield_now();
             }
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_limited() {
+    fn the_number_of_queued_users_is_limited() {
         let mut queue = Queue::default();
         for user in 0..MAX_USERS as u64 {
             assert_eq!(queue.push(&user.to_le_bytes(), Box::new(|| ())), Ok(()));

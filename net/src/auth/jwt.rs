@@ -1,6 +1,6 @@
-//! JSON Web Tokens (RFC 7519). Any member with the key can verify a token, so none are stored.
+//! JSON Web Tokens (RFC 7519). Any member with the key can verify a token, so tokens are not stored.
 //!
-//! The header and claims are etcd's, so tokens work across etcd and Reeve.
+//! The header and claims are the same as etcd's, so each server accepts the other's tokens.
 
 use super::authentication::CallerIdentity;
 use super::jwt_keys::{KeyFiles, Keys};
@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The token lifetime unless the `ttl` option is set.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 
-/// Why tokens cannot be set up.
+/// An error in the token configuration.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JwtError {
     /// An option is invalid.

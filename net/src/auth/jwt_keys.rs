@@ -123,8 +123,9 @@ impl Reloader {
         Ok((keys, reloader))
     }
 
-    /// Loads new keys once two consecutive polls have read the same contents. A file that is being written may hold a truncated
-    /// secret, which would be easy to guess. Slower writers must rename a finished file into place, as the documentation says.
+    /// Loads new keys once two consecutive polls have read the same contents. The wait matters because a file that is being written
+    /// may hold a truncated secret, which would be easy to guess. A writer that takes longer than one poll interval must write a
+    /// temporary file and rename it into place.
     fn poll(&mut self, keys: &Keys) {
         let read = match self.files.read() {
             Ok(read) => read,

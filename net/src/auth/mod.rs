@@ -1,9 +1,13 @@
 //! Authentication and authorization of requests.
 //!
-//! `credentials` extracts a request's token or certificate name, and `simple` and `jwt` resolve tokens to users. `rules` defines
-//! who may call each method, and `access` checks the permissions for a request's keys against the root that serves it; the services
-//! use both (`services/authorization`). The engine authorizes writes again when they are applied. `freshness` defines how current
-//! the auth state must be for each method. `hashing` runs bcrypt.
+//! - `credentials` extracts a request's token or certificate name.
+//! - `simple` and `jwt` resolve tokens to users.
+//! - `rules` defines who may call each method.
+//! - `access` checks the permissions on a request's keys, against the version of the store that serves the request.
+//! - `freshness` defines how up to date the auth state must be for each method.
+//! - `hashing` runs bcrypt.
+//!
+//! The services call `rules` and `access` from `services/authorization`. The engine authorizes writes again when it applies them.
 //!
 //! **Invariant**: while authentication is disabled, tokens are never inspected.
 

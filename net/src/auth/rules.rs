@@ -17,13 +17,14 @@ pub(crate) enum Rule {
     Public,
     /// Any authenticated user. The handler may require further permissions, depending on the request.
     User,
-    /// Only the request's own permissions are checked: against the root that serves it, or when its command is applied.
+    /// There is no method-level check. The permissions that the request needs are checked when it is served, or when its command is
+    /// applied.
     Request,
     /// Users with the role `root`.
     Root,
 }
 
-/// The rule of a method; `None` if there is none.
+/// The rule of the method with this path; `None` for an unknown method.
 pub(crate) fn rule(path: &str) -> Option<Rule> {
     let kv = || kv_methods::Method::from_path(path).map(of_kv);
     let watch = || watch_methods::Method::from_path(path).map(of_watch);
@@ -128,7 +129,7 @@ fn of_health(method: health_methods::Method) -> Rule {
 fn of_election(method: election_methods::Method) -> Rule {
     use election_methods::Method;
     match method {
-        // These are built from key requests, which are authorized individually.
+        // These methods are implemented as KV requests, each of which is authorized separately.
         Method::Campaign | Method::Proclaim | Method::Leader | Method::Observe | Method::Resign => {
             Rule::Request
         }

@@ -11,7 +11,7 @@ use reeve_tls::pem;
 use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certificate};
 use x509_parser::public_key::RSAPublicKey;
 
-/// Why keys cannot be used. All messages but the last are etcd's.
+/// Why the JWT keys cannot be used. All messages except that of `Unusable` are the same as etcd's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum KeyError {
     /// The signing method is unknown.
@@ -91,7 +91,8 @@ fn unusable(which: &'static str, why: &str) -> KeyError {
     KeyError::Unusable(which, why.to_owned())
 }
 
-/// The verification key. If both keys are given, they must belong together.
+/// Chooses the verification key from the configured public key and the one derived from the private key. If both exist, they must
+/// be equal.
 fn matching<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyError> {
     match (given, own) {
         (None, None) => Err(KeyError::Missing),
@@ -168,7 +169,8 @@ impl Algorithm {
         unusable(which, &format!("it is not {expected}"))
     }
 
-    /// As in etcd, the contents decide between PKCS#1, SEC1 and PKCS#8, not the PEM label.
+    /// Parses a private key. As in etcd, the format (PKCS#1, SEC1 or PKCS#8) is detected from the contents and not from the PEM
+    /// label.
     fn private_key(self, file: &[u8]) -> Result<PrivateKey, KeyError> {
         let block = pem::private_key(file)
             .ok_or_else(|| unusable(PRIVATE, "failed to find any PEM private key"))?;
@@ -211,7 +213,7 @@ impl Algorithm {
         let (encoded, raw) = blocks
             .find_map(|block| raw_key(block.der?))
             .ok_or_else(|| unusable(PUBLIC, "failed to find any PEM public key or certificate"))?;
-        // With a key of the wrong type or size, every token would be rejected.
+        // Check the key's type and size now; otherwise every token would be rejected later.
         let has_valid_size = match (self.0, RSAPublicKey::from_der(&raw)) {
             (Signing::Rsa(_), Ok((_, key))) => (2048..=8192).contains(&key.key_size()),
             _ => true,
@@ -354,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn every_method_signs_and_checks_with_the_keys_of_openssl() {
+    fn every_method_signs_and_verifies_with_openssl_keys() {
         let rsa = openssl("genrsa -traditional 2048", b"");
         let other = openssl("genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:2048", b"");
         let public = openssl("rsa -pubout", &rsa.0);

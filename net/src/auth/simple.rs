@@ -1,6 +1,6 @@
-//! Simple tokens: random letters, followed by the index of the log entry that issued them.
+//! Simple tokens: random letters, followed by the index of the Raft log entry that issued the token.
 //!
-//! Each member keeps all tokens in memory. A token expires if it is not used for its lifetime.
+//! Each member keeps all tokens in memory. A token expires when it has been unused for `--auth-token-ttl`.
 
 use reeve_engine::auth::{Secret, TokenChange};
 use std::collections::HashMap;
@@ -13,7 +13,7 @@ const LETTERS: usize = 16;
 
 const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-/// Expired tokens are swept when the table has doubled since the last sweep, but not below this size.
+/// Expired tokens are swept when the table has doubled in size since the last sweep and has at least this many entries.
 const MIN_SWEEP_SIZE: usize = 1024;
 
 /// The tokens that this member knows.
@@ -29,7 +29,7 @@ pub(crate) struct SimpleTokens {
 struct Known {
     by_token: HashMap<String, Token>,
     /// The number of tokens that survived the last sweep.
-    left: usize,
+    size_after_sweep: usize,
 }
 
 struct Token {
@@ -63,8 +63,8 @@ impl SimpleTokens {
             let mut bytes = [0; 2 * LETTERS];
             getrandom::fill(&mut bytes)?;
             // Reject bytes above the largest multiple of 52, to avoid modulo bias.
-            let whole = bytes.iter().filter(|byte| **byte < 4 * 52);
-            let drawn = whole.map(|byte| char::from(ALPHABET[usize::from(byte % 52)]));
+            let unbiased = bytes.iter().filter(|byte| **byte < 4 * 52);
+            let drawn = unbiased.map(|byte| char::from(ALPHABET[usize::from(byte % 52)]));
             letters.extend(drawn.take(LETTERS - letters.len()));
         }
         Ok(Secret(letters))
@@ -73,7 +73,7 @@ impl SimpleTokens {
     /// The index of the entry that issued a token; `None` if the token is malformed.
     pub(crate) fn index_of(token: &str) -> Option<u64> {
         let (_, index) = token.split_once('.')?;
-        // This rejects a second dot, and a sign, which `parse` would accept.
+        // Check the digits first, because `parse` would accept a leading `+`.
         let is_number = index.bytes().all(|byte| byte.is_ascii_digit());
         is_number.then(|| index.parse().ok()).flatten()
     }
@@ -98,11 +98,11 @@ impl SimpleTokens {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         match change {
             TokenChange::Issued { user, token } => {
-                if known.by_token.len() >= MIN_SWEEP_SIZE.max(2 * known.left) {
+                if known.by_token.len() >= MIN_SWEEP_SIZE.max(2 * known.size_after_sweep) {
                     known
                         .by_token
                         .retain(|_, token| token.expires_at.load(Ordering::Relaxed) >= now);
-                    known.left = known.by_token.len();
+                    known.size_after_sweep = known.by_token.len();
                 }
                 let expires_at = AtomicU64::new(self.expiry_from(now));
                 known.by_token.insert(token.0, Token { user, expires_at });

@@ -1,5 +1,5 @@
-//! The command format that this process advertises. Members of adjacent releases can run together, because no member writes a
-//! format that the oldest one cannot read.
+//! The version of the Raft command encoding that this process advertises. Members of adjacent releases can run in one cluster,
+//! because no member writes a format that the oldest member cannot read.
 
 use reeve_engine::command::COMMAND_FORMAT;
 

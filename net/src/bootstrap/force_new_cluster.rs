@@ -1,8 +1,8 @@
-//! Safeguards for `--force-new-cluster`, which is meant for one start but is easily left in a unit file.
+//! Safeguards for `--force-new-cluster`, which is meant for a single start but is easily left in a systemd unit file.
 //!
-//! Forcing a new cluster loses the writes that the other members have acknowledged since this one stopped. The flag is therefore
-//! rejected if they still have a quorum. Once it has taken effect, it is ignored until the member has been started without it, so
-//! that using it again is a deliberate act.
+//! Forcing a new cluster loses the writes that the other members have acknowledged since this member stopped. The flag is therefore
+//! rejected if the other members still have a quorum. Once the flag has taken effect, it is ignored until the member has been
+//! started once without it, so that it cannot take effect again by accident.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient};
@@ -45,7 +45,7 @@ pub(crate) fn should_apply(
         );
         return Ok(false);
     }
-    if let Some(url) = serving(cluster, &others()?, client) {
+    if let Some(url) = find_peer_with_quorum(cluster, &others()?, client) {
         return Err(format!(
             "--force-new-cluster: the other members still have a quorum (checked at {url}), and their acknowledged writes would \
              be lost. Start this member without the flag. Nothing was changed"
@@ -65,13 +65,17 @@ pub(crate) fn mark_done(directory: &Path) -> io::Result<()> {
     write_durably(&directory.join(NAME), MARK.as_bytes())
 }
 
-/// The URL of a peer that confirms having a quorum, if there is one. Queries all peers in parallel, and blocks for at most the
-/// client's timeout per URL of a member.
-fn serving(cluster: u64, others: &[MemberRecord], client: &PeerClient) -> Option<String> {
+/// The URL of a peer that confirms that it has a quorum, if any does. Queries the peers in parallel, and each peer's URLs in turn.
+/// Blocks for at most the client's timeout per URL.
+fn find_peer_with_quorum(
+    cluster: u64,
+    others: &[MemberRecord],
+    client: &PeerClient,
+) -> Option<String> {
     std::thread::scope(|scope| {
         let asked: Vec<_> = others
             .iter()
-            .map(|other| scope.spawn(move || serves_at(cluster, other, client)))
+            .map(|other| scope.spawn(move || url_with_quorum(cluster, other, client)))
             .collect();
         let mut found = asked
             .into_iter()
@@ -81,7 +85,7 @@ fn serving(cluster: u64, others: &[MemberRecord], client: &PeerClient) -> Option
 }
 
 /// The URL at which a member responds to a linearizable request, which proves that it has a quorum.
-fn serves_at(cluster: u64, member: &MemberRecord, client: &PeerClient) -> Option<String> {
+fn url_with_quorum(cluster: u64, member: &MemberRecord, client: &PeerClient) -> Option<String> {
     let urls = member.peer_urls.iter();
     let mut urls = urls.filter_map(|url| Url::parse(url).ok());
     let own = format!("{cluster:x}");
@@ -135,7 +139,7 @@ mod tests {
             should_apply(true, directory.path(), cluster, &client(), others)
         };
         assert_eq!(should_apply(7, "500 No"), Ok(true));
-        assert_eq!(should_apply(8, "200 OK"), Ok(true), "of another cluster");
+        assert_eq!(should_apply(8, "200 OK"), Ok(true), "foreign cluster ID");
         let refused = should_apply(7, "200 OK").unwrap_err();
         assert!(refused.contains("without the flag"), "{refused}");
     }
@@ -149,7 +153,7 @@ mod tests {
         };
         assert!(!should_apply(false));
         assert!(should_apply(true));
-        assert!(should_apply(true), "the first attempt did not finish");
+        assert!(should_apply(true), "no marker was written yet");
         mark_done(directory.path()).unwrap();
         assert!(!should_apply(true));
         assert!(!should_apply(true));

@@ -1,9 +1,11 @@
 //! The InitialCorruptCheck feature gate: before a member serves, it compares the hash of its key-value history (as shown by
-//! `etcdctl endpoint hashkv`) with those of its peers.
+//! `etcdctl endpoint hashkv`) with the hashes of its peers.
 //!
 //! As in etcd, startup fails if a peer has a different hash at the same revision and compact revision. A peer that is unreachable,
-//! or that has a different range of history, is skipped with a warning. The running digests in `reeve_node`, which are always
-//! compared, cover only the changes as they are applied; this check reads all stored data.
+//! or that has a different range of history, is skipped with a warning.
+//!
+//! This check reads all stored data. By contrast, the always-on corruption check in `reeve_node` hashes each change only when it is
+//! applied.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION};
@@ -28,7 +30,7 @@ enum RemoteHash {
 /// The store cannot be read.
 pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, String> {
     let mut task = HashKvTask::new(0);
-    // There are no writes yet, so every view sees the same root.
+    // No writes are applied yet, so every view sees the same version of the store.
     let hash = run_to_end(space, || {
         task.step(&reader.view(), &mut Budget::unlimited())
     });
@@ -36,10 +38,11 @@ pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, String>
     hash.map_err(|refusal| refusal.to_string())
 }
 
-/// Queries all peers in parallel and compares their hashes. Blocks for at most the client's timeout per URL of a peer.
+/// Queries all peers in parallel and compares their hashes with the local one. Blocks for at most the client's timeout per peer
+/// URL.
 ///
 /// # Errors
-/// etcd's message if a peer's hash differs.
+/// A peer's hash differs. The message starts like etcd's.
 pub(crate) fn compare(
     cluster: u64,
     own: u64,
@@ -48,15 +51,15 @@ pub(crate) fn compare(
     client: &PeerClient,
 ) -> Result<(), String> {
     let remote = std::thread::scope(|scope| {
-        let asked: Vec<_> = peers
+        let queries: Vec<_> = peers
             .iter()
             .map(|peer| {
                 scope.spawn(move || fetch_hash(cluster, stored.hash_revision, peer, client))
             })
             .collect();
-        let joined = asked.into_iter().map(|asked| {
+        let joined = queries.into_iter().map(|query| {
             let failed = |_| RemoteHash::Unavailable("the request thread panicked".to_owned());
-            asked.join().unwrap_or_else(failed)
+            query.join().unwrap_or_else(failed)
         });
         joined.collect::<Vec<RemoteHash>>()
     });
@@ -120,30 +123,30 @@ fn differs(own: u64, stored: &KvHash, peer: u64, remote: &RemoteHash) -> bool {
 
 /// Requests the hash from one peer, trying its URLs in order.
 fn fetch_hash(cluster: u64, revision: i64, peer: &MemberRecord, client: &PeerClient) -> RemoteHash {
-    let mut last = "the member has no peer URL".to_owned();
+    let mut last_error = "the member has no peer URL".to_owned();
     let urls = peer.peer_urls.iter();
     for url in urls.filter_map(|url| Url::parse(url).ok()) {
         let body = format!("{{\"revision\":{revision}}}");
         let headers = format!("{CLUSTER_ID}: {cluster:x}\r\n");
         let response = client.request_with("GET", &url, "/members/hashkv", &headers, &body);
         match response {
-            // The peer still runs etcd, and old etcd versions compute the hash differently.
+            // Skip a peer that still runs etcd, because old etcd versions compute the hash differently.
             Ok(response) if response.status == 200 && response.header(REEVE_VERSION).is_none() => {
-                last = format!("{url} runs etcd");
+                last_error = format!("{url} runs etcd");
             }
             Ok(response) if response.status == 200 => match read(&response.body) {
                 Some(remote) => return remote,
-                None => last = format!("{url}: the response contains no hash"),
+                None => last_error = format!("{url}: the response contains no hash"),
             },
             Ok(response) => {
-                last = String::from_utf8_lossy(&response.body)
+                last_error = String::from_utf8_lossy(&response.body)
                     .trim_end()
                     .to_owned();
             }
-            Err(error) => last = error.to_string(),
+            Err(error) => last_error = error.to_string(),
         }
     }
-    RemoteHash::Unavailable(last)
+    RemoteHash::Unavailable(last_error)
 }
 
 fn read(body: &[u8]) -> Option<RemoteHash> {

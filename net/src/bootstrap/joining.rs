@@ -60,7 +60,8 @@ pub(super) fn join(
     Ok((remote, own))
 }
 
-/// Lazily fetches the cluster from each of these URLs. One response is not enough, because a lagging member may have a stale view.
+/// Lazily fetches the member list from each of these URLs. One response is not enough, because a lagging member may have a stale
+/// list.
 pub(super) fn fetch_from_each<'a>(
     urls: &'a [Url],
     credentials: &Arc<Credentials>,
@@ -264,7 +265,7 @@ mod tests {
         assert_eq!(
             own(&[a, ("b", "http://localhost:2")]),
             Ok(8),
-            "by another name"
+            "host names are resolved before URLs are compared"
         );
         assert_eq!(
             own(&[b]).unwrap_err(),

@@ -47,12 +47,13 @@ pub struct Bootstrap {
     /// The initial members of a new cluster, including this one, sorted by ID. Ignored once the WAL has entries. Empty for a member
     /// that joins an existing cluster.
     pub founders: Vec<MemberRecord>,
-    /// The peers to connect to until the log provides the membership: the founders, or the members of the cluster being joined.
+    /// The peers to connect to until the Raft log provides the membership: the initial members, or the members of the cluster being
+    /// joined.
     pub peers: Vec<MemberRecord>,
     /// Set if this member replaces a corrupt one.
     pub rebuilt: Option<Rebuilt>,
-    /// Whether a WAL has ever existed under this ID. If that WAL is lost, so are the member's votes and acknowledgements, and the
-    /// ID must not be used again.
+    /// Whether a WAL has ever existed under this member ID. Losing that WAL loses the member's votes and acknowledged entries, so
+    /// the ID must not be used again without it.
     pub begun: bool,
 }
 
@@ -66,11 +67,11 @@ pub enum Rebuilt {
 }
 
 impl Bootstrap {
-    /// The identity of a member that has a WAL. The IDs come from the WAL, and the initial peers from the bootstrap record in
-    /// `member`.
+    /// Determines the identity of a member that has a WAL. The IDs come from the WAL, and the initial peers from the bootstrap
+    /// record in the directory `member`.
     ///
     /// # Errors
-    /// Why this member cannot start.
+    /// The WAL cannot be read.
     pub(crate) fn from_wal(
         config: &Config,
         member: &Path,
@@ -93,8 +94,10 @@ impl Bootstrap {
         Ok(saved.unwrap_or_else(|| Self::returning(config, cluster_id, member_id)))
     }
 
-    /// The identity of a member without a WAL, from the bootstrap record in `member`. `None` if there is no record, or if the flags
-    /// determine the identity: they take precedence until the member has actually run.
+    /// Determines the identity of a member without a WAL from the bootstrap record in the directory `member`.
+    ///
+    /// Returns `None` if there is no record, or if the flags override it. Until the member has run, the flags override every record
+    /// except one written by discovery or by a rebuild.
     ///
     /// # Errors
     /// The member had a WAL and lost it, or the record is unreadable.
@@ -114,15 +117,15 @@ impl Bootstrap {
                 saved.member, saved.cluster
             )));
         }
-        let decides = saved.rebuilt.is_some() || saved.matches_discovery(config);
-        Ok(Some(saved).filter(|_| decides))
+        let is_authoritative = saved.rebuilt.is_some() || saved.matches_discovery(config);
+        Ok(Some(saved).filter(|_| is_authoritative))
     }
 
     /// Whether this record is the result of the discovery that the flags request.
     fn matches_discovery(&self, config: &Config) -> bool {
-        let searches = config.discovery.is_wanted() || !config.discovery_srv.is_empty();
+        let uses_discovery = config.discovery.is_wanted() || !config.discovery_srv.is_empty();
         let own = self.founders.iter().find(|member| member.id == self.member);
-        searches
+        uses_discovery
             && own.is_some_and(|own| {
                 let token = &config.initial_cluster_token;
                 self.member == identity::bootstrap_member_id(&own.peer_urls, token)
@@ -130,11 +133,12 @@ impl Bootstrap {
             })
     }
 
-    /// Rejects a member without a WAL if its peers have already seen it run, because it has lost its votes and acknowledgements.
-    /// Also rejects a member that was removed. Blocks while it queries the peers.
+    /// Checks with the peers that this member, which has no WAL, has never run. If it has, it has lost its votes and acknowledged
+    /// entries. Blocks while it queries the peers.
     ///
     /// # Errors
-    /// What the operator should do.
+    /// The member has run before, was removed from the cluster, or would bootstrap a second cluster. The message tells the operator
+    /// what to do.
     pub(crate) fn check_never_started(
         &self,
         credentials: &Arc<Credentials>,
@@ -149,7 +153,7 @@ impl Bootstrap {
                 .members
                 .iter()
                 .find(|member| member.id == self.member);
-            // A member publishes its client URLs when it starts serving, and a rebuilt one is promoted once it has caught up.
+            // A member has run if it has published client URLs, or if it was rebuilt and has since been promoted to a voter.
             let has_run =
                 own.is_some_and(|own| serves(own) || (self.rebuilt.is_some() && !own.learner));
             if has_run {
@@ -159,12 +163,13 @@ impl Bootstrap {
                     self.member
                 )));
             }
-            // A member is serving, so the initial membership was committed, and it included this member.
-            let has_left = own.is_none()
+            // If any member is serving, the initial membership, which included this member, was committed. So a missing entry means
+            // that this member was removed.
+            let was_removed = own.is_none()
                 && remote.id == self.cluster
                 && !self.founders.is_empty()
                 && remote.members.iter().any(serves);
-            if has_left {
+            if was_removed {
                 return Err(FatalError::NeedsRepair(format!(
                     "member {:x} was removed from cluster {:x} and cannot rejoin under this ID. If it was rebuilt since, its \
                      data has been lost again. {REBUILD}. Nothing was changed",
@@ -175,8 +180,8 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// Refuses to bootstrap a new cluster if a different one is already serving at the founders' addresses. If that one is not
-    /// serving yet either, it is unclear which side has the wrong flags, so both log the difference.
+    /// Refuses to bootstrap a new cluster if a cluster with another ID is already serving at the initial members' addresses. If
+    /// that cluster is not serving yet, either member could have the wrong flags, so the difference is only logged.
     fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), String> {
         if self.founders.is_empty() || remote.id == self.cluster {
             return Ok(());
@@ -270,8 +275,8 @@ impl Bootstrap {
         })
     }
 
-    /// The identity of a restarting member that has no bootstrap record. If it was stopped before its first WAL write, it is still
-    /// a founder, provided that the flags describe the same cluster.
+    /// The identity of a restarting member that has no bootstrap record. It may have been stopped before it wrote its first WAL
+    /// entry, so it takes the initial members from the flags if they produce the same cluster and member IDs.
     fn returning(config: &Config, cluster: u64, member: u64) -> Self {
         let founding = match config.initial_cluster_state {
             ClusterState::New => Self::founding(config).ok(),
@@ -297,7 +302,8 @@ impl Bootstrap {
         let member = own.map_or(0, |own| own.id);
         founders.sort_by_key(|founder| founder.id);
         if !config.discovery_srv.is_empty() {
-            // SRV records contain no names. Each member knows only its own, but all must start with identical records.
+            // SRV records contain no member names, so each member knows only its own. Clear the names, because all members must
+            // start with identical member records.
             founders.iter_mut().for_each(|member| member.name.clear());
         }
         let ids: Vec<u64> = founders.iter().map(|founder| founder.id).collect();

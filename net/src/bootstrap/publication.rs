@@ -67,7 +67,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
     }
 }
 
-/// The interval between promotion attempts. It is longer, because catching up takes time.
+/// The interval between promotion attempts. It is longer than `RETRY_INTERVAL`, because the learner needs time to catch up.
 const PROMOTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Promotes a rebuilt member back to a voter once it has caught up.

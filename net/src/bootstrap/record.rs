@@ -1,8 +1,8 @@
-//! The bootstrap record, a file next to the WAL that says how a member entered its cluster.
+//! The bootstrap record, a file next to the WAL that stores how a member entered its cluster.
 //!
-//! The WAL contains the member's identity from the start, but its initial peers only once the first entries are written. A member
-//! that is stopped in between resumes from this record, because discovery may not give the same result again. Later, the record
-//! proves that a WAL existed, in case it is lost.
+//! The WAL contains the member's identity as soon as it is created, but contains the initial peers only once the first entries are
+//! written. A member that is stopped in between resumes from this record, because discovery may not give the same result again. If
+//! the WAL is lost later, the record shows that a WAL once existed.
 
 use super::{Bootstrap, Rebuilt};
 use crate::peer::http::{read_listing, write_listing};
@@ -55,11 +55,11 @@ impl Bootstrap {
     /// # Errors
     /// [`RecordError::Disk`].
     pub fn mark_wal_created(&self, directory: &Path) -> Result<(), RecordError> {
-        let is_noted = |saved: &Bootstrap| {
+        let is_recorded = |saved: &Bootstrap| {
             saved.begun && saved.cluster == self.cluster && saved.member == self.member
         };
         // An unreadable record is overwritten.
-        if Self::load(directory).is_ok_and(|saved| saved.as_ref().is_some_and(is_noted)) {
+        if Self::load(directory).is_ok_and(|saved| saved.as_ref().is_some_and(is_recorded)) {
             return Ok(());
         }
         let begun = Bootstrap {
@@ -83,7 +83,7 @@ impl Bootstrap {
     /// [`RecordError::Disk`].
     pub(super) fn plan(&self, directory: &Path) -> Result<(), RecordError> {
         self.write(&directory.join(PLAN_NAME))?;
-        // Remove any record left by an earlier rebuild, whose ID this one must not use.
+        // Remove any record left by an earlier rebuild, because this rebuild must not use the member ID in it.
         remove(&directory.join(NAME))
     }
 

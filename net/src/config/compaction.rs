@@ -7,10 +7,10 @@ use reeve_node::AutoCompaction;
 use std::time::Duration;
 
 impl Config {
-    /// The number of entries after which the Raft log is truncated even under load; `u64::MAX` for none.
+    /// The number of entries after which the Raft log is truncated even under load; `u64::MAX` for no such limit.
     ///
-    /// A checkpoint costs more than a snapshot does in etcd, and kubeadm passes the default `--snapshot-count` explicitly. So the
-    /// count is strict only if the flags ask for a shorter log than the defaults do.
+    /// Truncation needs a checkpoint, which costs more than a snapshot does in etcd, and kubeadm passes the default
+    /// `--snapshot-count` explicitly. So the count is enforced only if the flags ask for a shorter log than the defaults do.
     pub(crate) fn strict_snapshot_count(&self) -> u64 {
         let default = Config::default();
         let keeps_fewer = self.given.contains("snapshot-count")
@@ -53,7 +53,7 @@ impl Config {
                 Ok((!age.is_zero()).then_some(AutoCompaction::Periodic(age)))
             }
             ("revision", Some(revisions)) => Ok(Some(AutoCompaction::Revision(revisions))),
-            // etcd would use a duration's nanoseconds as the revision count, and never compact.
+            // Reject a duration in revision mode. etcd would use its nanoseconds as the revision count, and never compact.
             ("revision", None) => Err(parse_failure("mode 'revision' takes a number of revisions")),
             ("", _) => Err("undefined auto-compaction-mode".to_owned()),
             (mode, _) => Err(format!("unknown auto-compaction-mode {mode:?}")),

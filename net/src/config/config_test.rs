@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-fn with(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Outcome, ConfigError> {
+fn load_with(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Outcome, ConfigError> {
     let arguments: Vec<String> = arguments
         .iter()
         .map(|&argument| argument.to_owned())
@@ -26,28 +26,28 @@ fn with(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Outcome, Con
 }
 
 fn config(arguments: &[&str]) -> Config {
-    match with(arguments, &[]).unwrap() {
+    match load_with(arguments, &[]).unwrap() {
         Outcome::Run(loaded) => loaded.config,
         other => panic!("{other:?}"),
     }
 }
 
-fn usage(arguments: &[&str]) -> String {
-    match with(arguments, &[]).unwrap_err() {
+fn usage_error(arguments: &[&str]) -> String {
+    match load_with(arguments, &[]).unwrap_err() {
         ConfigError::Usage(text) => text,
         other => panic!("{other:?}"),
     }
 }
 
-fn invalid(arguments: &[&str]) -> String {
-    match with(arguments, &[]).unwrap_err() {
+fn validation_error(arguments: &[&str]) -> String {
+    match load_with(arguments, &[]).unwrap_err() {
         ConfigError::Invalid(text) => text,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn the_defaults_of_the_table_are_those_of_the_configuration() {
+fn flag_table_defaults_match_config_default() {
     let mut from_table = Config::default();
     let mut names = Vec::new();
     for flag in SECTIONS.iter().flat_map(|(_, flags)| *flags) {
@@ -65,7 +65,7 @@ fn the_defaults_of_the_table_are_those_of_the_configuration() {
 }
 
 #[test]
-fn go_syntax() {
+fn flags_are_parsed_with_go_syntax() {
     let config = config(&[
         "-name",
         "a",
@@ -83,13 +83,16 @@ fn go_syntax() {
         Config::default().data_directory(),
         PathBuf::from("default.etcd")
     );
-    assert_eq!(usage(&["--nope"]), "flag provided but not defined: -nope");
     assert_eq!(
-        usage(&["--max-txn-ops=abc"]),
+        usage_error(&["--nope"]),
+        "flag provided but not defined: -nope"
+    );
+    assert_eq!(
+        usage_error(&["--max-txn-ops=abc"]),
         bad("abc", "max-txn-ops", "parse error")
     );
     assert_eq!(
-        usage(&["--max-txn-ops", "-1"]),
+        usage_error(&["--max-txn-ops", "-1"]),
         bad("-1", "max-txn-ops", "parse error")
     );
     let huge = "99999999999";
@@ -98,20 +101,20 @@ fn go_syntax() {
         "max-concurrent-streams",
         "strconv.ParseUint: parsing \"99999999999\": value out of range",
     );
-    assert_eq!(usage(&["--max-concurrent-streams", huge]), expected);
+    assert_eq!(usage_error(&["--max-concurrent-streams", huge]), expected);
     let maybe = "invalid boolean value \"maybe\" for -strict-reconfig-check: parse error";
-    assert_eq!(usage(&["--strict-reconfig-check=maybe"]), maybe);
-    assert_eq!(usage(&["--name"]), "flag needs an argument: -name");
-    assert_eq!(usage(&["---x"]), "bad flag syntax: ---x");
+    assert_eq!(usage_error(&["--strict-reconfig-check=maybe"]), maybe);
+    assert_eq!(usage_error(&["--name"]), "flag needs an argument: -name");
+    assert_eq!(usage_error(&["---x"]), "bad flag syntax: ---x");
     assert_eq!(
-        usage(&["--log-level=xx"]),
+        usage_error(&["--log-level=xx"]),
         bad("xx", "log-level", "unrecognized level: \"xx\"")
     );
     let state = bad("foo", "initial-cluster-state", "invalid value");
-    assert_eq!(usage(&["--initial-cluster-state=foo"]), state);
-    assert_eq!(invalid(&["foo"]), "\"foo\" is not a valid flag");
+    assert_eq!(usage_error(&["--initial-cluster-state=foo"]), state);
+    assert_eq!(validation_error(&["foo"]), "\"foo\" is not a valid flag");
     assert_eq!(
-        invalid(&["--pre-vote", "false"]),
+        validation_error(&["--pre-vote", "false"]),
         "\"false\" is not a valid flag"
     );
 }
@@ -134,7 +137,7 @@ fn out_of_range_values_are_replaced() {
 }
 
 #[test]
-fn automatic_compaction_is_read() {
+fn auto_compaction_flags_are_parsed() {
     let read = |mode: &str, retention: &str| {
         let config = Config {
             auto_compaction_mode: mode.to_owned(),
@@ -166,7 +169,7 @@ fn automatic_compaction_is_read() {
 }
 
 #[test]
-fn log_files_are_rotated_by_etcds_rules() {
+fn log_rotation_config_is_parsed_as_in_etcd() {
     let read = |rules: &str| {
         let rules = format!("--log-rotation-config-json={rules}");
         config(&["--log-outputs=a.log", "--enable-log-rotation", &rules]).log_rotation()
@@ -199,11 +202,11 @@ fn corruption_checks_are_configured() {
     assert_eq!(read.compact_hash_check_time, Duration::from_secs(2));
     assert_eq!(read.corrupt_check_time, Duration::from_secs(3));
     assert_eq!(
-        usage(&["--feature-gates=X=true"]),
+        usage_error(&["--feature-gates=X=true"]),
         bad("X=true", "feature-gates", "unrecognized feature gate: X")
     );
     assert_eq!(
-        invalid(&["--compact-hash-check-time=0s"]),
+        validation_error(&["--compact-hash-check-time=0s"]),
         "--compact-hash-check-time must be >0 (set to 0s)"
     );
 }
@@ -245,19 +248,19 @@ fn tls_between_members_is_configured() {
             "cipher suites cannot be configured when only TLS1.3 is enabled",
         ),
     ] {
-        assert_eq!(invalid(arguments), text);
+        assert_eq!(validation_error(arguments), text);
     }
 }
 
 #[test]
 fn help_and_version_exit_without_a_server() {
-    let Ok(Outcome::Print { stdout, .. }) = with(&["--version"], &[]) else {
+    let Ok(Outcome::Print { stdout, .. }) = load_with(&["--version"], &[]) else {
         panic!()
     };
     let lines: Vec<&str> = stdout.lines().collect();
     assert_eq!(lines[0], "etcd Version: 3.7.3");
     assert!(lines[4].starts_with("Reeve Version: "));
-    let Ok(Outcome::Print { stdout, stderr }) = with(&["-h"], &[]) else {
+    let Ok(Outcome::Print { stdout, stderr }) = load_with(&["-h"], &[]) else {
         panic!()
     };
     assert!(stdout.contains("--max-txn-ops '128'") && stderr.starts_with("Usage:"));
@@ -271,7 +274,7 @@ fn environment_variables_set_flags() {
         ("HOME", "/"),
         ("ETCD_WAL_DIR", ""),
     ];
-    let Ok(Outcome::Run(loaded)) = with(&["--max-txn-ops=5"], &environment) else {
+    let Ok(Outcome::Run(loaded)) = load_with(&["--max-txn-ops=5"], &environment) else {
         panic!()
     };
     assert_eq!((&*loaded.config.name, loaded.config.max_txn_ops), ("b", 5));
@@ -281,9 +284,9 @@ fn environment_variables_set_flags() {
         .filter(|notice| notice.level == Level::Warn);
     let warned: Vec<&str> = warned.map(|notice| &*notice.message).collect();
     assert_eq!(warned, ["unrecognized environment variable"]);
-    let conflict = with(&["--name", "a"], &environment).unwrap_err();
+    let conflict = load_with(&["--name", "a"], &environment).unwrap_err();
     assert_eq!(conflict, ConfigError::Conflict("ETCD_NAME".to_owned()));
-    let bad = with(&[], &[("ETCD_MAX_TXN_OPS", "x")]).unwrap_err();
+    let bad = load_with(&[], &[("ETCD_MAX_TXN_OPS", "x")]).unwrap_err();
     let text = "invalid value \"x\" for ETCD_MAX_TXN_OPS: parse error";
     assert_eq!(bad, ConfigError::Invalid(text.to_owned()));
 }
@@ -316,7 +319,7 @@ fn validation_errors_have_etcds_messages() {
             "--advertise-client-urls \"http://:2379\" must be in the format \"host:port\", \"unix:/path/to/socket\" or \"unixs:/path/to/socket\" (unexpected empty host (http://:2379))",
         ),
     ] {
-        assert_eq!(invalid(arguments), text);
+        assert_eq!(validation_error(arguments), text);
     }
 }
 
@@ -373,7 +376,7 @@ fn a_port_out_of_range_is_rejected_only_in_listen_urls() {
     let url = "http://127.0.0.1:99999";
     config(&[&format!("--advertise-client-urls={url}")]);
     assert_eq!(
-        invalid(&[&format!("--listen-peer-urls={url}")]),
+        validation_error(&[&format!("--listen-peer-urls={url}")]),
         format!("listen {url}: invalid port")
     );
 }
@@ -406,7 +409,7 @@ fn only_a_new_member_needs_consistent_initial_flags() {
 }
 
 #[test]
-fn a_new_cluster_is_checked() {
+fn initial_flags_of_a_new_cluster_are_validated() {
     let verify = |arguments: &[&str]| config(arguments).verify_bootstrap();
     assert_eq!(verify(&[]).unwrap().len(), 1);
     let cluster = "--initial-cluster=a=http://localhost:2380,b=http://x:1,b=http://w:1";
@@ -496,9 +499,9 @@ fn a_configuration_file_overrides_flags_and_environment() {
         "a: [",
     ] {
         std::fs::write(&path, bad).unwrap();
-        assert!(invalid(&[&flag]).contains("reeve.yaml: "), "{bad}");
+        assert!(validation_error(&[&flag]).contains("reeve.yaml: "), "{bad}");
     }
-    assert!(invalid(&["--config-file=/nonexistent"]).starts_with("open /nonexistent: "));
+    assert!(validation_error(&["--config-file=/nonexistent"]).starts_with("open /nonexistent: "));
 }
 
 #[test]
@@ -513,27 +516,27 @@ fn only_one_bootstrap_method_is_allowed() {
         &[token, endpoints, listed],
         &[search, token, endpoints],
     ] {
-        assert_eq!(invalid(arguments), conflict);
+        assert_eq!(validation_error(arguments), conflict);
     }
     let half = "both --discovery-token and --discovery-endpoints must be set";
-    assert_eq!(invalid(&[token]), half);
-    assert_eq!(invalid(&[endpoints]), half);
+    assert_eq!(validation_error(&[token]), half);
+    assert_eq!(validation_error(&[endpoints]), half);
     assert_eq!(
-        invalid(&[token, "--discovery-endpoints=a:1,,"]),
+        validation_error(&[token, "--discovery-endpoints=a:1,,"]),
         "--discovery-endpoints must not contain empty endpoints"
     );
     assert_eq!(
-        invalid(&["--discovery-fallback=proxy"]),
+        validation_error(&["--discovery-fallback=proxy"]),
         "v2 proxy is deprecated, and --discovery-fallback can't be configured as \"proxy\""
     );
     let unknown = bad("x", "discovery-fallback", "invalid value");
-    assert_eq!(usage(&["--discovery-fallback=x"]), unknown);
-    assert!(invalid(&["--discovery=x"]).starts_with("--discovery: invalid URL"));
-    let both = invalid(&["--discovery=http://x/y", "--discovery-srv=example.org"]);
+    assert_eq!(usage_error(&["--discovery-fallback=x"]), unknown);
+    assert!(validation_error(&["--discovery=x"]).starts_with("--discovery: invalid URL"));
+    let both = validation_error(&["--discovery=http://x/y", "--discovery-srv=example.org"]);
     assert!(both.starts_with("multiple discovery or bootstrap flags"));
 
     assert_eq!(
-        invalid(&["--discovery-cert=c"]),
+        validation_error(&["--discovery-cert=c"]),
         "KeyFile and CertFile must both be present[key: , cert: c]"
     );
 
@@ -569,7 +572,10 @@ fn a_discovery_user_needs_a_password() {
     assert_eq!(login(&apart).unwrap(), "a b");
     for bad in ["a", "a:", ":b"] {
         let flag = format!("--discovery-user={bad}");
-        assert!(invalid(&[&flag]).contains("name:password"), "{bad}");
+        assert!(
+            validation_error(&[&flag]).contains("name:password"),
+            "{bad}"
+        );
     }
 }
 
@@ -604,7 +610,7 @@ fn passwords_do_not_reach_the_log() {
         ("ETCD_DISCOVERY_USER", "u:secret"),
         ("ETCD_DISCOVERY_PASSWORD", "secret"),
     ];
-    let Ok(Outcome::Run(loaded)) = with(&[], &environment) else {
+    let Ok(Outcome::Run(loaded)) = load_with(&[], &environment) else {
         panic!()
     };
     assert_eq!(loaded.config.discovery.password, "secret");

@@ -49,7 +49,7 @@ pub struct Discovery {
     pub cert: PathBuf,
     pub key: PathBuf,
     pub cacert: PathBuf,
-    /// `name` or `name:password`; empty for no login.
+    /// `name` or `name:password`; empty to connect without authentication.
     pub user: String,
     pub password: String,
 }
@@ -82,7 +82,7 @@ impl Discovery {
         !self.endpoints.is_empty() || !self.url.is_empty()
     }
 
-    /// The user name and password; `None` for no login.
+    /// The user name and password; `None` if no user is set.
     #[must_use]
     pub fn login(&self) -> Option<(&str, &str)> {
         match self.user.split_once(':') {
@@ -181,9 +181,9 @@ pub struct Config {
     pub metrics: String,
     /// Each field is named after its flag, without the `distributed-tracing-` prefix.
     pub distributed_tracing: Tracing,
-    /// Zero means five seconds, because the corruption check is always enabled.
+    /// The interval of the corruption check. Zero means five seconds, because the check cannot be disabled.
     pub corrupt_check_time: Duration,
-    /// The maximum interval of the corruption check, with the CompactHashCheck feature gate.
+    /// An upper bound on the interval of the corruption check. Applies only if the CompactHashCheck feature gate is on.
     pub compact_hash_check_time: Duration,
     /// etcd's feature gates.
     pub feature_gates: FeatureGates,
@@ -200,7 +200,7 @@ pub struct Config {
     pub enable_log_rotation: bool,
     /// See [`Config::log_rotation`].
     pub log_rotation_config_json: String,
-    /// Number of reactors; zero for one per core that the process may use.
+    /// The number of reactors (event loop threads); zero for one per CPU that the process may use.
     pub reactors: usize,
     /// The disk I/O backend.
     pub io: Io,
@@ -208,9 +208,9 @@ pub struct Config {
     pub compress_values: bool,
     /// Whether to log a latency breakdown of puts.
     pub trace_puts: bool,
-    /// Whether a data directory of etcd is imported at startup.
+    /// Whether an etcd data directory is imported at startup.
     pub import_etcd: bool,
-    /// The dirty bytes that trigger a checkpoint; zero for a share of the memory limit.
+    /// The size of dirty pages, in bytes, that triggers a checkpoint; zero to derive it from the memory limit.
     pub checkpoint_bytes: u64,
     /// The names of the flags that were set on the command line, in the environment or in the file.
     pub given: BTreeSet<&'static str>,

@@ -27,7 +27,7 @@ impl Config {
 
     fn describe_member(&self) -> Vec<Field> {
         let milliseconds = |count| format_duration(Duration::from_millis(count));
-        // etcd rounds the election timeout down to whole heartbeats.
+        // etcd rounds the election timeout down to a multiple of the heartbeat interval.
         let heartbeat = self.heartbeat_interval.max(1);
         let election = self.election_timeout / heartbeat * heartbeat;
         let quota = match self.quota_backend_bytes {

@@ -52,7 +52,7 @@ pub(super) fn apply(bytes: &[u8], notices: &mut Vec<Notice>) -> Result<Config, S
     match document.value {
         Value::Entries(entries) => reader.entries("", entries)?,
         Value::Scalar(_, yaml::ScalarType::Null) => {
-            // This can happen after a failed export.
+            // An empty file can be left behind by a script that failed to generate it.
             let message = "the configuration file has no settings; using the defaults";
             let notice = notice(Level::Warn, message, vec![]);
             reader.notices.push(notice);
@@ -132,7 +132,7 @@ impl Reader<'_> {
         let Some(text) = text(flag.kind, value)? else {
             return Ok(());
         };
-        // For most keys, an empty value is a real value.
+        // An empty string overrides the default, except for the few keys that ignore it.
         if text.is_empty() && flag.ignores_empty() {
             return Ok(());
         }
@@ -164,7 +164,7 @@ fn nanoseconds(value: &Value) -> Result<Option<Duration>, String> {
 }
 
 /// Converts a value to its command-line form; `None` for null. A string flag gets the text as written, even if it looks like a
-/// number or a boolean, which etcd would reject.
+/// number or a boolean. etcd rejects such values.
 fn text(kind: Kind, value: &Value) -> Result<Option<String>, String> {
     match value {
         Value::Scalar(_, yaml::ScalarType::Null) => Ok(None),

@@ -1,4 +1,4 @@
-//! Arbitrary text as a configuration file, as arguments, and as URLs and durations.
+//! Fuzz tests of the parsers for configuration files, arguments, URLs and durations.
 
 use super::{Url, file, load};
 use crate::fuzz;
@@ -56,7 +56,7 @@ fn fuzz_url_and_duration() {
         let url = Url::parse(&text);
         if let Ok(url) = &url {
             let again = Url::parse(&url.to_string());
-            assert_eq!(again.as_ref(), Ok(url), "{text:?} is shown as another URL");
+            assert_eq!(again.as_ref(), Ok(url), "{text:?} does not round-trip");
         }
         u64::from(url.is_ok()) + 2 * u64::from(reeve_duration::parse_duration(&text).is_ok())
     });

@@ -29,7 +29,7 @@ impl Stage {
         }
     }
 
-    /// The gate that sets all gates of this stage that are not set individually.
+    /// The name of the gate that provides the value for all gates of this stage that are not set individually.
     fn all(self) -> &'static str {
         match self {
             Alpha => "AllAlpha",
@@ -176,7 +176,8 @@ mod tests {
         set(&mut gates, value).map(|()| gates)
     }
 
-    /// The initials of the enabled gates that have an effect, and the number of warnings about gates that have none.
+    /// Returns the initials of the enabled gates that have an effect in Reeve, and the number of warnings about gates without
+    /// effect.
     fn effect(value: &str) -> (String, usize) {
         let gates = read(value).unwrap();
         let all = [

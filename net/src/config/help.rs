@@ -44,7 +44,7 @@ pub(super) fn flags() -> String {
     out
 }
 
-/// The first four lines have etcd's format, because tools parse them, although Reeve does not use Go.
+/// The output of `--version`. Tools parse the first four lines, so these keep etcd's format, including the lines about Go.
 pub(super) fn version() -> String {
     format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: Not provided\nGo Version: none\nGo OS/Arch: {}/{}\nReeve Version: {REEVE_VERSION}\n",

@@ -47,10 +47,10 @@ impl Io {
         }
     }
 
-    /// Resolves `Auto` by trying io_uring. A fallback to threads logs one warning with the cause and the cost.
+    /// Resolves `Auto` by trying io_uring. A fallback to threads logs one warning with the cause and the performance impact.
     ///
     /// # Errors
-    /// io_uring was requested but is unavailable, or it would be available with a higher resource limit.
+    /// io_uring is unavailable, and either it was requested explicitly or raising a resource limit would make it available.
     pub fn chosen(self) -> Result<Io, UringUnavailable> {
         if self == Io::Only(Access::Threads) {
             return Ok(self);

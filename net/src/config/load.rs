@@ -141,8 +141,8 @@ pub(super) fn notice(
     }
 }
 
-/// Strips surrounding whitespace and quotes from a value. They remain when no shell has parsed it, as in a container's environment
-/// file.
+/// Strips surrounding whitespace and quotes from a value. Quotes reach the server if no shell has processed the value, as with a
+/// container's environment file.
 fn unquoted<'a>(flag: &Flag, name: &str, value: &'a str, notices: &mut Vec<Notice>) -> &'a str {
     if SECRET.contains(&flag.name) {
         return value;
@@ -203,7 +203,7 @@ pub fn without_secrets(arguments: &[String]) -> Vec<String> {
     out
 }
 
-/// `max-txn-ops` is `ETCD_MAX_TXN_OPS` in the environment.
+/// The environment variable for a flag: `max-txn-ops` becomes `ETCD_MAX_TXN_OPS`.
 pub(super) fn variable(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }

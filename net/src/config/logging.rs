@@ -34,7 +34,7 @@ fn parse_rotation(text: &str) -> Result<(Rotation, Vec<String>), String> {
             // File names use UTC, like the log lines.
             "localtime" if !switch()? => {}
             "compress" => rotation.is_compressed = switch()?,
-            // This includes `filename`, because the file is set by `--log-outputs`.
+            // `filename` also has no effect, because `--log-outputs` sets the file.
             _ => unknown.push(key.clone()),
         }
     }

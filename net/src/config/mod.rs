@@ -45,7 +45,7 @@ pub const CLUSTER_VERSION: &str = reeve_node::CLUSTER_VERSION;
 /// Reeve's own version.
 pub const REEVE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// A request ID has one byte for the reactor.
+/// The maximum number of reactors (event loop threads). A request ID stores the reactor's index in one byte.
 pub(crate) const MAX_REACTORS: usize = 256;
 
 #[cfg(test)]

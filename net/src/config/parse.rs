@@ -1,4 +1,4 @@
-//! The command line, by the rules of Go's flag package: `-f`, `--f`, `--f=v`, `--f v`.
+//! Parses the command line with the syntax of Go's flag package: `-f`, `--f`, `--f=v`, `--f v`.
 
 use super::flags::{self, Flag, Kind};
 

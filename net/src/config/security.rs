@@ -54,7 +54,7 @@ impl TransportSecurity {
     }
 }
 
-/// etcd's format for the log.
+/// Formats the settings as etcd logs them.
 impl fmt::Display for TransportSecurity {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(

@@ -25,8 +25,8 @@ const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 /// The upper limit for `--max-request-bytes`: the encoded command must fit into a log entry.
 const MAX_REQUEST_BYTES: u64 = 31 << 20;
 
-// This leaves space for the encoding overhead. A transaction with very many small operations may need more, and is then rejected
-// when it is proposed.
+// The request limit must leave space for the encoding overhead. A transaction with very many small operations may need more
+// overhead, and is then rejected when it is proposed.
 const _: () =
     assert!(MAX_REQUEST_BYTES as usize + (512 << 10) < largest_entry(DEFAULT_SEGMENT_BYTES));
 
@@ -49,7 +49,8 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
         config.initial_cluster.clear();
     }
     if config.discovery.is_wanted() {
-        // Member IDs derive from the token or URL, which keeps clusters apart. Only one of the two may be set.
+        // Member IDs are derived from the discovery token or URL, so that different clusters get different IDs. At most one of the
+        // two is set.
         config.initial_cluster_token = [&*config.discovery.token, &config.discovery.url].concat();
     }
     if config.name != DEFAULT_NAME && config.initial_cluster == DEFAULT_CLUSTER {

@@ -9,7 +9,7 @@ use yaml_rust2::scanner::TScalarStyle;
 const MAX_DEPTH: usize = 32;
 const MAX_VALUES: usize = 100_000;
 
-/// Bytes of text that anchors and aliases may copy in total.
+/// The maximum total size of the text that expanding anchors and aliases may copy, in bytes.
 const MAX_COPIED_BYTES: usize = 4 << 20;
 
 /// A value of a document.
@@ -279,7 +279,7 @@ impl ScalarType {
     pub(super) fn as_integer(self) -> Option<i128> {
         match self {
             ScalarType::Integer(number) => Some(number),
-            // etcd's library does not treat larger values as integers either.
+            // Like etcd's YAML library, accept floats as integers only below 1e21.
             ScalarType::Fraction(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
                 Some(number as i128)
             }

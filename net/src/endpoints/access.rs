@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 const METHODS: &str = "POST, GET, OPTIONS, PUT, DELETE";
 const HEADERS: &str = "accept, content-type, authorization";
 
-/// What `--cors` and `--host-whitelist` allow. An empty list allows everything, as does `*`.
+/// The allow lists of `--cors` and `--host-whitelist`. An empty list allows everything, as does `*`.
 #[derive(Clone, Debug, Default)]
 pub struct BrowserAccess {
     /// The origins whose pages may read responses.

@@ -12,7 +12,7 @@ fn request(target: &str) -> Request {
 fn answer(endpoints: &Endpoints, target: &str) -> Response {
     let client_info = ClientInfo::default();
     let answer = futures_lite::future::block_on(endpoints.answer(&request(target), client_info));
-    answer.expect("it is not for the gateway")
+    answer.expect("the request must be handled here, not passed to the gateway")
 }
 
 fn endpoints(source: FixedSource) -> (Endpoints, Rc<FixedSource>) {
@@ -40,11 +40,11 @@ fn endpoints_respond_as_in_etcd() {
         unhealthy.body,
         b"{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n"
     );
-    let asked = HealthRequest {
+    let expected_request = HealthRequest {
         exclude: vec!["X".to_owned()],
         serializable: true,
     };
-    assert_eq!(source.seen.borrow()[0], asked);
+    assert_eq!(source.seen.borrow()[0], expected_request);
     assert_eq!(answer(&healthy, "POST /health").status, 405);
     assert_eq!(answer(&healthy, "PUT /version").status, 405);
     let missing = answer(&healthy, "GET /v2/keys");
@@ -57,9 +57,9 @@ fn endpoints_respond_as_in_etcd() {
 #[test]
 fn the_gateway_rejects_clients_that_rely_on_a_certificate_name() {
     let request = request("POST /v3/kv/range");
-    let status = |has_authorization, certificate_name| {
+    let status = |auth_enabled, certificate_name| {
         let (endpoints, _) = endpoints(FixedSource {
-            has_authorization,
+            auth_enabled,
             ..FixedSource::default()
         });
         let client_info = ClientInfo {
@@ -70,8 +70,8 @@ fn the_gateway_rejects_clients_that_rely_on_a_certificate_name() {
         answer.map(|answer| answer.status)
     };
     assert_eq!(status(true, Some("alice")), Some(400));
-    for (has_authorization, name) in [(true, None), (true, Some("")), (false, Some("alice"))] {
-        assert_eq!(status(has_authorization, name), None);
+    for (auth_enabled, name) in [(true, None), (true, Some("")), (false, Some("alice"))] {
+        assert_eq!(status(auth_enabled, name), None);
     }
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct ClientInfo<'a> {
     pub(crate) certificate_name: Option<&'a str>,
 }
 
-/// etcd's error for a gateway request with a client certificate, whose identity the gateway would not pass on.
+/// etcd's error for a gateway request with a client certificate. The gateway does not pass the certificate's identity on.
 const IGNORED_NAME: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// A boxed future, as returned by the methods of [`Source`].
@@ -101,7 +101,7 @@ pub trait Source {
 pub struct HttpOptions {
     /// Whether the JSON gateway is enabled.
     pub gateway: bool,
-    /// Whether only metrics and health checks are served. If so, there is no host check and there are no CORS headers.
+    /// Whether only metrics and health checks are served. If so, the `Host` header is not checked and no CORS headers are added.
     pub only_observes: bool,
     /// Whether `/debug/pprof` is enabled.
     pub profiles: bool,
@@ -137,7 +137,7 @@ impl Default for HttpOptions {
     }
 }
 
-/// The HTTP/1 endpoints of a reactor.
+/// The HTTP/1 endpoints of one reactor (event loop thread).
 pub struct Endpoints {
     pub(super) source: Rc<dyn Source>,
     /// The options from the flags.
@@ -193,7 +193,7 @@ impl Endpoints {
                 None => self.route(request).await,
             });
         }
-        // A DNS rebinding attack cannot pass certificate verification, so only plaintext connections need this check.
+        // A DNS rebinding attack fails TLS certificate verification, so only plaintext connections need the `Host` check.
         if !client_info.is_encrypted
             && let Some(refusal) = options.access.refusal(request)
         {
@@ -249,8 +249,8 @@ impl Endpoints {
         }
     }
 
-    /// Summing, formatting and compressing take milliseconds, so they run on a blocking thread and do not delay this reactor's
-    /// clients.
+    /// Serves `/metrics`. Summing, formatting and compressing the metrics takes milliseconds, so it is done on a blocking thread to
+    /// avoid delaying this reactor's clients.
     async fn metrics(&self, request: &Request) -> Response {
         let accepts_gzip = accepts_gzip(request.header("accept-encoding").unwrap_or_default());
         let readings = self.source.readings().await;

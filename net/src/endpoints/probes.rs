@@ -15,7 +15,7 @@ const READY: [Named; 4] = [
     ("non_learner", Check::NonLearner),
 ];
 
-/// The checks behind a path.
+/// The checks that a probe path runs.
 pub(super) struct Probe {
     /// The probe's label in metrics.
     kind: &'static str,

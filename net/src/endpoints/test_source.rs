@@ -12,7 +12,7 @@ pub(crate) struct FixedSource {
     /// The check that fails.
     pub(crate) failing: Option<Check>,
     /// Whether authentication is enabled.
-    pub(crate) has_authorization: bool,
+    pub(crate) auth_enabled: bool,
     /// The `/health` requests received so far.
     pub(crate) seen: RefCell<Vec<HealthRequest>>,
 }
@@ -35,7 +35,7 @@ impl Source for FixedSource {
     }
 
     fn has_authorization(&self) -> bool {
-        self.has_authorization
+        self.auth_enabled
     }
 
     fn check(&self, check: Check) -> SourceFuture<Result<(), String>> {

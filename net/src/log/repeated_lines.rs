@@ -4,7 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The maximum number of distinct events that are tracked. Further ones within the interval are suppressed.
+/// The maximum number of distinct events that are tracked. Once this many were logged within the interval, new events are
+/// suppressed.
 const MAX_KEYS: usize = 64;
 
 /// Decides which occurrences of an event to log. `Key` identifies the event, such as an error text or a peer.
@@ -17,7 +18,7 @@ pub(crate) struct RepeatedLines<Key = String> {
 #[derive(Debug)]
 struct LastLine {
     since: Instant,
-    /// The occurrences suppressed since then.
+    /// The number of occurrences suppressed since the last line.
     suppressed: u64,
 }
 

@@ -1,4 +1,5 @@
-//! Per-thread metric storage. Each thread writes its own cells, without locks or shared cache lines, and a scrape sums them.
+//! Per-thread metric storage. Each thread writes its own array of counters (cells), without locks or shared cache lines, and a
+//! scrape sums the arrays.
 
 use super::{
     applied, clients, grpc,
@@ -23,7 +24,7 @@ const CLIENTS: usize = REQUESTS + requests::CELLS;
 const APPLIED: usize = CLIENTS + clients::CELLS;
 const CELLS: usize = APPLIED + applied::CELLS;
 
-/// The first cell of a histogram. It has one cell per bucket, one for `+Inf`, and the sum in nanoseconds.
+/// The index of a histogram's first cell. A histogram has one cell per bucket, one for `+Inf`, and one for the sum in nanoseconds.
 const fn histogram_start(index: usize) -> usize {
     let (mut start, mut before) = (GAUGE_CELLS, 0);
     while before < index {

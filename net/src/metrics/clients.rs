@@ -1,4 +1,4 @@
-//! Requests by the API version that clients report, which shows which clients still need an upgrade.
+//! Counts requests by the API version that the client reports, which shows whether any clients still need an upgrade.
 
 use super::{
     cells::{Sums, count_client_cell},
@@ -9,12 +9,13 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Clients can report any string, so only this many labels are kept. The last one collects all other versions.
+/// Clients can report any string, so the number of label values is limited. The last label collects all remaining versions.
 const MAX_LABELS: usize = 8;
 const OTHERS: usize = MAX_LABELS - 1;
 const MAX_VERSION_BYTES: usize = 32;
 
-/// A client that reports this name is counted among the others, because a series must not appear twice.
+/// The label for all remaining versions. A client that reports this very string is counted under it too, because a series must not
+/// appear twice.
 const NAME_OF_OTHERS: &str = "others";
 
 /// Each version has one cell for unary requests and one for streams.
@@ -31,7 +32,7 @@ thread_local! {
 /// Counts a unary request or a stream.
 pub(crate) fn count_client(version: &str, is_stream: bool) {
     let known = |all: &Vec<String>| all.iter().position(|seen| seen == version);
-    // Once the table is full, this thread's copy is complete.
+    // A full table never changes, so if this thread's copy is full, an unknown version needs no lookup under the lock.
     let is_other = |all: &Vec<String>| {
         all.len() == OTHERS || version.len() > MAX_VERSION_BYTES || version == NAME_OF_OTHERS
     };

@@ -11,7 +11,7 @@ use std::{
 #[derive(Debug)]
 pub(crate) struct TimedDisk {
     disk: OptionalFsync<FileDisk>,
-    /// The token, histogram and start time of each fsync in flight. There are only a few.
+    /// The operation token, target histogram and start time of each fsync in flight. There are only a few, so a `Vec` is enough.
     fsyncs: Vec<(u64, Time, Instant)>,
 }
 
@@ -51,7 +51,7 @@ impl AsFd for TimedDisk {
 
 impl Disk for TimedDisk {
     fn submit(&mut self, token: u64, operation: Operation) {
-        // The WAL writes and syncs a group in one operation. The page file uses a separate fsync.
+        // The WAL writes and fsyncs a batch of records in one operation. The page file uses a separate fsync.
         let what = match &operation {
             Operation::WriteDurable { buffer, .. } => {
                 shift(Gauge::LogBytes, buffer.len() as i64);

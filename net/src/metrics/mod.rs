@@ -5,8 +5,8 @@
 //! - For a counter, gauge or histogram, add a row in `names.rs` and call [`count`], [`shift`] or [`observe`]. An update is one
 //!   thread-local load and store, and a scrape sums over all threads.
 //! - For a value that can be read at scrape time, add a line in `net/src/services/readings.rs`.
-//! - For an event inside the node, add a field to `reeve_node::Measured`, which `net/src/sequencer/measured.rs` drains after each
-//!   turn.
+//! - For an event inside the node, add a field to `reeve_node::Measured`. `net/src/sequencer/measured.rs` drains that struct after
+//!   each iteration of the node's event loop.
 //!
 //! Metrics that etcd does not have start with `reeve_`. `grpc.rs` already counts the requests of every gRPC method.
 
@@ -47,7 +47,8 @@ pub(crate) use text::{Exposition, Kind};
 use cells::Sums;
 use names::{COUNTS, GAUGES, TIMES};
 
-/// Renders the metrics of all threads, appended to `readings`. This takes a few milliseconds, so do not call it on a reactor.
+/// Appends the metrics of all threads to the exposition text `readings`. This takes a few milliseconds, so do not call it on a
+/// reactor (event loop) thread.
 pub(crate) fn expose(readings: String) -> String {
     let mut readings = Exposition::appending_to(readings);
     let sums = Sums::take();

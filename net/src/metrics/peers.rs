@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-/// Above this many entries, which is more than any cluster has, peers without a link are dropped.
+/// When the table has this many peers, which is more than any real cluster, the entries of disconnected peers are dropped.
 const MAX_PEERS: usize = 64;
 
 /// The buckets for ping round-trip times.
@@ -38,7 +38,7 @@ pub(crate) struct PeerCounts {
 
 static PEERS: Mutex<BTreeMap<u64, Arc<PeerCounts>>> = Mutex::new(BTreeMap::new());
 
-/// The counters of a peer. Hold them for as long as there is a link.
+/// The counters of a peer. Keep the returned `Arc` while the peer has a connection, so that its entry is not dropped.
 pub(crate) fn peer(id: u64) -> Arc<PeerCounts> {
     let mut peers = PEERS.lock().unwrap_or_else(PoisonError::into_inner);
     if peers.len() >= MAX_PEERS {

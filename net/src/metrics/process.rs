@@ -16,7 +16,7 @@ pub(crate) fn open_file_limit() -> u64 {
 
 /// The number of open file descriptors.
 fn open_files() -> u64 {
-    // One of them is the directory being read.
+    // Subtract the descriptor that `read_dir` itself has open.
     fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1) as u64)
 }
 

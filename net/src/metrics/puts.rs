@@ -1,7 +1,7 @@
-//! `--trace-puts`: a latency breakdown of puts that run alone.
+//! `--trace-puts`: a latency breakdown of puts that do not overlap with other puts.
 //!
 //! A put passes through several independent threads, and each records a timestamp. One global set of timestamps is enough, because
-//! only puts that overlap with no other are sampled. Without the flag, each timestamp costs one comparison.
+//! overlapping puts are not sampled. Without the flag, each timestamp costs one comparison.
 
 use reeve_duration::format_duration;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -12,18 +12,18 @@ use std::time::{Duration, Instant};
 const REPORT_PUTS: usize = 500;
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The points that a put passes. A stage is the time between two consecutive marks.
+/// The points on the path of a put at which a timestamp is recorded. A stage is the time between two consecutive marks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// The handler has received it.
+    /// The gRPC handler has received the put.
     Received,
-    /// The sequencer has received it.
+    /// The sequencer, the task that drives Raft and the store, has received the put.
     Taken,
     /// The WAL write has started.
     Written,
     /// The sequencer has seen the fsync complete.
     Durable,
-    /// It is applied, and the reply leaves the sequencer.
+    /// The put is applied, and the sequencer sends its reply.
     Applied,
     /// The response is handed to the connection.
     Answered,
@@ -53,7 +53,7 @@ static REACHED: [AtomicU64; MARKS] = [const { AtomicU64::new(0) }; MARKS];
 /// The number of puts in flight.
 static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether the current put has overlapped with no other.
+/// Whether the current put has not overlapped with any other put so far.
 static IS_ALONE: AtomicBool = AtomicBool::new(false);
 
 static SAMPLES: Mutex<Samples> = Mutex::new(Samples {
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(stages(reached), Some([1, 2, 87, 4, 1, 6, 101]));
         let mut other = reached;
         other[2] = 101;
-        assert_eq!(stages(other), None, "another write has begun meanwhile");
+        assert_eq!(stages(other), None, "out-of-order marks are discarded");
         assert_eq!(stages([0; MARKS]), None);
     }
 

@@ -47,7 +47,7 @@ const KINDS: [(&str, &str); 26] = [
 const RANGE: usize = 0;
 pub(super) const READ_ONLY_TXN: usize = KINDS.len() - 1;
 
-/// The buckets for all kinds, and finer ones for ranges.
+/// The histogram buckets for all kinds of request, and finer buckets for Range requests.
 const BOUNDS: Bounds = Bounds {
     first: 0.001,
     factor: 2.0,

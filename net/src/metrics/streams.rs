@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Keyed by etcd's name for the stream type. Each update ends an RPC, so a lock is cheap enough.
+/// Keyed by etcd's name for the stream type. It is updated at most once per RPC, so a lock is cheap enough.
 static FAILURES: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 
 /// Counts a failed stream.

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Written by the peer links and readable from any reactor. Clones share their state.
+/// The reachability of each peer. The peer links update it, and any reactor can read it. Clones share their state.
 ///
-/// A peer is active from when it accepts the prompt lane until that connection closes or is silent for several seconds.
+/// A peer is active from when it accepts the connection for urgent messages (the prompt lane) until that connection closes or is
+/// silent for several seconds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Activity(Arc<Mutex<BTreeMap<MemberId, Option<Instant>>>>);
 
@@ -82,7 +83,10 @@ mod tests {
     #[test]
     fn a_quorum_counts_this_member_and_continuously_reachable_peers() {
         let activity = Activity::default();
-        assert!(activity.has_had_quorum_since(Instant::now()), "alone");
+        assert!(
+            activity.has_had_quorum_since(Instant::now()),
+            "a single member is a quorum"
+        );
         activity.set_peers(&BTreeSet::from([2, 3, 4, 5]));
         let before = Instant::now();
         std::thread::sleep(Duration::from_millis(2));
@@ -98,6 +102,10 @@ mod tests {
         activity.set_peers(&BTreeSet::from([2]));
         assert!(activity.has_had_quorum_since(after));
         activity.became_active(9);
-        assert_eq!(activity.active_since(9), None, "not a member");
+        assert_eq!(
+            activity.active_since(9),
+            None,
+            "unknown peers are not tracked"
+        );
     }
 }

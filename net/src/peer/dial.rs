@@ -55,7 +55,8 @@ pub(super) enum DialError {
 }
 
 impl DialError {
-    /// Whether the peer's host, or a proxy in front of it, reported that nothing listens there. A timeout proves nothing.
+    /// Whether the peer's host, or a proxy in front of it, reported that nothing listens on the port. A timeout does not count,
+    /// because the peer may still be running.
     pub(super) fn is_refused_connection(&self) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
         match self {
@@ -81,7 +82,8 @@ pub(super) async fn with_timeout<T>(
     .await
 }
 
-/// Connects to `url` and performs the handshake. The DNS lookup is attributed to `requester`.
+/// Connects to `url` and performs the handshake. `requester` tells the resolver whether the DNS lookup is for a member or for an
+/// unknown peer.
 pub(super) async fn dial(
     url: &Url,
     hello: &Hello,
@@ -129,8 +131,8 @@ fn connect_unix(path: &Path) -> io::Result<Rc<Socket>> {
     Ok(Rc::new(Socket::new(Stream::Unix(socket.into()))))
 }
 
-/// Connects to the first address that accepts before `end`. Each address gets an equal share of the remaining time, so that one
-/// that drops packets cannot use it all.
+/// Connects to the first address that accepts before the deadline `end`. Each address gets an equal share of the remaining time, so
+/// that an address that drops packets cannot use up the whole timeout.
 pub(super) async fn connect(
     addresses: &[SocketAddr],
     from: Option<IpAddr>,
@@ -190,7 +192,7 @@ async fn connect_tcp(address: SocketAddr, from: Option<IpAddr>) -> io::Result<Rc
     }
 }
 
-/// How a TLS server responds to plaintext: the alert content type and the major version.
+/// The first bytes of a TLS server's response to plaintext: the alert content type and the major version.
 const TLS_ALERT: &[u8] = &[21, 3];
 
 /// EINPROGRESS: a non-blocking connect has started.
@@ -220,7 +222,7 @@ async fn exchange_hello(stream: &TransportStream, hello: &Hello) -> Result<Welco
                 _ => Err(DialError::Foreign("")),
             };
         }
-        // The reader has consumed the partial frame. Start over, because the next attempt parses everything received so far.
+        // The reader has consumed the partial frame. Reset it, because the next iteration parses everything received so far again.
         reader = FrameReader::new(HANDSHAKE_BYTES);
     }
 }

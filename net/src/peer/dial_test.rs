@@ -29,12 +29,12 @@ fn the_next_address_is_tried_if_one_drops_packets() {
     on_reactor(|| async {
         let two = start_member(local(2));
         let port = port(&two.address);
-        let gone: SocketAddr = ([127, 0, 0, 2], 0).into();
-        let _deaf = BlackHole::at(SocketAddr::new(gone.ip(), port));
+        let unreachable_address: SocketAddr = ([127, 0, 0, 2], 0).into();
+        let _black_hole = BlackHole::at(SocketAddr::new(unreachable_address.ip(), port));
         let mut builder = MemberBuilder::new(local(1));
         builder.names = NameResolver::with(move |host| {
             assert_eq!(host, "two.example");
-            Ok(vec![gone, ([127, 0, 0, 1], 0).into()])
+            Ok(vec![unreachable_address, ([127, 0, 0, 1], 0).into()])
         });
         let one = builder.start();
         two.links.set_peers(vec![one.address.clone()]);
@@ -50,8 +50,8 @@ fn a_hung_resolver_does_not_delay_other_peers() {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("ours");
         let trusted_ca = authority.write(folder.path());
-        let asked = Arc::new(AtomicUsize::new(0));
-        let count = Arc::clone(&asked);
+        let lookups = Arc::new(AtomicUsize::new(0));
+        let count = Arc::clone(&lookups);
         // Nothing is ever sent on this channel, so the resolver blocks until the end of the test.
         let (end, ends) = mpsc::channel::<()>();
         let ends = Mutex::new(ends);
@@ -67,7 +67,7 @@ fn a_hung_resolver_does_not_delay_other_peers() {
         one.links.set_peers(peers.clone());
         // Wait until both lanes to each peer have timed out once and been dialed again.
         reactor::sleep(Duration::from_secs(8)).await;
-        assert_eq!(asked.load(Ordering::SeqCst), peers.len());
+        assert_eq!(lookups.load(Ordering::SeqCst), peers.len());
         let two = secured(folder.path(), 2, &authority, &trusted_ca).start();
         two.links.set_peers(vec![one.address.clone()]);
         peers.push(two.address.clone());

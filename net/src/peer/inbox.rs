@@ -1,4 +1,4 @@
-//! The queue of received peer messages and link events that wait for the sequencer.
+//! The queue of received peer messages and connection events that wait for the sequencer, the task that drives Raft.
 
 use crate::reactor::Signal;
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Context, Poll, Waker};
 
-/// The approximate queue limit per lane. Above it, the lane's sockets are no longer read.
+/// The approximate queue limit for each lane (urgent or bulk traffic). Above it, the lane's sockets are no longer read.
 const MAX_QUEUED_BYTES: usize = 32 << 20;
 
 /// The memory overhead of a message, in addition to its payload.
@@ -115,7 +115,7 @@ impl Inbox {
         readers.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether the queue has items. If not, the current task is woken when it does.
+    /// Whether the queue has items. If it is empty, the current task is woken when an item arrives.
     pub(super) fn poll(&self, context: &Context<'_>) -> bool {
         self.arrival.poll(context) || !self.queue.borrow().is_empty()
     }

@@ -1,4 +1,4 @@
-//! Inbound links: connections that other members have dialed.
+//! Inbound links: the connections that other members have opened to this one.
 
 use super::dial::{HANDSHAKE_TIMEOUT, with_timeout};
 use super::inbox::Arrived;
@@ -24,7 +24,8 @@ const READ_BYTES: usize = 64 << 10;
 /// How many bytes are read from one link before yielding to other tasks.
 const BYTES_PER_TURN: usize = 1 << 20;
 
-/// A second process with the same member ID is rejected if the first has sent anything within this time, which covers two pings.
+/// A second process with the same member ID is rejected if the first process has sent anything within this time, which is longer
+/// than two ping intervals.
 const LIVENESS_WINDOW: Duration = Duration::from_millis(2500);
 
 /// An inbound link.
@@ -106,8 +107,8 @@ pub(super) async fn refuse(stream: &TransportStream, rejection: &str) {
     reactor::sleep(Duration::from_millis(50)).await;
 }
 
-/// Reads the hello of a link whose first bytes, including the magic, are in `first`, and responds to it. A rejection is sent to the
-/// peer and logged.
+/// Reads the hello of a new link and responds to it. `first` holds the bytes already read, including the magic. A rejection is sent
+/// to the peer and logged.
 pub(super) async fn accept(
     links: &Rc<Links>,
     stream: Rc<TransportStream>,
@@ -229,7 +230,7 @@ impl Links {
             .any(|other| other.is_alive())
     }
 
-    /// Registers a link, replacing the member's earlier link on the same lane and any links of an earlier process.
+    /// Registers a link. Closes the member's earlier link on the same lane, and all links from an earlier process of that member.
     fn register(&self, hello: &Hello, stream: &Rc<TransportStream>) -> Rc<Inbound> {
         let inbound = Rc::new(Inbound {
             process: hello.from.process,
@@ -312,7 +313,8 @@ fn process_frames(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Resul
             FrameKind::Ping => {
                 let mut output = Output::default();
                 output.push_frame(FrameKind::Pong, &frame.content);
-                // If even this does not fit into the socket, the peer is not reading. Its next ping gets a pong instead.
+                // If even a pong does not fit into the socket buffer, the peer is not reading. Drop the pong; the peer's next ping
+                // gets another.
                 let _ = inbound
                     .stream
                     .try_write_pieces(&[IoSlice::new(&output.to_vec())]);

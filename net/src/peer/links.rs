@@ -1,4 +1,4 @@
-//! All of this member's peer links: the set of peers, and the messages to and from them.
+//! All connections (links) between this member and its peers: the set of peers, and the messages to and from them.
 
 use super::activity::Activity;
 use super::inbox::{Arrived, Inbox};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::{Duration, Instant};
 
-/// The maximum number of remotes (unknown members with a link).
+/// The maximum number of remotes. As in etcd, a remote is a connected peer that is not in the local membership.
 const MAX_REMOTES: usize = 8;
 
 /// How long a remote is kept after its last inbound link has closed.
@@ -48,7 +48,7 @@ impl fmt::Display for PeerAddress {
 /// Settings shared by all links.
 #[derive(Clone, Debug)]
 pub(crate) struct LinkOptions {
-    /// The maximum accepted frame size: the largest request plus whatever may be batched with it.
+    /// The maximum accepted frame size: the largest request plus the other entries that may be batched with it.
     pub(crate) frame_bytes: usize,
     /// The seed for backoff jitter.
     pub(crate) seed: u64,
@@ -197,10 +197,12 @@ impl Links {
         self.own_urls.borrow().clone()
     }
 
-    /// Whether to accept a link from a member that is not in the local membership (etcd's "remotes"). A member that was down during
-    /// membership changes may not know any current member, and can learn the membership only from a leader that it does not know.
-    /// The hello contains the dialer's URLs. Such a link carries messages but does not count towards a quorum. A member that has a
-    /// leader needs no remotes, and members known to be removed are rejected.
+    /// Whether to accept a link from a member that is not in the local membership (a "remote" in etcd).
+    ///
+    /// A member that was down during membership changes may not know any current member. It can learn the new membership only from
+    /// the leader, so it must accept links from unknown peers, and replies at the URLs in their hello. A remote can exchange
+    /// messages but does not count towards a quorum. A member that has a leader accepts no new remotes, and members known to be
+    /// removed are always rejected.
     pub(super) fn accepts_remote(&self, hello: &Hello) -> bool {
         let remotes = self.remotes.borrow();
         if remotes.contains_key(&hello.from.member) {
@@ -273,8 +275,8 @@ impl Links {
         closed.iter().flatten().for_each(|inbound| inbound.close());
     }
 
-    /// Queues messages for the next [`flush`](Self::flush), dropping those for peers that are disconnected or too slow. For each
-    /// dropped proposal, `refused` gets the rejection that the leader would have sent.
+    /// Queues messages for the next [`flush`](Self::flush). Messages to peers that are disconnected or too slow are dropped. For
+    /// each dropped proposal, a rejection like the leader's is added to `refused`.
     pub(crate) fn send(&self, messages: impl Iterator<Item = Message>, refused: &mut Vec<Message>) {
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
         let mut encoder = self.encoder.borrow_mut();
@@ -288,7 +290,8 @@ impl Links {
         }
     }
 
-    /// Queues parcels for the next [`flush`](Self::flush), dropping those for peers that are disconnected or too slow.
+    /// Queues parcels (messages outside Raft) for the next [`flush`](Self::flush). Parcels to peers that are disconnected or too
+    /// slow are dropped.
     pub(crate) fn send_parcels(&self, parcels: impl Iterator<Item = Parcel>) {
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
         for parcel in parcels {
@@ -323,7 +326,7 @@ impl Links {
         }
     }
 
-    /// Whether the inbox has items. If not, the current task is woken when it does.
+    /// Whether the inbox has items. If it is empty, the current task is woken when an item arrives.
     pub(crate) fn poll_arrived(&self, context: &Context<'_>) -> bool {
         self.inbox.poll(context)
     }
@@ -395,8 +398,8 @@ impl Links {
         }
     }
 
-    /// Tells the sequencer that a peer is down if it refuses connections and all its inbound links have closed. Its last messages
-    /// are in the inbox by then, so none of them can make it look alive again.
+    /// Tells the sequencer that a peer is down, if the peer refuses connections and all its inbound links have closed. The peer's
+    /// last messages are already in the inbox by then, so none can arrive after this event and make the peer look alive again.
     pub(super) fn report_if_down(&self, member: MemberId) {
         let peers = self.peers.borrow();
         let peer = peers.get(&member);

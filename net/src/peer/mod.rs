@@ -1,13 +1,13 @@
-//! Connections to the other members, running on the sequencer's reactor.
+//! Connections to the other members. They run on the same reactor (event loop thread) as the sequencer, the task that drives Raft.
 //!
-//! This member dials every other member once per lane. It sends on the connections that it has dialed, and receives on those that
-//! its peers have dialed. This module drives the `reeve-peer` protocol over sockets, with bounded queues, one write per lane and
-//! turn, reconnect backoff and pings. Messages to a slow or unreachable peer are dropped, and Raft retransmits them; such a peer
-//! never holds unbounded memory or delays the others.
+//! This member opens two connections, called lanes, to every other member: one for urgent messages and one for bulk data. It sends
+//! on the connections that it has dialed, and receives on those that its peers have dialed. This module runs the `reeve-peer`
+//! protocol over sockets, with bounded queues, batched writes, reconnect backoff and pings. Messages to a slow or unreachable peer
+//! are dropped, and Raft retransmits them. Such a peer therefore never holds unbounded memory or delays the others.
 //!
 //! `http` serves the HTTP/1 requests that members and tools send to the same port.
 //!
-//! If the peer URL's scheme requires it, all of this runs over TLS (`crate::tls`).
+//! If the peer URL's scheme requires it, all connections use TLS (`crate::tls`).
 
 mod activity;
 mod backoff;

@@ -1,4 +1,4 @@
-//! One outbound lane to one peer: dialing, the send queue and pings.
+//! One outbound connection (lane) to one peer: dialing, the send queue and pings.
 
 use super::backoff::Backoff;
 use super::dial::{DialError, dial};
@@ -36,7 +36,7 @@ pub(super) struct Outgoing {
     peer: MemberId,
     pub(super) lane: Lane,
     address: RefCell<PeerAddress>,
-    /// Whether DNS lookups for this peer count as those of a member or of a remote.
+    /// Whether DNS lookups for this peer are made for a member or for an unknown peer (a remote).
     requester: Cell<Requester>,
     state: RefCell<State>,
     /// When the last pong or the welcome was received.
@@ -45,7 +45,7 @@ pub(super) struct Outgoing {
     pub(super) is_refused: Cell<bool>,
     /// Raised to skip the backoff and dial immediately.
     pub(super) redial_now: Signal,
-    /// Raised when the socket buffer is full, so that the writer task waits for it.
+    /// Raised when the socket buffer is full, so that the writer task waits until the socket is writable.
     blocked: Signal,
     /// When the oldest unanswered ping was sent.
     pinged: Cell<Option<Instant>>,
@@ -120,7 +120,8 @@ impl Outgoing {
     pub(super) fn push_message(&self, message: &Message, encoder: &mut Encoder) -> bool {
         let is_queued = self.can_queue(0);
         let is_heartbeat = matches!(message.body, Body::Heartbeat { .. });
-        // Count only connected peers: this metric indicates overload of this member's disk or CPU, not a peer that is down.
+        // Count only heartbeats to connected peers: this metric should indicate that this member's disk or CPU is overloaded, not
+        // that a peer is down.
         let is_late = is_heartbeat && !is_queued && self.is_connected();
         count(Count::HeartbeatsFailed, u64::from(is_late));
         if is_queued {
@@ -129,7 +130,7 @@ impl Outgoing {
         is_queued
     }
 
-    /// Puts a parcel in the queue, or drops it.
+    /// Queues a parcel (a message outside Raft), or drops it if the lane is disconnected or full.
     pub(super) fn push_parcel(&self, bytes: &Bytes) {
         if self.can_queue(bytes.len()) {
             let mut state = self.state.borrow_mut();
@@ -191,7 +192,8 @@ impl Outgoing {
                     self.lost(&links, &reason);
                     if began.elapsed() > STABLE_AFTER {
                         backoff.reset();
-                        // Reconnect at once: the result distinguishes a crashed peer from a reset connection.
+                        // Reconnect without a delay: the result shows whether the peer has crashed or only the connection was
+                        // reset.
                         continue;
                     }
                 }
@@ -310,7 +312,8 @@ impl Outgoing {
 
     /// Handles a failed connection attempt, and logs it unless it was logged recently.
     fn report_failure(&self, links: &Links, error: &DialError) {
-        // Trust a removal notice only from a known member. One from a remote is only logged.
+        // Trust a notice of this member's removal only if it comes from a known member. A notice from an unknown peer is only
+        // logged.
         if let DialError::Refused(Refusal::RemovedMember { member }) = error
             && *member == links.local.member
             && links.is_peer(self.peer)
@@ -321,7 +324,7 @@ impl Outgoing {
             links.inbox.announce();
         }
         let text = error.to_string();
-        // Only the prompt lane logs, to avoid duplicate lines.
+        // Only the prompt lane (for urgent messages) logs the failure, so that the two lanes do not produce duplicate lines.
         if self.lane != Lane::Prompt || self.warnings.should_log(text.clone()).is_none() {
             return;
         }

@@ -34,7 +34,7 @@ pub(super) struct TestMember {
 impl TestMember {
     /// Simulates the exit of the member's process, although the reactor keeps running.
     fn end(self) {
-        // Otherwise it would accept an in-flight connection as a remote, which would keep it alive.
+        // Without a leader, the member would accept a connection that is still in flight as an unknown peer, and so appear alive.
         self.links.set_has_leader(true);
         self.links.set_peers(Vec::new());
     }
@@ -254,7 +254,7 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
                 unreachable |= matches!(arrived, Arrived::Unreachable(2));
             });
         }
-        assert!(unreachable, "Raft is told that messages are lost");
+        assert!(unreachable, "Raft must be told that messages were dropped");
         let proposal = Message {
             body: Body::Propose {
                 id: 77,
@@ -287,7 +287,7 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
 pub(super) async fn send_hello(at: &TestMember, hello: Hello) -> Result<Welcome, Refusal> {
     let url = at.address.urls[0].to_string();
     let address = url.trim_start_matches("http://").to_owned();
-    let asked = std::thread::spawn(move || {
+    let client = std::thread::spawn(move || {
         let mut stream = std::net::TcpStream::connect(&address).unwrap();
         let timeout = Some(Duration::from_secs(20));
         stream.set_read_timeout(timeout).unwrap();
@@ -311,8 +311,8 @@ pub(super) async fn send_hello(at: &TestMember, hello: Hello) -> Result<Welcome,
             };
         }
     });
-    until(|| asked.is_finished()).await;
-    asked.join().unwrap()
+    until(|| client.is_finished()).await;
+    client.join().unwrap()
 }
 
 #[test]
@@ -323,10 +323,10 @@ fn invalid_hellos_are_rejected_with_a_reason() {
             .set_peers(vec![start_member(local(2)).address.clone()]);
         here.links.set_removed([3]);
         here.links.set_has_leader(true);
-        let right = Hello::new(&local(2), 1, Lane::Prompt);
-        let mut other_cluster = right.clone();
+        let valid = Hello::new(&local(2), 1, Lane::Prompt);
+        let mut other_cluster = valid.clone();
         other_cluster.from.cluster = 0xbad;
-        let mut elsewhere = right.clone();
+        let mut elsewhere = valid.clone();
         elsewhere.to = 9;
         let unknown = Hello::new(&local(4), 1, Lane::Prompt)
             .with_peer_urls(vec!["http://127.0.0.1:1".to_owned()]);
@@ -352,7 +352,7 @@ fn invalid_hellos_are_rejected_with_a_reason() {
             let refusal = send_hello(&here, hello).await.unwrap_err();
             assert!(refusal.to_string().contains(text), "{refusal}");
         }
-        assert!(send_hello(&here, right).await.is_ok());
+        assert!(send_hello(&here, valid).await.is_ok());
         let removed = start_member(local(3));
         removed.links.set_peers(vec![here.address.clone()]);
         assert!(matches!(next(&removed).await, Arrived::Removed { by: 1 }));
@@ -379,19 +379,19 @@ fn a_member_without_a_leader_accepts_an_unknown_peer() {
             Arrived::Message { from: 4, .. }
         ));
         // Responses go to the URL in the newcomer's hello.
-        let answered = async {
+        let send_heartbeats = async {
             loop {
                 send(&here, heartbeat(1, 4));
                 reactor::sleep(Duration::from_millis(20)).await;
             }
         };
-        let heard = async {
+        let receive_one = async {
             assert!(matches!(
                 next(&newcomer).await,
                 Arrived::Message { from: 1, .. }
             ));
         };
-        futures_lite::future::or(heard, answered).await;
+        futures_lite::future::or(receive_one, send_heartbeats).await;
         assert_eq!(
             here.activity.active_since(4),
             None,
@@ -439,19 +439,19 @@ fn an_unknown_peer_is_dialed_at_its_latest_address() {
             .links
             .set_peers(vec![here.address.clone(), again.address.clone()]);
         until(|| again.activity.active_since(1).is_some()).await;
-        let answered = async {
+        let send_heartbeats = async {
             loop {
                 send(&here, heartbeat(1, 4));
                 reactor::sleep(Duration::from_millis(20)).await;
             }
         };
-        let heard = async {
+        let receive_one = async {
             assert!(matches!(
                 next(&again).await,
                 Arrived::Message { from: 1, .. }
             ));
         };
-        futures_lite::future::or(heard, answered).await;
+        futures_lite::future::or(receive_one, send_heartbeats).await;
     });
 }
 
@@ -484,13 +484,13 @@ fn a_removal_notice_from_an_unknown_peer_is_ignored() {
 fn the_number_of_unknown_peers_is_limited() {
     on_reactor(|| async {
         let here = start_member(local(1));
-        let mut taken = 0;
+        let mut accepted = 0;
         for member in 10..30 {
             let hello = Hello::new(&local(member), 1, Lane::Prompt)
                 .with_peer_urls(vec!["http://127.0.0.1:1".to_owned()]);
-            taken += usize::from(send_hello(&here, hello).await.is_ok());
+            accepted += usize::from(send_hello(&here, hello).await.is_ok());
         }
-        assert_eq!(taken, 8);
+        assert_eq!(accepted, 8);
     });
 }
 
@@ -527,8 +527,8 @@ fn tls_links_carry_messages_and_reject_an_untrusted_ca() {
         let trusted_ca = authority.write(folder.path());
         let one = secured(folder.path(), 1, &authority, &trusted_ca).start();
         let two = secured(folder.path(), 2, &authority, &trusted_ca).start();
-        let unknown_peer = Authority::new("theirs");
-        let three = secured(folder.path(), 3, &unknown_peer, &trusted_ca).start();
+        let untrusted_ca = Authority::new("theirs");
+        let three = secured(folder.path(), 3, &untrusted_ca, &trusted_ca).start();
         let all: Vec<PeerAddress> = [&one, &two, &three]
             .map(|member| member.address.clone())
             .into();

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::net::Shutdown;
 use std::rc::Rc;
 
-/// A bounded set of connections. When it is full, the oldest is evicted, so that idle clients cannot lock members out.
+/// A bounded set of connections. When the set is full, the oldest connection is evicted, so that idle clients cannot keep members
+/// from connecting.
 #[derive(Debug)]
 pub(super) struct PendingConnections {
     limit: usize,
@@ -63,8 +64,8 @@ impl PendingConnections {
 }
 
 impl Admission {
-    /// Runs `work`, or returns `None` if the connection is evicted first. The work is then dropped immediately, which frees its
-    /// resources for other connections.
+    /// Runs `work`, or returns `None` if the connection is evicted first. On eviction `work` is dropped immediately, which frees
+    /// its resources for other connections.
     pub(super) async fn unless_evicted<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         futures_lite::future::or(async { Some(work.await) }, async {
             self.connection.evicted.wait().await;

@@ -1,4 +1,4 @@
-//! The peer port, which accepts links from other members, and HTTP/1 from tools and joining members.
+//! The peer port, which accepts Raft connections (links) from other members, and HTTP/1 requests from tools and joining members.
 
 use super::incoming::{self, Accepted};
 use super::links::Links;
@@ -24,8 +24,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a rejected connection stays open so that the client can read the TLS alert.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// The CPU share of TLS handshakes on a busy reactor, in thousandths of the share of other work. A flood of handshakes must not
-/// delay heartbeats.
+/// The scheduling weight of TLS handshakes on a busy reactor, where other work has a weight of 1000. It is low so that a flood of
+/// handshakes cannot delay heartbeats.
 const HANDSHAKE_SHARES: usize = 100;
 
 /// The first bytes from a TLS client: the handshake content type and the major version.
@@ -219,8 +219,8 @@ async fn read_preface(
     })
 }
 
-/// Performs the TLS handshake. Also returns the reason to reject the client, if any. The certificate files are checked on a
-/// blocking thread, and only after the client has sent data, so that an idle connection costs nothing.
+/// Performs the TLS handshake. Also returns the reason to reject the client, if any. The certificate files are checked for changes
+/// on a blocking thread, and only after the client has sent data, so that an idle connection causes no file I/O.
 async fn encrypt(
     shared: &Shared,
     socket: Rc<Socket>,

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 /// More connections than the port's limit.
 const TOO_MANY: usize = 1100;
 
-/// Opens `count` connections that send `payload` and then stay idle. Returns whether the first is closed within `timeout`, and the
-/// connections.
+/// Opens `count` connections that send `payload` and then stay idle. Returns whether the server closed the first connection within
+/// `timeout`, along with all the connections.
 async fn open_idle_connections(
     at: &PeerAddress,
     count: usize,
@@ -23,7 +23,7 @@ async fn open_idle_connections(
     raise_descriptor_limit();
     let url = at.urls[0].to_string();
     let address = url.trim_start_matches("http://").to_owned();
-    let came = std::thread::spawn(move || {
+    let client = std::thread::spawn(move || {
         let connect = |_| {
             let mut stream = TcpStream::connect(&address).unwrap();
             // The write fails if the connection was already evicted.
@@ -40,8 +40,8 @@ async fn open_idle_connections(
         };
         (is_ended, silent)
     });
-    until(|| came.is_finished()).await;
-    came.join().unwrap()
+    until(|| client.is_finished()).await;
+    client.join().unwrap()
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn idle_connections_are_evicted_for_newer_ones() {
         let here = start_member(local(1));
         here.links
             .set_peers(vec![start_member(local(2)).address.clone()]);
-        // Eviction must come before the handshake timeout, also for connections that have sent only the magic.
+        // The oldest connection must be evicted before its handshake times out, even if it has sent the magic.
         for (payload, timeout) in [(&b""[..], 8), (&MAGIC[..], 4)] {
             let timeout = Duration::from_secs(timeout);
             let (ended, silent) = open_idle_connections(&here.address, 300, payload, timeout).await;
@@ -65,7 +65,7 @@ fn idle_connections_are_evicted_for_newer_ones() {
     });
 }
 
-/// A slow HTTP request is left alone until there are too many connections. It is then evicted and releases its resources.
+/// A slow HTTP request stays open until there are too many connections. It is then evicted, which releases its resources.
 #[test]
 fn slow_http_connections_are_evicted_for_newer_ones() {
     on_reactor(|| async {
@@ -86,12 +86,12 @@ fn slow_http_connections_are_evicted_for_newer_ones() {
 }
 
 #[test]
-fn garbage_on_the_port_ends_its_connection_only() {
+fn garbage_closes_only_the_connection_that_sent_it() {
     on_reactor(|| async {
         let here = start_member(local(1));
         let url = here.address.urls[0].to_string();
         let address = url.trim_start_matches("http://").to_owned();
-        let asked = std::thread::spawn(move || {
+        let client = std::thread::spawn(move || {
             let timeout = Some(Duration::from_secs(20));
             let mut responses = Vec::new();
             let mut huge = MAGIC.to_vec();
@@ -109,8 +109,8 @@ fn garbage_on_the_port_ends_its_connection_only() {
             }
             responses
         });
-        until(|| asked.is_finished()).await;
-        let responses = asked.join().unwrap();
+        until(|| client.is_finished()).await;
+        let responses = client.join().unwrap();
         assert!(
             responses[0].starts_with("HTTP/1.1 404 Not Found\r\n"),
             "{responses:?}"

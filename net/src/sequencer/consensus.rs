@@ -13,9 +13,9 @@ use std::time::Instant;
 /// A request for Raft that does not append to the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConsensusQuery {
-    /// Transfer leadership to this member. The reply only confirms that the transfer has started.
+    /// Transfer leadership to the member with this ID. The reply only confirms that the transfer has started.
     TransferTo(u64),
-    /// Report this member's replication progress. Only the leader tracks it.
+    /// Report the replication progress of the member with this ID. Only the leader tracks it.
     Progress(u64),
 }
 

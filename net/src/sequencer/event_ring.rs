@@ -19,15 +19,15 @@ const EVENT_OVERHEAD: usize = 80;
 /// The maximum number of batches, however small they are.
 pub(super) const RING_BATCHES: usize = 1 << 16;
 
-/// The events of one published root.
+/// The events between two consecutive published versions (roots) of the store.
 #[derive(Debug)]
 pub(crate) struct EventBatch {
     /// The revision just before this batch.
     pub(crate) after_revision: i64,
     /// The last revision of this batch.
     pub(crate) revision: i64,
-    /// The events between the two revisions. `None` after a snapshot was installed, or if there were no watchers during part of the
-    /// batch. Watchers that started since then read the events from the store.
+    /// The events between the two revisions. `None` if a snapshot was installed, or if there were no watchers during part of the
+    /// batch. Watchers then read these events from the store.
     pub(crate) events: Option<Events>,
 }
 
@@ -75,8 +75,8 @@ impl EventRing {
 
     /// Whether there are any watchers. Without watchers, batches need not be kept.
     pub(crate) fn is_watched(&self) -> bool {
-        // The sequencer publishes a root and then checks for watchers; a watcher registers and then reads the root. The two fences
-        // guarantee that at least one of them sees the other's write.
+        // The sequencer publishes a store version and then checks for watchers; a watcher registers and then reads the store
+        // version. This fence and the one in `add_watcher` guarantee that at least one of the two sees the other's write.
         fence(Ordering::SeqCst);
         self.watchers.load(Ordering::Acquire) > 0
     }
@@ -115,8 +115,8 @@ impl EventRing {
         self.next.store(next, Ordering::Release);
     }
 
-    /// Returns up to `limit` batches starting at `from`, and the sequence number of the first. That number is greater than `from`
-    /// if batch `from` has been evicted.
+    /// Returns the sequence number of the first available batch at or after `from`, and up to `limit` batches starting there. The
+    /// number is greater than `from` if batch `from` has been evicted.
     pub(crate) fn read(&self, from: u64, limit: usize) -> (u64, Vec<Arc<EventBatch>>) {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         let from = from.max(ring.first);

@@ -1,4 +1,5 @@
-//! A reactor's handle to the sequencer and the store, used for proposals, linearizable reads and loading pages.
+//! The handle through which a reactor (event loop thread) uses the sequencer and the store: for proposals, linearizable reads and
+//! loading pages.
 
 use super::event_ring::EventRing;
 use super::pager::PagerError;
@@ -80,7 +81,7 @@ pub(crate) struct SequencerHandle {
     sequencer: MailboxSender<Submission>,
     slots: RefCell<Slots>,
     reads: RefCell<ReadRounds>,
-    /// Reads that only confirm the auth state.
+    /// ReadIndex requests that only confirm that the auth state is current.
     auth_reads: RefCell<ReadRounds>,
     /// When the latest successful confirmation of the auth state was requested.
     auth_confirmed_at: Cell<Option<Instant>>,
@@ -122,7 +123,8 @@ impl SequencerHandle {
         }
     }
 
-    /// The current store. A snapshot can replace it, so callers must hold on to it for as long as they use its pins or pages.
+    /// The current store. Installing a snapshot replaces the store, so a caller must keep the returned `Rc` for as long as it uses
+    /// that store's pinned versions or pages.
     pub(crate) fn store(&self) -> Rc<StoreReader> {
         self.store.get(self.reactor, &self.replacements)
     }
@@ -193,7 +195,8 @@ impl SequencerHandle {
         self.abandon(ticket, failure);
     }
 
-    /// Values stay plain until every member can read packed ones, so that a rolling upgrade can be rolled back.
+    /// Chooses the value encoding. Values stay plain until every member can read the packed format, so that a rolling upgrade can
+    /// be rolled back.
     fn value_encoding(&self) -> ValueEncoding {
         if self.published.agreed_format() < PACKED_VALUE_FORMAT {
             ValueEncoding::Plain
@@ -312,7 +315,7 @@ impl SequencerHandle {
         }
     }
 
-    /// How long the command whose reply is being delivered took to apply. Only reported for slow commands.
+    /// The apply duration of the command whose reply is currently being delivered. Only reported for slow commands.
     pub(crate) fn applying(&self) -> Duration {
         Duration::from_millis(self.applying_ms.get().into())
     }
@@ -369,10 +372,10 @@ impl SequencerHandle {
         }
     }
 
-    /// Waits until the published root contains every write that was acknowledged before this call.
+    /// Waits until this member's readers can see every write that was acknowledged before this call.
     pub(crate) async fn linearizable(&self) -> Result<(), Failure> {
         self.published.check_serving()?;
-        // A single voter can serve reads from its published root without ReadIndex.
+        // In a cluster with a single voter, local reads are linearizable without ReadIndex.
         if self.published.reads_are_linearizable() {
             return Ok(());
         }
@@ -386,9 +389,9 @@ impl SequencerHandle {
         outcome
     }
 
-    /// Returns when the published root contains every change to users, roles and the auth switch that was committed before
-    /// this call. Unlike [`linearizable`](Self::linearizable), it also succeeds on a follower that is behind only in other
-    /// entries. Fails with the errors of a proposal that times out.
+    /// Waits until this member's readers can see every auth change (users, roles, enabling or disabling auth) that was committed
+    /// before this call. Unlike [`linearizable`](Self::linearizable), it does not wait for a follower to apply unrelated entries. A
+    /// timeout produces the same errors as for a proposal.
     pub(crate) async fn confirm_auth_state(&self) -> Result<(), Failure> {
         self.published.check_serving()?;
         if self.published.reads_are_linearizable() {
@@ -421,7 +424,7 @@ impl SequencerHandle {
             return;
         };
         let id = read_id(self.reactor, kind | number);
-        // Keepalives depend on confirmations, so a flood of writes must not delay those.
+        // Lease keepalives wait for auth confirmations, so a flood of writes must not delay the confirmations.
         let priority = match kind {
             AUTH_READ => Priority::System,
             _ => Priority::Client,
@@ -433,7 +436,7 @@ impl SequencerHandle {
         }
     }
 
-    /// Wakes the reads of these completed ReadIndex requests, and sends the next requests.
+    /// Wakes the reads that wait for these completed ReadIndex requests, and sends the next requests.
     pub(crate) fn readable(&self, ids: &[u64]) {
         for id in ids {
             let (_, number) = split_read_id(*id);
@@ -459,8 +462,8 @@ impl SequencerHandle {
         }
     }
 
-    /// Runs a read operation, loading the pages that it misses and retrying until it completes. `operation` opens a new view on
-    /// each attempt.
+    /// Runs a read operation, loading any pages that are not in memory and retrying until it completes. `operation` opens a new
+    /// view on each attempt.
     pub(crate) async fn read<T>(
         &self,
         mut operation: impl FnMut(&Reader) -> PageOutcome<T>,
@@ -474,8 +477,9 @@ impl SequencerHandle {
         }
     }
 
-    /// Resolves a [`Stop`] from an operation on the store that [`SequencerHandle::store`] just returned. Await this immediately: once another
-    /// task has run, the store may have been replaced.
+    /// Handles a [`Stop`], for example by loading the missing pages. It must come from an operation on the store that
+    /// [`SequencerHandle::store`] just returned. Await this immediately: once another task has run, the store may have been
+    /// replaced.
     pub(crate) async fn resolve(&self, stop: Stop) -> Result<(), Failure> {
         self.store.last().resolve(stop).await
     }

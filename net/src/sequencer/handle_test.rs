@@ -114,7 +114,10 @@ fn a_replaced_store_is_released_without_a_request() {
     let pages = Arc::downgrade(old.space());
     drop(old);
     handle.housekeep(Instant::now());
-    assert!(pages.upgrade().is_some(), "it is in use");
+    assert!(
+        pages.upgrade().is_some(),
+        "the store must stay open until it is replaced"
+    );
     replacements.replace(vec![store_reader(&new)]);
     handle.housekeep(Instant::now());
     assert!(pages.upgrade().is_none());

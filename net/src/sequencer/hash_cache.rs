@@ -1,5 +1,5 @@
-//! A cache of recent `HashKV` results. Compaction removes data that the hash at the compacted revision covered, so recomputing it
-//! would give a different value. As in etcd, the cache returns the earlier result.
+//! A cache of recent `HashKV` results. After a compaction at some revision, recomputing the hash at that revision would give a
+//! different value, because some of the hashed data is gone. As in etcd, the cache returns the earlier result.
 
 use reeve_engine::mvcc::KvHash;
 use std::collections::VecDeque;

@@ -1,4 +1,5 @@
-//! Leadership transfer at shutdown, which spares the cluster an election timeout without a leader. The log lines match etcd's.
+//! Leadership transfer at shutdown, so that the cluster is not without a leader for an election timeout. The log lines match
+//! etcd's.
 
 use super::task::Sequencer;
 use reeve_raft::{MemberId, PeerStatus};
@@ -18,7 +19,7 @@ pub(super) enum TransferState {
 }
 
 impl Sequencer {
-    /// Starts the transfer or checks its progress. Called on every turn during shutdown.
+    /// Starts the transfer or checks its progress. Called in every iteration of the sequencer's loop during shutdown.
     pub(super) fn drive_transfer(&mut self, now: Instant, timeout: Duration) {
         self.transfer = match self.transfer {
             TransferState::NotStarted => self.start_transfer(now),
@@ -101,9 +102,9 @@ impl Sequencer {
     }
 }
 
-/// Picks the transferee: the reachable voter with the longest log, because writes are blocked until it has caught up. A member with
-/// a full or slow disk lags and so loses. Ties go to a member that has responded since the last quorum check, and then to the one
-/// that has been continuously reachable the longest.
+/// Picks the transferee: the reachable voter with the longest log, because writes are blocked until the transferee has caught up.
+/// This also avoids a member with a full or slow disk, whose log lags. Ties go to a member that has responded since the last quorum
+/// check, and then to the member that has been continuously reachable the longest.
 fn successor(
     peers: impl Iterator<Item = PeerStatus>,
     reachable_since: impl Fn(MemberId) -> Option<Instant>,
@@ -134,7 +135,7 @@ mod tests {
             active: true,
             inflight_bytes: 0,
         };
-        // A lower ID has been reachable for longer.
+        // In this test, members with lower IDs have been reachable for longer.
         let seconds = |member: MemberId| Some(begin + Duration::from_secs(member));
         let of = |peers: &[PeerStatus]| successor(peers.iter().copied(), seconds);
         assert_eq!(of(&[]), None);

@@ -17,11 +17,11 @@ struct Batch {
     missing: usize,
 }
 
-/// Requests are numbered consecutively across batches. The node returns the number with each response.
+/// The pending batches. Requests are numbered consecutively across batches, and the node returns the number with each response.
 #[derive(Debug)]
 pub(super) struct LeaseBatches {
     timeout: Duration,
-    /// Keyed by the number that follows the batch's last request.
+    /// Keyed by the number of the batch's last request, plus one.
     batches: BTreeMap<u64, Batch>,
     /// The number of the next request to arrive.
     next: u64,
@@ -30,7 +30,7 @@ pub(super) struct LeaseBatches {
 }
 
 impl LeaseBatches {
-    /// A batch is dropped after `timeout`, when its reactor has failed it.
+    /// A batch is dropped after `timeout`, by which time its reactor has reported a timeout to the client.
     pub(super) fn new(timeout: Duration) -> Self {
         LeaseBatches {
             timeout,
@@ -75,14 +75,15 @@ impl LeaseBatches {
         self.submitted = self.next;
     }
 
-    /// Records a response. Returns the slot and all responses if it completes its batch.
+    /// Records a response. If it completes its batch, returns the batch's sequence number and all its responses.
     pub(super) fn respond(
         &mut self,
         number: u64,
         response: LeaseResponse,
     ) -> Option<(u64, Vec<LeaseResponse>)> {
         let (&end, batch) = self.batches.range_mut(number + 1..).next()?;
-        // A response to a batch that has timed out falls before the first request of the next one.
+        // If the request's batch has timed out, the lookup finds the next batch, whose first request has a higher number. Ignore
+        // the response.
         let index = number.checked_sub(end - batch.requests.len() as u64)?;
         if batch.responses[index as usize].replace(response).is_none() {
             batch.missing -= 1;

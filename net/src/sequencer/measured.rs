@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-/// Creates a `Turn` with measurement enabled.
+/// Creates a `Turn`, the output buffer for one iteration of the node's event loop, with measurement enabled.
 pub(super) fn measured_turn() -> Turn {
     let mut turn = Turn::default();
     turn.measured.clock = Some(Instant::now);
@@ -20,7 +20,7 @@ pub(super) fn measured_turn() -> Turn {
 /// Drains a turn's measurements into the metrics.
 pub(super) fn count_measured(measured: &mut Measured) {
     let amount: u64 = measured.applied.iter().map(|commands| commands.count).sum();
-    // An entry may take many turns, so keep the elapsed time until one finishes.
+    // Applying one entry may take many turns, so accumulate the elapsed time until an entry finishes.
     if let Ok(amount @ 1..) = u32::try_from(amount) {
         let each = take(&mut measured.applying) / amount;
         for commands in measured.applied.drain(..) {

@@ -8,8 +8,8 @@ use crate::peer::PeerAddress;
 use reeve_engine::members::MemberRecord;
 use std::time::{Duration, Instant};
 
-/// A removed member keeps running for this long, so that its last messages reach the others (etcd uses the same delay), and for at
-/// least this many heartbeats, so that a majority learns of the removal.
+/// A removed member keeps running for `LINGER`, so that its last messages reach the others (etcd uses the same delay). If
+/// `LINGER_TICKS` heartbeat intervals are longer, it runs for that long instead, so that a majority learns of the removal.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_TICKS: u32 = 3;
 
@@ -18,7 +18,7 @@ fn linger(tick: Duration) -> Duration {
 }
 
 impl Sequencer {
-    /// Handles the membership changes of this turn.
+    /// Handles the membership changes that the node has just applied.
     pub(super) fn handle_member_changes(&mut self) {
         if self.turn.members.is_empty() {
             return;
@@ -39,7 +39,7 @@ impl Sequencer {
     }
 
     /// Updates the peer links to match the membership. Until this member has applied its own addition, it also connects to the
-    /// peers that it knew at bootstrap, because it gets the log from them.
+    /// peers that it knew at bootstrap, because it needs them to receive the Raft log.
     pub(super) fn connect(&self) {
         let table = self.node.member_records();
         let own = self.node.consensus().id();

@@ -1,4 +1,5 @@
-//! The sequencer, which is the single task that owns the node, and the handles through which all reactors use it.
+//! The sequencer: the single task that owns the node (Raft, the WAL and the store), and the handles through which the reactors
+//! (event loop threads) use it.
 
 mod consensus;
 mod defragmentation;
@@ -57,7 +58,7 @@ pub(crate) enum Submission {
         /// The encoded command.
         command: Bytes,
     },
-    /// A ReadIndex request: report when the published root can serve linearizable reads.
+    /// A ReadIndex request. It completes when the store version that readers see is recent enough for linearizable reads.
     Read {
         /// The reactor and its request number; see [`read_id`].
         id: u64,
@@ -86,7 +87,7 @@ pub(crate) enum Submission {
 /// A lease request that does not go through the Raft log.
 #[derive(Clone, Debug)]
 pub(crate) enum LeaseQuery {
-    /// A batch of at least one renewal or TTL request for the leader.
+    /// A non-empty batch of keepalive or time-to-live requests, which the leader must handle.
     Leader(Vec<LeaseRequest>),
     /// List the IDs of all leases on this member.
     List,
@@ -107,7 +108,7 @@ pub(crate) enum ToReactor {
 /// for the node's own requests.
 const READ_NUMBER_BITS: u32 = 55;
 
-/// Set in the number of a read that only confirms the auth state.
+/// A flag bit in the request number of a ReadIndex request that only confirms the auth state.
 const AUTH_READ: u64 = 1 << (READ_NUMBER_BITS - 1);
 
 /// The process-wide unique ID of a reactor's ReadIndex request.
@@ -182,7 +183,7 @@ pub(crate) enum Failure {
     /// The request timed out, and the connection to the leader or to a quorum was interrupted. It may still be applied.
     #[error("request timed out after the connection to the leader was lost")]
     ConnectionLost,
-    /// There was no leader for the whole time, so the request is not in any log.
+    /// The request timed out, and there was no leader at any time while it was pending, so it is not in any Raft log.
     #[error("request timed out while there was no leader")]
     Blocked,
     /// The server is stopping.

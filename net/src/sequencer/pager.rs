@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 /// The maximum number of queued load requests.
 const QUEUE_CAPACITY: usize = 4096;
 
-/// The maximum number of cached pages that a reactor loads itself. Each takes a few microseconds.
+/// The maximum number of pages per request that a reactor loads itself from the kernel's page cache. Each takes a few microseconds.
 const MAX_INLINE_FAULTS: usize = 8;
 
 struct Request {

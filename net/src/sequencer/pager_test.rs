@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Only detects a hang; it is not a performance limit.
+/// A generous timeout that only detects a hang; it is not a performance limit.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
@@ -39,7 +39,7 @@ fn a_loader_panic_fails_the_request() {
     store.finish_write_out(job).unwrap();
     let Err(Stop::NeedPages(faults)) = store.reader().view().get(TreeId::Keys, b"key").map(drop)
     else {
-        panic!("the page is in memory");
+        panic!("expected a page fault, but the page is in memory");
     };
     // A simulated file panics when it is used from another thread.
     let pager = Pager::start(store.space(), 1).unwrap();

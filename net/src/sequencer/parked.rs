@@ -1,15 +1,15 @@
 //! Commands that wait to be proposed again.
 //!
 //! A command may be retried only if no leader can have accepted it: there is no leader, a leadership transfer is in progress, the
-//! page file is being grown for it, or the leader has rejected it. The fate of a command that a leader may have accepted is unknown
-//! until it is applied, so it is never proposed twice.
+//! page file must grow first, or the leader has rejected the command. If a leader may have accepted a command, its outcome is
+//! unknown until it is applied, so it is never proposed again.
 
 use bytes::Bytes;
 use reeve_engine::command::RequestId;
 use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Its size is bounded by the reactors' reply slots.
+/// The waiting commands. Their number is bounded by the reactors' reply slots.
 #[derive(Debug)]
 pub(super) struct Parked {
     timeout: Duration,
@@ -19,7 +19,7 @@ pub(super) struct Parked {
 }
 
 impl Parked {
-    /// Commands are dropped after `timeout`, when their requests have failed.
+    /// Commands are dropped after `timeout`, by which time their clients have received a timeout error.
     pub(super) fn new(timeout: Duration) -> Self {
         Parked {
             timeout,
@@ -38,7 +38,8 @@ impl Parked {
         self.forwarded.insert(request.sequence, (command, since));
     }
 
-    /// Queues a command that the leader has rejected for another attempt. Returns false if no such command was forwarded.
+    /// Queues a forwarded command for another attempt, after the leader has rejected it. Returns false if no such command was
+    /// forwarded.
     pub(super) fn refused(&mut self, request: RequestId) -> bool {
         let Some((command, since)) = self.forwarded.remove(&request.sequence) else {
             return false;

@@ -7,7 +7,7 @@ use reeve_node::StepRefusal;
 use reeve_raft::{Leadership, MemberId, Message, Role};
 use std::time::Duration;
 
-/// The maximum number of peer messages processed before each turn.
+/// The maximum number of peer messages processed before each turn (one iteration of the node's event loop).
 const ARRIVALS_PER_TURN: usize = 4096;
 
 /// Rate-limited warnings about peers, so that one peer cannot flood the log.

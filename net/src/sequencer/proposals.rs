@@ -9,7 +9,7 @@ use reeve_raft::ProposeError;
 use std::time::Instant;
 
 impl Sequencer {
-    /// Proposes a command, or parks it until it can be proposed. An error is returned to the client.
+    /// Proposes a command or, if that is not possible yet, queues (parks) it for a retry. The caller sends any error to the client.
     pub(super) fn propose(
         &mut self,
         request: RequestId,
@@ -62,7 +62,7 @@ impl Sequencer {
         }
     }
 
-    /// Queues this turn's completed ReadIndex requests for their reactors.
+    /// Queues the ReadIndex requests that have just completed, for delivery to their reactors.
     pub(super) fn dispatch_reads(&mut self) {
         for id in self.turn.reads.drain(..) {
             if let Some(readable) = self.readable.get_mut(split_read_id(id).0) {

@@ -12,14 +12,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Updated by the sequencer after each turn.
+/// The published status. The sequencer updates it after each turn (one iteration of the node's event loop).
 #[derive(Debug)]
 pub(crate) struct Published {
     /// Which peers are reachable.
     pub(crate) activity: Activity,
     /// The origin of the millisecond timestamps.
     start: Instant,
-    /// When the current leader became known, or the last one was lost.
+    /// When the leader last changed: the time at which the current leader became known or, if there is none, the last one was lost.
     leader_changed_ms: AtomicU64,
     /// When the most recent leader became known; 0 if there has been none.
     elected_ms: AtomicU64,
@@ -46,11 +46,11 @@ pub(crate) struct Published {
     learner: AtomicBool,
     /// The cluster version is committed.
     version_settled: AtomicBool,
-    /// The highest command format that every member reads.
+    /// The highest command format that every member can read.
     agreed_format: AtomicU64,
     /// The auth revision shifted left by one. The low bit is set if authentication is enabled.
     auth: AtomicU64,
-    /// The leader has reported an auth change that is not applied here.
+    /// The leader has reported an auth change that this member has not applied yet.
     auth_outdated: AtomicBool,
     /// The number of full-store hashes in progress. The reactors maintain it, not the sequencer.
     pub(crate) hashes: AtomicU32,
@@ -62,8 +62,8 @@ pub(crate) struct Published {
     failed: Mutex<Option<String>>,
 }
 
-/// Slightly more than an empty store uses. This space cannot be freed, so it does not count against the quota. As in etcd, even the
-/// smallest quota then allows a few keys.
+/// Slightly more than the size of an empty store. This space cannot be freed, so it does not count against the quota. As in etcd,
+/// even the smallest quota then allows a few keys.
 const EMPTY_STORE_BYTES: u64 = 96 << 10;
 
 /// The node's status after a turn.
@@ -230,7 +230,7 @@ impl Published {
         self.no_space.load(Ordering::Relaxed) || (quota != 0 && self.counted_bytes() >= quota)
     }
 
-    /// Whether a request that grows the store is accepted. A rejection raises the alarm.
+    /// Whether there is space for a request that grows the store. If not, this raises the NOSPACE alarm.
     pub(crate) fn has_space_for(&self, body: &Body<'_>) -> bool {
         if self.is_out_of_space()
             && !self
@@ -243,7 +243,7 @@ impl Published {
         true
     }
 
-    /// Raises the alarm because a request did not fit, although smaller ones still might.
+    /// Raises the NOSPACE alarm because a request did not fit, although smaller requests still might.
     pub(crate) fn refused_for_space(&self) {
         self.space_alarm.raise();
     }
@@ -291,7 +291,8 @@ impl Published {
         self.agreed_format.load(Ordering::Relaxed)
     }
 
-    /// Whether authentication is enabled, and the auth revision. Reads use the auth state of the root that serves them instead.
+    /// Whether authentication is enabled, and the auth revision. Reads do not use this; they use the auth state in the store
+    /// version that they read.
     pub(crate) fn auth(&self) -> AuthState {
         let auth = self.auth.load(Ordering::Acquire);
         AuthState {
@@ -300,12 +301,12 @@ impl Published {
         }
     }
 
-    /// Whether the leader has reported an auth change that is not applied here.
+    /// Whether the leader has reported an auth change that this member has not applied yet.
     pub(crate) fn is_auth_outdated(&self) -> bool {
         self.auth_outdated.load(Ordering::Acquire)
     }
 
-    /// Whether a read from the published root sees every acknowledged write.
+    /// Whether a local read sees every acknowledged write, without a ReadIndex request.
     pub(crate) fn reads_are_linearizable(&self) -> bool {
         self.linearizable.load(Ordering::Acquire)
     }
@@ -347,7 +348,7 @@ mod tests {
     #[test]
     fn the_quota_limits_bytes_in_use_and_not_the_file_size() {
         let published = Published::new(1000);
-        let show = |used_bytes, no_space| {
+        let is_out_of_space = |used_bytes, no_space| {
             published.update(&Progress {
                 file_bytes: 5000,
                 used_bytes,
@@ -356,9 +357,9 @@ mod tests {
             });
             published.is_out_of_space()
         };
-        assert!(show(EMPTY_STORE_BYTES + 1000, false));
-        assert!(!show(EMPTY_STORE_BYTES + 999, false));
-        assert!(show(1, true), "the disk is full");
+        assert!(is_out_of_space(EMPTY_STORE_BYTES + 1000, false));
+        assert!(!is_out_of_space(EMPTY_STORE_BYTES + 999, false));
+        assert!(is_out_of_space(1, true), "a full disk is out of space");
         assert!(published.is_space_alarm_raised());
         let without = Published::new(0);
         without.update(&Progress {

@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(logged(950), Some(90));
         assert!(
             !QuotaWatch::default().update(u64::MAX, 0),
-            "there is no quota"
+            "no threshold applies without a quota"
         );
     }
 }

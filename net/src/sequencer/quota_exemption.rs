@@ -1,7 +1,7 @@
-//! The one write that is accepted over the space quota.
+//! The only write that is accepted while the space quota is exceeded.
 //!
-//! Kubernetes' API server updates `compact_rev_key` in a transaction before each compaction, and does not compact if that fails.
-//! Refusing the write would keep a full store full.
+//! Kubernetes' API server updates `compact_rev_key` in a transaction before each compaction, and does not compact if that fails. If
+//! this write were rejected, a full store would never be compacted.
 
 use reeve_engine::command::{Body, Operation};
 use std::sync::{Mutex, PoisonError};
@@ -11,10 +11,10 @@ const KEY: &[u8] = b"compact_rev_key";
 /// The value is a revision in decimal.
 const MAX_VALUE_BYTES: usize = 20;
 
-/// Exempt writes between two compactions. An API server sends one every five minutes.
+/// The maximum number of exempt writes between two compactions. An API server sends one every five minutes.
 const MAX_WRITES: u32 = 1000;
 
-/// The revision of the last compaction, and the exempt writes since.
+/// The revision of the last compaction, and the number of exempt writes since then.
 #[derive(Debug, Default)]
 pub(super) struct QuotaExemption(Mutex<(i64, u32)>);
 

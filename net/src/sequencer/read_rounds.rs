@@ -1,15 +1,15 @@
-//! Batches one reactor's linearizable reads into ReadIndex requests.
+//! Batches the linearizable reads of one reactor (event loop thread) into ReadIndex requests.
 //!
 //! All waiting reads share one request, so a thousand reads cost one round trip. A read joins a request only if it arrived before
-//! the request was sent. The Raft core retries by itself, also across leader changes, so a sent request is never lost. It stays in
-//! flight even if its reads time out.
+//! the request was sent. Raft retries the request automatically, even across leader changes, so a sent request is never lost. It
+//! stays in flight even if its reads time out.
 
 use super::Failure;
 use super::oneshot::{OneshotReceiver, OneshotSender, oneshot};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The maximum number of requests in flight. Later reads wait until one of them completes.
+/// The maximum number of ReadIndex requests in flight. Further reads wait until one of these requests completes.
 const MAX_IN_FLIGHT: usize = 2;
 
 struct Reader {
@@ -103,7 +103,7 @@ mod tests {
         let (mut second, mut third) = (rounds.join(now), rounds.join(now));
         assert_eq!(rounds.begin(), Some(2));
         let mut fourth = rounds.join(now);
-        assert_eq!(rounds.begin(), None, "two requests are in flight");
+        assert_eq!(rounds.begin(), None, "at most two in flight");
         rounds.complete(1);
         assert_eq!(poll(&mut first), Some(Ok(())));
         assert_eq!((poll(&mut second), poll(&mut third)), (None, None));

@@ -1,7 +1,7 @@
-//! A background thread that verifies the checksums of resident pages at a steady rate.
+//! A background thread that verifies the checksums of the pages in memory, at a steady rate.
 //!
-//! `engine/src/pages/residency.rs` explains why this is needed and what it does not cover. Corruption that it finds stops the
-//! member, just like corruption found by a read.
+//! `engine/src/pages/residency.rs` explains why this is needed and what it does not cover. If the thread finds corruption, the
+//! member stops, as it does when a read finds corruption.
 
 use super::Pager;
 use reeve_engine::btree::{Reader, Scrub};
@@ -11,22 +11,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Pages verified per [`POLL_INTERVAL`], which is 10 MB/s. A step takes about 0.1 ms if the pages are not in a CPU cache, and can
-/// delay a put on the same core by that much.
+/// The number of pages verified per [`POLL_INTERVAL`], which amounts to 10 MB/s. A step takes about 0.1 ms if the pages are not in
+/// a CPU cache, and can delay a put on the same core by that much.
 const PAGES_PER_STEP: usize = 25;
 
 /// The minimum duration of a pass over the store. With little data, the thread sleeps most of the time.
 const MIN_PASS_DURATION: Duration = Duration::from_secs(10);
 
-/// How often to check whether another process has written to the file. A modified page may be served for this long.
+/// How often to check whether another process has written to the page file. Until the next check, a modified page may still be
+/// served.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// After this time every page is verified again before use, even if no write to the file was detected: the kernel may have reread
-/// the page from disk, and this member's own writes hide those of other processes.
+/// The minimum time for which a page's verification stays valid. After it expires, the page is verified again before use, even if
+/// no write to the file was detected. The kernel may have reread the page from disk, and this member's own writes mask those of
+/// other processes.
 const EXPIRY: Duration = Duration::from_millis(250);
 
-/// The expiry grows by five seconds per GB of resident pages, so that verification uses at most a few percent of a core under any
-/// read load.
+/// A verification is valid for [`EXPIRY`] or for five seconds per GB of resident pages, whichever is longer. Verification then uses
+/// at most a few percent of a core under any read load.
 const EXPIRY_NANOS_PER_BYTE: u64 = 5;
 
 /// All of the scrubber's references to one store, kept together so that a replaced store is released.
@@ -134,9 +136,9 @@ fn run(shared: &Shared) {
                 step = now.max(next_pass);
                 next_pass = step + MIN_PASS_DURATION;
             }
-            Err(damage) => {
-                // The sequencer stops the member on its next turn.
-                walk.pager.report_corruption(&damage.to_string());
+            Err(corruption) => {
+                // The sequencer notices the report and stops the member.
+                walk.pager.report_corruption(&corruption.to_string());
                 return;
             }
         }

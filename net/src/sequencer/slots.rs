@@ -1,7 +1,7 @@
-//! Reply slots, in which a reactor's requests wait for the sequencer.
+//! Reply slots, in which the requests of one reactor (event loop thread) wait for the sequencer's reply.
 //!
 //! A slot is reserved before a request is sent, so the sequencer can always deliver its reply. Slots are reused, and a generation
-//! counter distinguishes a late reply to an abandoned request from the expected one.
+//! counter distinguishes a late reply to an abandoned request from the reply to the slot's current request.
 
 use super::{Failure, Reply};
 use std::time::{Duration, Instant};
@@ -67,7 +67,7 @@ pub(crate) struct Slots {
 }
 
 impl Slots {
-    /// Allows at most `limit` pending proposals, with a total size of `bytes_limit`.
+    /// Creates slots for at most `limit` pending proposals, whose total size is at most `bytes_limit`.
     pub(crate) fn new(limit: usize, bytes_limit: usize) -> Self {
         Slots {
             slots: Vec::new(),
@@ -80,7 +80,7 @@ impl Slots {
     }
 
     /// Reserves a slot for a proposal of `bytes` bytes, or for a query if `bytes` is 0. Returns the waiter as the error if no slot
-    /// is free. A single proposal is always accepted, however large.
+    /// is free. If no other proposal is pending, a proposal of any size is accepted.
     pub(crate) fn reserve(
         &mut self,
         waiter: Waiter,

@@ -1,8 +1,8 @@
-//! This member's NOSPACE alarm. It is raised when space runs out and clears by itself when space is available again. Disarming it
-//! lasts until the next write is rejected.
+//! This member's NOSPACE alarm. It is raised when space runs out and clears automatically when space is available again. A disarmed
+//! alarm is raised again when the next write is rejected.
 //!
 //! etcd's recovery procedure ends with `alarm disarm`, and scripts expect the alarm in that response. A cleared alarm therefore
-//! stays in the list for a short time.
+//! stays in the alarm list for a short time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,7 +12,7 @@ const LISTED_MS: u64 = 60_000;
 const NONE: u64 = 0;
 const RAISED: u64 = u64::MAX;
 
-/// `NONE`, `RAISED`, or the time at which the alarm cleared, in milliseconds plus one.
+/// The alarm's state: `NONE`, `RAISED`, or one plus the time in milliseconds at which the alarm cleared.
 #[derive(Debug, Default)]
 pub(super) struct SpaceAlarm(AtomicU64);
 

@@ -1,7 +1,8 @@
-//! The reactors' read access to the store, which a snapshot from the leader can replace while requests are running.
+//! The reactors' read access to the store. Installing a snapshot from the leader can replace the store while requests are running.
 //!
-//! A read that started on the old store finishes on it: a task keeps its [`StoreReader`] for as long as it holds a pin or waits for
-//! pages. New reads see the new store as soon as the sequencer has published it, which is before any response based on it is sent.
+//! A read that started on the old store finishes on it: a task keeps its [`StoreReader`] for as long as it pins a version of the
+//! store or waits for pages. New reads see the new store as soon as the sequencer has published it, which is before any response
+//! based on it is sent.
 
 use super::pager::PagerError;
 use super::{Failure, Pager};
@@ -13,7 +14,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Read access to one store: its published roots and its page loader.
+/// Read access to one store: its published versions (roots) and its page loader.
 #[derive(Debug)]
 pub(crate) struct StoreReader {
     reader: Reader,
@@ -25,7 +26,7 @@ impl StoreReader {
         StoreReader { reader, pager }
     }
 
-    /// The published roots.
+    /// The reader for the store's published versions.
     pub(crate) fn reader(&self) -> &Reader {
         &self.reader
     }
@@ -64,7 +65,7 @@ impl StoreReader {
         }
     }
 
-    /// Reports corruption, which stops the member. Its disk cannot be trusted, and the other members have the same data.
+    /// Reports corruption, which stops the member: its disk cannot be trusted, and the other members can serve the data instead.
     fn corrupt(&self, what: &dyn std::fmt::Display) -> Failure {
         let what = what.to_string();
         self.pager.report_corruption(&what);

@@ -1,7 +1,8 @@
-//! The task that owns the node.
+//! The sequencer task, which owns the node (Raft, the WAL and the store).
 //!
-//! It sleeps until a reactor sends a submission, a disk operation completes, pages are loaded, a tick is due or deferred work is
-//! due. It then runs one turn of the node and dispatches the output, batched per reactor.
+//! The task sleeps until a reactor sends a submission, a peer message arrives, a disk operation completes, pages are loaded, or a
+//! tick or deferred work is due. It then runs one turn, which is one iteration of the node's event loop, and sends the output to
+//! the reactors in one batch each.
 
 use super::leadership_transfer::TransferState;
 use super::lease_batches::LeaseBatches;
@@ -182,8 +183,9 @@ impl Sequencer {
         })
     }
 
-    /// Runs until `stop` returns true, then seals the WAL. Once `leaving` returns true, leadership is transferred to another
-    /// member, which may take up to an election timeout. `on_removal` is called once if this member is removed from its cluster.
+    /// Runs until `stop` returns true, then seals the WAL to mark a clean shutdown. Once `leaving` returns true, leadership is
+    /// transferred to another member, which may take up to an election timeout. `on_removal` is called once if this member is
+    /// removed from its cluster.
     ///
     /// # Errors
     /// [`NodeError`]: the node has failed, and no more replies are sent.
@@ -203,7 +205,8 @@ impl Sequencer {
             }
             self.turn()?;
             self.send();
-            // Only after sending: a removed member learns of its removal from the last messages on its link.
+            // Update the links only after sending, because a removed member learns of its removal from the last messages on its
+            // link.
             self.handle_member_changes();
             self.dispatch();
             if !is_removal_reported && self.leave_at.is_some_and(|at| Instant::now() >= at) {
@@ -245,7 +248,8 @@ impl Sequencer {
                     }
                 }
                 Submission::Read { id } => {
-                    // This cannot overflow: each reactor has only a few requests in flight, and keeps each until it completes.
+                    // The node's read queue cannot overflow: each reactor has only a few requests in flight, and counts each until
+                    // it completes.
                     let _ = if id & AUTH_READ == 0 {
                         self.node.read(id)
                     } else {
@@ -336,7 +340,7 @@ impl Sequencer {
         }
         for request in std::mem::take(&mut self.turn.refused) {
             if !self.parked.refused(request) {
-                // It was a membership change, which the caller retries.
+                // The leader rejected a membership change rather than a command. The caller retries it.
                 self.reply(request.sequence, Err(Failure::Busy));
             }
         }
@@ -352,15 +356,16 @@ impl Sequencer {
         Ok(())
     }
 
-    /// Applies this turn's changes to the simple tokens. Logins that are replayed from the WAL, or fetched from the leader
-    /// after a start, are of unknown age: their tokens may have expired long ago, so they are not issued again.
+    /// Applies this turn's changes to the simple tokens. Changes are ignored while the member catches up after a start:
+    /// Authenticate entries from the WAL or from the leader are of unknown age, and their tokens may have expired long ago.
     fn update_tokens(&mut self, now: Instant) {
         for change in self.turn.token_changes.drain(..) {
             if self.has_caught_up {
                 self.authentication.apply(change, now);
             }
         }
-        // A member does a linearizable read before it serves clients, and so does every login.
+        // A completed linearizable read proves that the member has caught up. One is done before the member serves clients, and one
+        // for every Authenticate request.
         self.has_caught_up = self.has_caught_up
             || self.node.consensus().local_reads_valid()
             || self.turn.reads.iter().any(|id| id & AUTH_READ == 0);
@@ -390,7 +395,7 @@ impl Sequencer {
         self.page_wait = None;
         self.snapshot_wait = None;
         self.compactions.forget();
-        // The entries that the snapshot skipped may have revoked tokens.
+        // Revoke all tokens, because the entries that the snapshot skipped may have revoked some.
         self.authentication
             .apply(TokenChange::AllRevoked, Instant::now());
         self.pager = self.pager.for_space(self.node.reader().space());
@@ -417,8 +422,7 @@ impl Sequencer {
                 self.events.append(EventBatch {
                     after_revision,
                     revision,
-                    // This may be `None`: a watcher may have registered after the turn began, before or after its root became
-                    // visible.
+                    // `events` can be `None` although there is a watcher now, if that watcher registered after the turn began.
                     events,
                 });
                 has_events = true;
@@ -462,7 +466,7 @@ impl Sequencer {
                 // The next batch will probably be about as large.
                 let next = Vec::with_capacity(replies.len().next_power_of_two());
                 let batch = ToReactor::Replies(std::mem::replace(replies, next));
-                // A reactor with thousands of unread batches is stalled. Keep its replies here, in order.
+                // If the mailbox is full, the reactor is stalled with thousands of unread batches. Keep its replies here, in order.
                 if let Err(crate::reactor::Full(ToReactor::Replies(batch))) =
                     mailbox.send(Priority::System, batch)
                 {
@@ -510,7 +514,7 @@ impl Sequencer {
             match outcome {
                 // Committed entries cannot be applied, so the next turn fails with this error.
                 Err(PagerError::Corrupt(corruption)) => self.corruption = Some(corruption),
-                // The loader queue, which readers share, is full. The node retries on the next tick.
+                // The loader queue, which is shared with client reads, is full. The node retries on the next tick.
                 Err(error) => {
                     crate::warn!("failed to load pages", "error" => error.to_string());
                     self.retry_page_loads = true;
@@ -551,7 +555,7 @@ struct Wakeup {
     work: Signal,
     /// Raised to request a wakeup after a short delay.
     later: Signal,
-    /// The disk has reported completions. It is polled again only after the sequencer has collected them.
+    /// The disk has reported completions. The disk is polled again only after the sequencer has collected them.
     has_completions: Cell<bool>,
     collected: Signal,
 }

@@ -41,7 +41,7 @@ pub fn bind_peers(config: &Config) -> Result<Vec<UrlListener>, BindError> {
     bind(&config.listen_peer_urls, Traffic::Any, Port::Peer, config)
 }
 
-/// Binds a list of URLs. An address that occurs twice, as `localhost` and as its IP address, is bound once.
+/// Binds a list of URLs. An address that occurs twice, such as `localhost` and `127.0.0.1`, is bound once.
 ///
 /// On the client ports, a TCP address may occur both with and without TLS. The two listeners then share one socket.
 fn bind(
@@ -95,8 +95,9 @@ enum Port {
 const BIND_ATTEMPTS: u32 = 50;
 const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Binds an address, retrying briefly while it is in use. The kernel tears down the io_uring of a killed process after the process
-/// has exited, and a ring that waits on a listener keeps it open until then (under 50 ms, measured under load).
+/// Binds an address, retrying briefly while it is in use. The kernel tears down the io_uring of a killed process only after the
+/// process has exited, and a pending operation on the listening socket keeps that socket open until the teardown (under 50 ms,
+/// measured under load).
 fn bind_with_retries(
     address: &ListenAddress,
     reuse_port: bool,
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
     use std::net::TcpListener;
 
-    fn held() -> (TcpListener, ListenAddress) {
+    fn occupied_address() -> (TcpListener, ListenAddress) {
         let holder = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let address = ListenAddress::Tcp(holder.local_addr().unwrap());
         (holder, address)
@@ -133,7 +134,7 @@ mod tests {
 
     #[test]
     fn binding_succeeds_once_the_address_is_free() {
-        let (holder, address) = held();
+        let (holder, address) = occupied_address();
         let mut holder = Some(holder);
         let mut pauses = 0;
         let bound = bind_with_retries(&address, false, || {
@@ -148,7 +149,7 @@ mod tests {
 
     #[test]
     fn binding_fails_soon_if_the_address_stays_in_use() {
-        let (_holder, address) = held();
+        let (_holder, address) = occupied_address();
         let mut pauses = 0;
         let bound = bind_with_retries(&address, false, || pauses += 1);
         assert!(matches!(bound.err(), Some(BindError::InUse { .. })));

@@ -1,4 +1,4 @@
-//! Starts the reactors and listeners, and shuts them down gracefully.
+//! Starts the reactors (event loop threads) and listeners, and shuts them down gracefully.
 
 use super::binding::{bind_clients, bind_metrics};
 use super::memory::default_reactors;
@@ -46,7 +46,8 @@ pub struct ReactorSetup {
     pub count: usize,
     /// Raising it shuts the process down, for example when the node fails.
     pub stop: StopSignal,
-    /// The metrics port. The reactor that gets it opens it as soon as it can report the member's status.
+    /// The metrics port, for the one reactor that serves it. That reactor opens the port as soon as it can report the member's
+    /// status.
     pub metrics: Option<MetricsPort>,
 }
 
@@ -56,13 +57,13 @@ pub struct Service {
     pub router: Router,
     /// Its HTTP/1 endpoints.
     pub endpoints: Endpoints,
-    /// Whether client requests are served. Only then is the server announced as ready.
+    /// Whether this service handles client requests. The server is announced as ready only if it does.
     pub ready: bool,
     /// Runs after all reactors have served their last request. The WAL is sealed here.
     pub finish: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-/// The [`StopSignal`] reason for a failed setup. No signal has this number.
+/// The [`StopSignal`] reason for a failed setup. It is negative, so it cannot be mistaken for a signal number.
 const SETUP_FAILED: i32 = -1;
 
 /// The [`StopSignal`] reason for a fatal error, which the failing component has already logged.
@@ -112,7 +113,7 @@ where
         console: console_mode(config),
         metrics: Mutex::new(metrics),
         credentials: has_secure.then_some(credentials),
-        reception: ListenerSet::new(listeners, count, descriptors),
+        listeners: ListenerSet::new(listeners, count, descriptors),
         limits: limits(config),
         count,
         unready: AtomicUsize::new(count),
@@ -162,10 +163,10 @@ struct Shared {
     addresses: Vec<Address>,
     /// The mode of the web console, unless it is disabled.
     console: Option<reeve_console::Mode>,
-    /// Taken by the first reactor that serves clients.
+    /// The metrics port, until the first reactor that serves clients takes it.
     metrics: Mutex<Option<MetricsPort>>,
     credentials: Option<Arc<Credentials>>,
-    reception: ListenerSet,
+    listeners: ListenerSet,
     limits: Limits,
     count: usize,
     /// The number of reactors whose setup has not finished.
@@ -225,7 +226,7 @@ where
     };
     shared.unready.fetch_sub(1, Ordering::AcqRel);
     until_zero(&shared.unready, &shared.stop).await;
-    let part = shared.reception.take(index);
+    let part = shared.listeners.take(index);
     let finish = match (service, part) {
         (Some(service), Some(part)) => Some(serve(index, &shared, service, part).await),
         _ => None,
@@ -267,7 +268,7 @@ async fn serve(
         endpoints,
         credentials: shared.credentials.clone(),
     });
-    let receiving = part.start(&server);
+    let listener_tasks = part.start(&server);
     if ready
         && index == reactor::client_reactors(shared.count).start
         && shared.stop.reason().is_none()
@@ -279,7 +280,7 @@ async fn serve(
         notify::systemd(notify::READY);
     }
     shared.stop.raised(index).await;
-    receiving.close().await;
+    listener_tasks.close().await;
     futures_lite::future::or(server.stop(SHUTDOWN_GRACE), log_if_slow(&server)).await;
     finish
 }

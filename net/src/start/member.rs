@@ -1,4 +1,5 @@
-//! Turns a configuration into a serving member: recovers the data, starts the node and sets up each reactor's services.
+//! Turns a configuration into a serving member: recovers the data, starts the node and sets up the services of each reactor (event
+//! loop thread).
 
 mod node;
 mod peer_checks;
@@ -44,8 +45,7 @@ const MAILBOX: Capacity = Capacity {
     client: 1 << 16,
 };
 
-/// The capacity of a reactor's mailbox. Each message holds the replies of a whole turn, and the sequencer keeps any that do not
-/// fit.
+/// The capacity of a reactor's mailbox. Each message holds a batch of replies, and the sequencer keeps any batches that do not fit.
 const REACTOR_MAILBOX: Capacity = Capacity {
     system: 1 << 10,
     client: 16,
@@ -89,7 +89,8 @@ pub struct Member {
 
 /// What the sequencer's reactor passes to the others once the node has started.
 struct Shared {
-    /// One reader per reactor. Each reactor takes its own, so that no reference remains here when a snapshot replaces the store.
+    /// One reader per reactor. Each reactor removes its own from this list, so that the list does not keep the old store open after
+    /// a snapshot has replaced it.
     readers: Vec<Option<(Reader, Pager)>>,
 }
 
@@ -181,7 +182,7 @@ impl Member {
         self.needs_repair.load(Ordering::Acquire)
     }
 
-    /// Remembers the kind of a failure, and returns its text.
+    /// Records whether a failure needs repair, and returns its message.
     fn record_failure(&self, error: &FatalError) -> String {
         self.needs_repair
             .fetch_or(error.needs_repair(), Ordering::AcqRel);
@@ -212,7 +213,8 @@ impl Member {
             *self.lock_started() = Some(outcome);
         }
         let (reader, pager) = self.take_shared(setup.index).await?;
-        // The peer port opens with the node, and serves HTTP once this reactor's services exist.
+        // The peer port opens when the node starts. It serves HTTP only once this reactor's services exist and `peer_source` is
+        // set.
         let peer_source = Rc::default();
         let running = match sequencing {
             Some(node) => {
@@ -237,7 +239,7 @@ impl Member {
                 finish.await;
             });
         }
-        // This is the only place that sets it.
+        // This cannot fail, because nothing else sets the cell.
         let _ = peer_source.set(peer);
         let ready = async {
             if setup.index == client_reactors(setup.count).start {
@@ -271,7 +273,7 @@ impl Member {
             })?;
         }
         if self.published.waits_for_space() {
-            // Publish in the background, once the disk has free space.
+            // The disk is full, so publish the attributes in the background instead of delaying startup.
             let (member, handle) = (Arc::clone(self), Rc::clone(handle));
             let publication = async move { publish(&handle, &member.config).await };
             reactor::spawn(publication).detach();

@@ -1,4 +1,4 @@
-//! Fitting the process into its memory limit, and keeping its memory from being swapped out.
+//! Fits the process into its memory limit, and keeps its memory from being swapped out.
 
 use crate::budget::budget;
 use crate::storage::memory_limit;
@@ -6,14 +6,14 @@ use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, getrlimit};
 use rustix::thread::{CapabilitySet, capabilities, disable_transparent_huge_pages};
 
-/// By default, at most one reactor is started for this many bytes of memory.
+/// By default, at most one reactor (event loop thread) is started per this many bytes of memory.
 const BYTES_PER_REACTOR: u64 = 64 << 20;
 
-/// Transparent huge pages are used only with this much memory per reactor: they make each thread's heap take several MiB
-/// even when it is idle.
+/// Transparent huge pages are used only with at least this much memory per reactor, because they make each thread's heap take
+/// several MiB even when the thread is idle.
 const HUGE_PAGE_BYTES_PER_REACTOR: u64 = 512 << 20;
 
-/// Sizes the memory budget and chooses the page size. Call it before threads are started.
+/// Sizes the memory budget, and disables transparent huge pages if memory is short. Call it before threads are started.
 pub fn fit_into_memory(reactors: usize) {
     let Some(memory) = memory_limit() else {
         return;
@@ -26,14 +26,14 @@ pub fn fit_into_memory(reactors: usize) {
     }
 }
 
-/// The default number of reactors: one per core, but fewer if memory is short. Two always fit.
+/// The default number of reactors: one per core, but fewer if memory is short. The memory limit never reduces it below two.
 pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
     let fitting = memory.and_then(|bytes| usize::try_from(bytes / BYTES_PER_REACTOR).ok());
     cores.min(fitting.unwrap_or(usize::MAX).max(2))
 }
 
-/// Locks all current and future memory, for `--memory-mlock`. The page file's mapping unlocks itself, because it may be larger than
-/// RAM.
+/// Locks all current and future memory, for `--memory-mlock`. The page file is unlocked again when it is mapped, because it may be
+/// larger than RAM.
 ///
 /// # Errors
 /// The process is not allowed to lock that much memory.

@@ -12,7 +12,7 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 /// The server is ready for clients.
 pub(super) const READY: &str = "READY=1";
 
-/// Startup needs up to another minute.
+/// Asks systemd to extend the startup timeout by one minute.
 pub(super) const EXTEND_TIMEOUT: &str = "EXTEND_TIMEOUT_USEC=60000000";
 
 /// The server is shutting down.

@@ -55,7 +55,7 @@ impl From<FatalError> for OpenError {
 /// Determines this member's identity and locks its data directory. Blocks; discovery may take indefinitely.
 ///
 /// # Errors
-/// [`OpenError`]. A member that cannot enter its cluster leaves no files behind.
+/// [`OpenError`]. If the member cannot bootstrap or join its cluster, no files are left behind.
 pub fn open(config: &Config) -> Result<Opened, OpenError> {
     let wal = Some(&*config.wal_dir).filter(|path| !path.as_os_str().is_empty());
     let data = config.data_directory();
@@ -80,7 +80,8 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
         config.check_bootstrap(fresh)?;
     }
     let credentials = Credentials::for_peers(&config)?;
-    // The peer port is bound later, so that a peer that connects in the meantime is refused at once instead of waiting.
+    // The peer port is not bound yet, so a peer that runs the same check against this member is refused at once instead of timing
+    // out.
     let new_member = match recorded {
         Some(recorded) => {
             recorded.check_never_started(&credentials)?;

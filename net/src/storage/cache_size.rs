@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 /// The cgroup mount point.
 const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// The share of memory for mapped clean pages, which the kernel can reclaim at any time. The rest is for dirty pages, recent log
-/// entries and in-flight requests.
+/// The share of memory, in eighths, for mapped clean pages, which the kernel can reclaim at any time. The rest is for dirty pages,
+/// recent log entries and in-flight requests.
 const CACHE_EIGHTHS: u64 = 3;
 
 /// The minimum cache size: a tree's inner pages must fit even when memory is short.
@@ -18,8 +18,8 @@ const MIN_CACHE_BYTES: u64 = 32 << 20;
 /// The cache size if the memory limit is unknown.
 const UNKNOWN_CACHE_BYTES: u64 = 192 << 20;
 
-/// A checkpoint starts when dirty pages reach this fraction of memory. A higher threshold means fewer page writes per change. Up to
-/// three times as much may be dirty while a checkpoint is running.
+/// A checkpoint starts when dirty pages reach the memory limit divided by this. A higher threshold means fewer page writes per
+/// change. While a checkpoint is running, dirty pages can reach three times the threshold.
 const DIRTY_DIVISOR: u64 = 16;
 
 /// The bounds of the dirty-page threshold.
@@ -28,10 +28,10 @@ const DIRTY_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=1 << 30;
 /// The dirty-page threshold if the memory limit is unknown.
 const UNKNOWN_DIRTY_BYTES: u64 = 32 << 20;
 
-/// The fraction of memory that WAL entries may use at startup, until they are replayed.
+/// WAL entries that are loaded for replay at startup may use the memory limit divided by this.
 const RECOVERED_DIVISOR: u64 = 16;
 
-/// The bounds of that amount. The upper bound is enough for any replay.
+/// The bounds on the memory for those WAL entries. The upper bound is enough for any replay.
 const RECOVERED_BYTES: std::ops::RangeInclusive<u64> = 64 << 20..=320 << 20;
 
 /// How many bytes of WAL entries a member loads into memory at startup.
@@ -45,7 +45,7 @@ pub(super) fn page_cache_bytes() -> u64 {
     share(memory_limit())
 }
 
-/// The dirty bytes that trigger a checkpoint: `wanted`, or a share of memory if it is 0.
+/// The size of dirty pages, in bytes, that triggers a checkpoint: `wanted` or, if that is 0, a share of memory.
 pub(crate) fn dirty_page_bytes(wanted: u64) -> u64 {
     match wanted {
         0 => dirty_share(memory_limit()),

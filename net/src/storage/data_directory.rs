@@ -143,8 +143,8 @@ impl DataDirectory {
         }
     }
 
-    /// Waits briefly until no process holds the locks and no writes of an exited process are in flight. Only then can the contents
-    /// be trusted. Creates nothing.
+    /// Waits briefly until no process holds the locks and no writes of an exited process are in flight. Only then is it safe to
+    /// read the directories. Creates no files.
     ///
     /// # Errors
     /// [`DataDirectoryError::Locked`] or [`DataDirectoryError::LogLocked`].
@@ -205,14 +205,17 @@ pub(crate) fn has_wal(directory: &Path) -> bool {
     }
 }
 
-/// The highest command format of the releases that mistake the markers for etcd's files.
+/// The highest command format used by the earlier Reeve releases that would mistake the marker files (`snap/db`, `wal/*.wal`) for
+/// etcd's data.
 const LAST_FORMAT_WITHOUT_MARKERS: u64 = 4;
 
-/// Creates `snap/db` and `wal/*.wal` in the directory `member`, once its page file exists. A directory of an earlier release gets
-/// them only when no rolling upgrade can be undone any more: when it has no peers, or they have agreed on a newer format.
+/// Creates the marker files `snap/db` and `wal/*.wal` in the directory `member`, whose page file must exist.
+///
+/// An earlier release would reject a directory with markers. So a directory from such a release gets them only when the upgrade can
+/// no longer be rolled back: the member has no peers, or the cluster has agreed on a newer command format.
 pub(crate) fn mark_as_used(member: &Path, is_new: bool, has_peers: bool, agreed_format: u64) {
-    let may_go_back = has_peers && agreed_format <= LAST_FORMAT_WITHOUT_MARKERS;
-    if may_go_back && !is_new && !layout::has_markers(member) {
+    let may_roll_back = has_peers && agreed_format <= LAST_FORMAT_WITHOUT_MARKERS;
+    if may_roll_back && !is_new && !layout::has_markers(member) {
         return;
     }
     if let Err(error) = layout::write_markers(member) {
@@ -235,8 +238,8 @@ fn create_components(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>)
         .filter(|parent| !parent.as_os_str().is_empty());
     let containing = parent.unwrap_or(Path::new("."));
     if path.is_dir() {
-        // An earlier start may have created it and crashed before the fsync. Errors are ignored, because the parent may not be
-        // readable.
+        // An earlier start may have created the directory and crashed before the fsync. Errors are ignored, because the parent may
+        // not be readable.
         let _ = sync(containing);
         return Ok(());
     }
@@ -354,7 +357,11 @@ mod tests {
                 (a.clone(), true, true)
             ]
         );
-        assert_eq!(made(&b), [(a.clone(), true, true)], "once more");
+        assert_eq!(
+            made(&b),
+            [(a.clone(), true, true)],
+            "fsynced again if it exists"
+        );
     }
 
     #[test]

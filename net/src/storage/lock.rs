@@ -1,8 +1,8 @@
-//! Directory locks: only one process may write, and only after all writes of the previous one have completed.
+//! Directory locks: only one process may write, and only after all writes of the previous process have completed.
 //!
-//! A lock is released when its process dies, but writes that the process has submitted can still complete later and overwrite those
-//! of its successor. The disk backend therefore holds the lock too ([`FileDisk::hold`](reeve_engine::disk::FileDisk::hold)), and
-//! startup waits briefly for it.
+//! A file lock is released when its process dies, but writes that the process has submitted can still complete later and overwrite
+//! those of the next process. The disk backend therefore holds the lock too
+//! ([`FileDisk::hold`](reeve_engine::disk::FileDisk::hold)), and startup waits briefly until the backend has released it.
 
 use super::data_directory::DataDirectoryError;
 use reeve_import::member_files::{MEMBER_LOCK, WAL_LOCK};

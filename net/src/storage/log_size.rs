@@ -1,12 +1,12 @@
-//! Lets the WAL use extra space to save disk work, if the volume has plenty of free space.
+//! Lets the WAL use extra disk space to reduce I/O, if the volume has plenty of free space.
 
 use std::path::Path;
 
-/// The fraction of the free space that WAL padding may use between two checkpoints. The WAL retains about three times that.
+/// Between two checkpoints, WAL padding may use the free space divided by this. The WAL retains about three times that amount.
 const PADDING_DIVISOR: u64 = 64;
 
-/// The padding limit as a multiple of a small store's usual WAL size between checkpoints. Each put of a single client takes a whole
-/// block, so a checkpoint follows after 49,152 puts instead of 8,192.
+/// The limit on WAL padding, as a multiple of the WAL size that triggers a checkpoint. With a single client, each put is padded to
+/// a whole block. This factor lets a small store take a checkpoint every 49,152 such puts instead of every 8,192.
 const PADDING_FACTOR: u64 = 5;
 
 /// The number of segments to preallocate. Even a small store soon needs them.

@@ -17,17 +17,18 @@ use reeve_node::{PageFiles, recover_page_files};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The bytes of applied log entries that a single member caches in memory.
+/// The size of the in-memory cache of applied Raft entries in a single-member cluster, in bytes.
 pub(crate) const LOG_CACHE_BYTES: usize = 4 << 20;
 
-/// The same for a member with peers, which may lag slightly.
+/// The size of that cache on a member with peers. It is larger, so that it can serve followers that lag slightly.
 pub(crate) const CLUSTER_LOG_CACHE_BYTES: usize = 32 << 20;
 
-/// Address space for the page file (1 TiB), if that much is available: it is mapped once, and never moves.
+/// The address space reserved for the page file (1 TiB, or less if that is not available). The file is mapped once, and the mapping
+/// never moves.
 const RANGE_BYTES: u64 = 1 << 40;
 
-/// A page file up to this size is verified completely at startup, which takes tens of milliseconds. In a larger one, each page is
-/// verified on first use.
+/// A page file with at most this many bytes in use is verified completely at startup, which takes tens of milliseconds. In a larger
+/// file, each page is verified on first use.
 const CHECKED_WHOLE_BYTES: u64 = 64 << 20;
 
 /// Why the storage cannot be opened. Each message says what to do.
@@ -137,7 +138,7 @@ pub(crate) fn open_storage(
         ..WalOptions::new(identity)
     };
     let mut log = Wal::open(&mut disk, wal_directory, options)?;
-    // Without fsync, buffered I/O is intended and says nothing about the file system.
+    // With `--unsafe-no-fsync`, buffered I/O is intended, so drop the notice that the file system lacks direct I/O.
     log.notices
         .retain(|notice| !(config.unsafe_no_fsync && matches!(notice, Notice::Buffered { .. })));
     for notice in recover_page_files(&mut disk, &log.wal, pages)? {

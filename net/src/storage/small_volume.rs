@@ -1,6 +1,6 @@
-//! Sizes for a volume that cannot hold the usual WAL segments and page file reserve.
+//! Smaller WAL segments and a smaller page file reserve, for volumes that cannot hold the default sizes.
 //!
-//! They follow from the volume's capacity and not from its free space, so they are the same at every start.
+//! The sizes depend on the volume's capacity and not on its free space, so they are the same at every start.
 
 use reeve_engine::wal::{DEFAULT_SEGMENT_BYTES, largest_entry};
 use reeve_node::CheckpointOptions;
@@ -8,10 +8,11 @@ use std::path::Path;
 
 const MIB: u64 = 1 << 20;
 
-/// With the usual sizes, the WAL and the reserve of an almost empty store take about this much.
+/// A volume below this capacity counts as small. With the default sizes, the WAL and the reserve of an almost empty store take
+/// about this much.
 const SMALL_VOLUME_BYTES: u64 = 256 * MIB;
 
-/// Free space in the page file that only deletions and compaction may use.
+/// The default size of the reserve: free space in the page file that only deletions and compaction may use.
 const RESERVE_BYTES: u64 = 32 * MIB;
 
 /// The capacity of the volume on which `path` is or will be, if that volume is small.

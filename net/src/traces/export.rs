@@ -60,7 +60,8 @@ fn client(options: &Tracing) -> Result<Client, ClientError> {
     Client::new(&connection, std::slice::from_ref(&options.address))
 }
 
-/// Collects the next batch. On shutdown, sets `shutdown`, with the waiter to notify if there is one.
+/// Collects the next batch of spans. If the server is shutting down, sets `shutdown` to `Some`, with the channel to notify if there
+/// is one.
 fn gather(
     messages: &Receiver<ExportMessage>,
     shutdown: &mut Option<Option<SyncSender<()>>>,

@@ -1,7 +1,7 @@
 //! OpenTelemetry tracing, with `--enable-distributed-tracing`: one span per sampled unary RPC.
 //!
-//! A client can pass its trace and its sampling decision in the `traceparent` header. Other RPCs are sampled at random. Without the
-//! flag, tracing costs one comparison per RPC.
+//! A client can pass its trace ID and its sampling decision in the `traceparent` header. RPCs without that header are sampled at
+//! random. Without the flag, tracing costs one comparison per RPC.
 
 mod export;
 mod otlp;
@@ -47,7 +47,7 @@ pub(crate) fn start(options: &Tracing) -> std::io::Result<()> {
         .spawn(move || export::run(&thread_options, &receiver))?;
     let rate = options.sampling_rate.clamp(0, 1_000_000) as u128;
     let sampled = (rate << 63) / 1_000_000;
-    // A process runs only one server.
+    // This cannot fail, because a process runs only one server.
     let _ = EXPORTER.set(Exporter {
         spans: sender,
         sampled: u64::try_from(sampled).unwrap_or(u64::MAX),

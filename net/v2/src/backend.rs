@@ -1,4 +1,4 @@
-//! The interface to the server that hosts the v2 layer.
+//! The interface through which the v2 layer uses the v3 server.
 
 use bytes::Bytes;
 use futures_lite::{Stream, StreamExt as _};
@@ -7,13 +7,13 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A future that stays on its thread.
+/// A boxed future that is not `Send`.
 pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The encoded responses of a v3 call. Dropping the stream cancels the call.
 pub type Responses = Pin<Box<dyn Stream<Item = Result<Bytes, RpcError>>>>;
 
-/// The identity that v3 authorization checks.
+/// The identity with which a v3 call is authorized.
 #[derive(Clone)]
 pub enum Credentials {
     /// No identity.
@@ -33,7 +33,7 @@ pub struct MemberStatus {
     pub member: u64,
     /// The leader's ID, or 0 during an election.
     pub leader: u64,
-    /// When this member learned of the last leader.
+    /// When the most recent leader became known to this member.
     pub leader_since: Option<Instant>,
     /// Raft term.
     pub term: u64,
@@ -43,7 +43,7 @@ pub struct MemberStatus {
     pub auth_revision: Option<u64>,
 }
 
-/// A v3 server and its executor.
+/// The v3 API and the async runtime services that the server provides.
 pub trait Backend {
     /// Calls a gRPC method with one request message.
     fn call(&self, method: &'static str, request: Bytes, credentials: &Credentials) -> Responses;
@@ -142,7 +142,7 @@ impl Session {
     }
 }
 
-/// Decodes the next response. No response is lost if the future is dropped.
+/// Decodes the next response. This is cancel-safe: dropping the future loses no response.
 pub(crate) async fn next_message<T: Message + Default>(
     responses: &mut Responses,
 ) -> Result<T, RpcError> {

@@ -40,7 +40,7 @@ pub enum ClientError {
     /// The server returned a v2 error.
     #[error("{}: {} ({}) [{}]", .0.error_code, .0.message, .0.cause, .0.index)]
     Api(ErrorBody),
-    /// The response is not one of the v2 API.
+    /// The response is not a valid v2 API response.
     #[error(
         "unexpected response with HTTP status {0}; check that the server runs with --enable-v2"
     )]
@@ -113,7 +113,7 @@ impl Client {
     /// Sends a request and follows redirects. `fields` go into the body of a PUT or POST, and otherwise into the query string.
     ///
     /// # Errors
-    /// Why there is no response. An HTTP error status is a response.
+    /// No response was received. A response with an HTTP error status is returned as `Ok`.
     pub async fn send(
         &self,
         method: &str,
@@ -132,7 +132,7 @@ impl Client {
         };
         let mut uri = first.clone();
         for _ in 0..=MAX_REDIRECTS {
-            // The password goes only to the server that the user named.
+            // Send the password only to the server in the original URL, not to the target of a redirect.
             let is_same = (uri.scheme(), uri.authority()) == (first.scheme(), first.authority());
             let login = self.login.as_deref().filter(|_| is_same);
             let response = self.exchange(&method, &uri, login, body.clone()).await?;

@@ -1,4 +1,4 @@
-//! Wall-clock time in nanoseconds since the Unix epoch, as etcd's v2 store keeps expirations.
+//! Wall-clock time in nanoseconds since the Unix epoch, the unit in which etcd's v2 requests carry expiration times.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

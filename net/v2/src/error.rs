@@ -27,7 +27,7 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    /// Clients match on these messages, so they are etcd's.
+    /// The HTTP status and message of this code. Clients match on the messages, so they are the same as etcd's.
     fn status_and_message(self) -> (u16, &'static str) {
         match self {
             Code::KeyNotFound => (404, "Key not found"),
@@ -50,12 +50,12 @@ impl Code {
         }
     }
 
-    /// An error that was found without reading the store.
+    /// Creates an error that was detected without reading the store, and so has no index.
     pub(crate) fn error(self, cause: impl Into<String>) -> Error {
         self.error_at(cause, 0)
     }
 
-    /// An error that was found in the store at `index`.
+    /// Creates an error that was detected in the store's state at `index`.
     pub(crate) fn error_at(self, cause: impl Into<String>, index: u64) -> Error {
         Error::Refused {
             code: self,
@@ -65,7 +65,7 @@ impl Code {
     }
 }
 
-/// A failed keys request.
+/// The error of a `/v2/keys` request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
     #[error("{} ({cause})", code.status_and_message().1)]

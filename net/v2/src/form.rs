@@ -1,4 +1,4 @@
-//! URL-encoded forms, with the strictness and the error messages of Go's `net/url`.
+//! Parses URL-encoded forms. It rejects the same input as Go's `net/url`, with the same error messages.
 
 use crate::error::{Code, Error};
 use crate::json::lossy_text;
@@ -6,7 +6,7 @@ use crate::message::Request;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
-/// Other fields are validated and dropped, so a form's memory does not grow with their number.
+/// The form fields that are kept. Other fields are validated and dropped, so a request with many fields uses no extra memory.
 const FIELDS: [&str; 14] = [
     "dir",
     "noValueOnSuccess",
@@ -89,7 +89,7 @@ impl Form {
 
 fn invalid_value(code: Code, name: &str) -> Error {
     code.error(match name {
-        // etcd quotes all names but these.
+        // etcd's message quotes every field name except these two.
         "prevExist" | "refresh" => format!("invalid value for {name}"),
         _ => format!("invalid value for \"{name}\""),
     })
@@ -105,7 +105,7 @@ fn decode_field(text: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(percent_encoding::percent_decode(&text).collect())
 }
 
-/// The first `%` that is not followed by two hexadecimal digits, with what follows instead.
+/// Finds the first `%` that is not followed by two hexadecimal digits. Returns it with up to two following bytes.
 pub(crate) fn invalid_escape(text: &[u8]) -> Option<&[u8]> {
     let starts = text.iter().enumerate().filter(|(_, byte)| **byte == b'%');
     let mut escapes = starts.map(|(start, _)| &text[start..text.len().min(start + 3)]);

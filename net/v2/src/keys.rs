@@ -10,10 +10,10 @@ use crate::stats::{Counted, Counters};
 use crate::store::{self, PathLocks, Waiter};
 use futures_lite::{StreamExt as _, stream};
 
-/// Larger listings are serialized on another thread, so that they do not delay other connections.
+/// A directory listing above this size is serialized on another thread, so that it does not delay other connections.
 const MAX_INLINE_LISTING_BYTES: usize = 64 * 1024;
 
-/// The state that all keys requests of a member share.
+/// The state shared by all `/v2/keys` requests on a member.
 #[derive(Default)]
 pub(crate) struct Keys {
     pub(crate) locks: PathLocks,

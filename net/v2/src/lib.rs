@@ -1,9 +1,9 @@
 //! etcd's v2 API as a layer over the v3 API.
 //!
-//! Each v2 key or directory is one v3 key below [`PREFIX`], and each v2 request becomes v3 requests with the caller's
-//! credentials. Replication, snapshots, quota and permissions therefore apply unchanged. A v2 index is a v3 revision.
+//! Each v2 key or directory is one v3 key below [`PREFIX`], and each v2 request becomes v3 requests with the caller's credentials.
+//! v3 replication, snapshots, quota and permissions therefore also apply to v2 data. A v2 index is a v3 revision.
 //!
-//! - `request` parses a keys request. `rules` decides what it changes and does no I/O.
+//! - `request` parses a `/v2/keys` request. `rules` decides what the request changes, and does no I/O.
 //! - `store` reads, writes, watches and expires keys through a [`Backend`].
 //! - [`Service`] routes HTTP requests to the store, `members` and `stats`.
 //! - [`client`] is a v2 client, for `reevectl` and for v2 discovery.

@@ -9,10 +9,11 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The cache is emptied when it holds this many logins.
+/// The cache is emptied when it holds this many tokens.
 const MAX_CACHED_LOGINS: usize = 10_000;
 
-/// v2 clients send their password with every request. The cache spares them a bcrypt comparison and a Raft entry each time.
+/// A cache of v3 tokens by credentials. v2 clients send their password with every request, and without the cache each request would
+/// cost a bcrypt comparison and a Raft entry.
 #[derive(Default)]
 pub(crate) struct Logins(Mutex<Cache>);
 
@@ -27,8 +28,8 @@ struct Cache {
 impl Logins {
     /// Runs `request` with the identity in the `Authorization` header.
     ///
-    /// If a cached token has expired, it logs in again and repeats the request. That is safe because only the last v3 call of a
-    /// request has a visible effect, and a call with an invalid token has none.
+    /// If a cached token has expired, this authenticates again and repeats the request. Repeating is safe because only the last v3
+    /// call of a request has a visible effect, and a call with an invalid token has no effect.
     pub(crate) async fn run<T>(
         &self,
         backend: &Rc<dyn Backend>,

@@ -1,4 +1,4 @@
-//! `/v2/members` and `/v2/machines`, on the v3 Cluster service.
+//! `/v2/members` and `/v2/machines`, implemented with the v3 Cluster service.
 
 use crate::backend::{RpcError, Session};
 use crate::json::{Member, MemberList};
@@ -50,7 +50,7 @@ pub(crate) async fn machines(session: &Session) -> Result<Response, RpcError> {
     Ok(Response::text(200, urls.join(", ")))
 }
 
-/// `name` is the path after `/v2/members/`.
+/// Serves a request under `/v2/members`. `name` is the rest of the path after `/v2/members/`.
 pub(crate) async fn respond(
     session: &Session,
     request: &Request<'_>,
@@ -116,7 +116,7 @@ async fn update_or_remove(
     }
 }
 
-/// The URLs in the body, or an HTTP status and a message.
+/// Parses the peer URLs in the request body. The error is an HTTP status and a message.
 fn peer_urls(request: &Request<'_>) -> Result<Vec<String>, (u16, String)> {
     let media_type = request.media_type();
     if media_type != JSON {

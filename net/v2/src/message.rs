@@ -37,7 +37,7 @@ impl Request<'_> {
 pub enum Body {
     /// A complete body.
     Full(Vec<u8>),
-    /// The events of a waiter. The headers must be sent before the first one arrives.
+    /// The events of a watch (`wait=true`). The response headers must be sent immediately, without waiting for the first event.
     Events(Pin<Box<dyn Stream<Item = Vec<u8>>>>),
 }
 

@@ -1,7 +1,8 @@
 //! v2 paths and the v3 keys that store them.
 //!
-//! The v2 path `/a/b` is the v3 key `/_etcd/v2/a/b/`. Because of the final slash, a node and its descendants are exactly the keys
-//! with that prefix. One range therefore lists, watches, deletes or grants permission on a subtree, and excludes `/a/bc`.
+//! The v2 path `/a/b` is the v3 key `/_etcd/v2/a/b/`. Because of the final slash, the keys with that prefix are exactly the node
+//! and its descendants; `/a/bc` is not among them. A single v3 range is therefore enough to list, watch or delete a subtree, or to
+//! grant a permission on it.
 
 use crate::error::{Code, Error};
 use bytes::Bytes;
@@ -9,17 +10,18 @@ use bytes::Bytes;
 /// The v3 key prefix that is reserved for v2 keys.
 pub const PREFIX: &str = "/_etcd/v2/";
 
-/// A write creates all missing directories in one transaction, which must stay below the default `--max-txn-ops` of 128.
+/// The maximum number of path components. A write creates all missing directories in one transaction, which must stay below the
+/// default `--max-txn-ops` of 128.
 const MAX_DEPTH: usize = 60;
 
 const MAX_BYTES: usize = 4096;
 
-/// A clean path: empty for the root directory, otherwise `/name/name`.
+/// A normalized path: empty for the root directory, otherwise of the form `/name/name`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct KeyPath(String);
 
 impl KeyPath {
-    /// Resolves `.`, `..` and repeated slashes. The result never leaves the root.
+    /// Normalizes a path by resolving `.`, `..` and repeated slashes. `..` cannot go above the root.
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
         let mut names = Vec::new();
         for name in text.split('/') {
@@ -40,7 +42,8 @@ impl KeyPath {
         Ok(path)
     }
 
-    /// `None` for a key that a v3 client wrote below the prefix and that is not a valid path.
+    /// The path that a v3 key stores. `None` if the key is not in that format, which can happen if a v3 client writes below the
+    /// prefix.
     pub(crate) fn from_v3_key(key: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(key.strip_prefix(PREFIX.as_bytes())?).ok()?;
         KeyPath::parse(text).ok().filter(|path| path.key() == key)
@@ -58,7 +61,7 @@ impl KeyPath {
         self.0.matches('/').count()
     }
 
-    /// The name of the in-order key for an index.
+    /// The path of the in-order key that a POST to this directory creates at `index`.
     pub(crate) fn in_order_child(&self, index: u64) -> Result<Self, Error> {
         KeyPath::parse(&format!("{}/{index:020}", self.0))
     }
@@ -68,7 +71,7 @@ impl KeyPath {
         KeyPath(parent.to_owned())
     }
 
-    /// The ancestors below the root, outermost first, and then the path itself.
+    /// The path's ancestors other than the root, outermost first, followed by the path itself.
     pub(crate) fn lineage(&self) -> Vec<Self> {
         let ends = self.0.match_indices('/').skip(1).map(|(end, _)| end);
         let ancestors = ends.map(|end| KeyPath(self.0[..end].to_owned()));
@@ -81,7 +84,7 @@ impl KeyPath {
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 
-    /// Whether a path component below `ancestor` starts with an underscore.
+    /// Whether this path is hidden when seen from `ancestor`, that is, a component below `ancestor` starts with an underscore.
     pub(crate) fn is_hidden_below(&self, ancestor: &KeyPath) -> bool {
         let rest = self.0.strip_prefix(&ancestor.0);
         rest.is_some_and(|rest| rest.contains("/_"))

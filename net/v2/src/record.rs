@@ -9,8 +9,8 @@ use bytes::Bytes;
 use prost::Message;
 use reeve_api::mvccpb::KeyValue;
 
-/// Every key's record sorts after these bytes and every directory's before them, because `kind` is encoded first. This lets a
-/// transaction test for "exists and is not a directory" with one value comparison.
+/// The encoded record of every key sorts after these bytes, and that of every directory before them, because `kind` is encoded
+/// first. This lets a transaction test for "exists and is not a directory" with one value comparison.
 pub(crate) const BEFORE_ALL_FILES: &[u8] = &[0x08, Kind::File as u8];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
@@ -24,7 +24,7 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub(crate) enum Action {
-    /// Waiters are not notified: a refresh, an implicitly created directory, an import or bookkeeping.
+    /// No watch event is sent. Used for a TTL refresh, an implicitly created directory, an import or an internal update.
     Silent = 0,
     Set = 1,
     Create = 2,
@@ -66,22 +66,24 @@ pub(crate) struct Record {
     pub(crate) kind: i32,
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) value: Bytes,
-    /// `createdIndex`. A writer does not know its revision in advance, so 0 means the revision of this record.
+    /// `createdIndex`. A writer does not know its revision in advance, so it stores 0, which means the record's own v3 mod
+    /// revision.
     #[prost(uint64, tag = "3")]
     pub(crate) created: u64,
-    /// `modifiedIndex`, with the same meaning of 0.
+    /// `modifiedIndex`. As for `created`, 0 means the record's own v3 mod revision.
     #[prost(uint64, tag = "4")]
     pub(crate) modified: u64,
     #[prost(message, optional, tag = "5")]
     pub(crate) ttl: Option<Ttl>,
-    /// The action that waiters see for the write of this record.
+    /// The action in the watch event for the write of this record.
     #[prost(enumeration = "Action", tag = "6")]
     pub(crate) action: i32,
-    /// The action that waiters see for the deletion of this record, if it is not the default: a v3 delete event carries nothing
-    /// but the previous value.
+    /// The action in the watch event for the deletion of this record, unless it is the default action. It is stored here because a
+    /// v3 delete event carries only the previous value.
     #[prost(enumeration = "Action", tag = "7")]
     pub(crate) removal: i32,
-    /// Only in the root directory's record: the first index after an import. Earlier events are not in the v3 history.
+    /// Set only in the root directory's record: the first index after an import from etcd. Earlier events are not in the v3
+    /// history.
     #[prost(uint64, tag = "8")]
     pub(crate) history_start: u64,
 }
@@ -102,7 +104,7 @@ impl Record {
         }
     }
 
-    /// Decodes a stored record. Anything else that a v3 client has written is treated as a key with that value.
+    /// Decodes a stored record. A value in any other format, written by a v3 client, is treated as a v2 key with that value.
     pub(crate) fn of(stored: &KeyValue) -> Self {
         let decoded = Record::decode(stored.value.clone()).ok();
         let known = decoded.filter(|record| record.kind() != Kind::Unknown);
@@ -113,7 +115,7 @@ impl Record {
         record.written_at(index_of(stored.mod_revision))
     }
 
-    /// Fills in the indexes that stand for the record's own revision.
+    /// Replaces a `created` or `modified` of 0 with `index`, the revision at which the record was written.
     pub(crate) fn written_at(mut self, index: u64) -> Self {
         for field in [&mut self.created, &mut self.modified] {
             if *field == 0 {
@@ -127,7 +129,7 @@ impl Record {
         self.kind() == Kind::Directory
     }
 
-    /// The action that waiters see when this record is deleted.
+    /// The action in the watch event when this record is deleted.
     pub(crate) fn removal_action(&self) -> Action {
         match self.removal() {
             Action::Silent if self.ttl.is_some() => Action::Expire,
@@ -182,7 +184,7 @@ impl Mutation {
                 ..Node::default()
             },
         };
-        // This also holds for an update of a directory, although its stored modifiedIndex does not change.
+        // The event has the new index even for an update of a directory, whose stored `modifiedIndex` does not change.
         node.modified_index = self.index;
         Event {
             action: self.action.name().to_owned(),

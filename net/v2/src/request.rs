@@ -1,4 +1,5 @@
-//! Parses a keys request. Fields are validated in etcd's order, which decides the error when several are invalid.
+//! Parses a `/v2/keys` request. Fields are validated in the same order as in etcd, so that a request with several invalid fields
+//! gets the same error.
 
 use crate::clock;
 use crate::error::{Code, Error};
@@ -20,7 +21,7 @@ pub(crate) struct Wait {
     pub(crate) path: KeyPath,
     pub(crate) recursive: bool,
     pub(crate) stream: bool,
-    /// The first index of interest; 0 for the next one.
+    /// `waitIndex`: the first index to report events from; 0 to wait for the next change.
     pub(crate) index: u64,
 }
 
@@ -32,13 +33,13 @@ pub(crate) enum KeysRequest {
 }
 
 impl KeysRequest {
-    /// `key` is the decoded path after `/v2/keys`.
+    /// Parses a request. `key` is the percent-decoded path after `/v2/keys`.
     pub(crate) fn parse(request: &Request<'_>, key: &[u8], now: i64) -> Result<Self, Error> {
         let form = Form::of(request)?;
         let previous_index = form.number("prevIndex", Code::InvalidIndex)?;
         let index = form.number("waitIndex", Code::InvalidIndex)?;
         let recursive = form.flag("recursive")?;
-        // Listings are always sorted.
+        // `sorted` is validated but ignored, because listings are always sorted.
         form.flag("sorted")?;
         let wait = form.flag("wait")?;
         let directory = form.flag("dir")?;

@@ -1,4 +1,5 @@
-//! The semantics of v2 writes: from a request and the state of its path to a change or an error. No I/O.
+//! The semantics of v2 writes. Given a request and the current state of its path, this module computes the change or the error. It
+//! does no I/O.
 
 use crate::error::{Code, Error};
 use crate::json::lossy_text;
@@ -6,7 +7,8 @@ use crate::path::KeyPath;
 use crate::record::{Action, Record, Ttl};
 use bytes::Bytes;
 
-/// The condition of a compare-and-swap or compare-and-delete. An empty value and index 0 match anything.
+/// The condition of a compare-and-swap or compare-and-delete. An empty `value` matches any value, and an `index` of 0 matches any
+/// index.
 #[derive(Clone, Debug)]
 pub(crate) struct Expected {
     pub(crate) value: Bytes,
@@ -29,7 +31,7 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// The operation of an HTTP method and its fields; `None` for a read.
+    /// Chooses the operation from the HTTP method and the form fields; `None` for a read.
     pub(crate) fn choose(
         method: &str,
         must_exist: Option<bool>,
@@ -61,13 +63,13 @@ pub(crate) struct Write {
     pub(crate) refresh: bool,
 }
 
-/// The result of walking a path.
+/// The result of looking up a path.
 #[derive(Clone, Debug)]
 pub(crate) enum Location {
     Found(Record),
-    /// The outermost component that does not exist.
+    /// The node does not exist. Holds the path of the outermost missing component.
     Missing(KeyPath),
-    /// An ancestor that is a key.
+    /// An ancestor, whose path this holds, is a key instead of a directory.
     BelowFile(KeyPath),
 }
 
@@ -76,7 +78,7 @@ pub(crate) enum Location {
 pub(crate) struct State {
     pub(crate) index: u64,
     pub(crate) location: Location,
-    /// Valid only if [`Write::needs_children`].
+    /// Whether the node has children. Set only if [`Write::needs_children`] is true.
     pub(crate) has_children: bool,
 }
 
@@ -99,7 +101,7 @@ impl State {
 pub(crate) struct Change {
     pub(crate) action: Action,
     pub(crate) path: KeyPath,
-    /// `None` deletes the node and its descendants.
+    /// The new record, or `None` to delete the node and its descendants.
     pub(crate) record: Option<Record>,
     pub(crate) previous: Option<Record>,
     /// Missing ancestors, which are created with the node.
@@ -107,7 +109,7 @@ pub(crate) struct Change {
 }
 
 impl Write {
-    /// Whether the outcome depends on the directory being empty.
+    /// Whether the outcome depends on whether the directory is empty.
     pub(crate) fn needs_children(&self) -> bool {
         self.directory && matches!(self.operation, Operation::Delete { recursive: false })
     }
@@ -143,7 +145,7 @@ impl Write {
         }
     }
 
-    /// The operations that need an existing node.
+    /// Computes the change for an operation on the existing node `old`.
     fn decide_on(&self, old: &Record, state: &State) -> Result<Change, Error> {
         let refuse = |code| Err(state.error(code, &self.path));
         let is_directory = old.is_directory();

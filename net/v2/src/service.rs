@@ -11,7 +11,7 @@ use crate::request::KeysRequest;
 use crate::{clock, members, stats, store};
 use std::rc::Rc;
 
-/// The allowance in a form for all fields other than the value.
+/// The space allowed in a request body for all form fields other than `value`.
 const FORM_OVERHEAD_BYTES: usize = 64 * 1024;
 
 /// The v2 API of one member, shared by all its threads.
@@ -53,7 +53,7 @@ impl<'a> Route<'a> {
 }
 
 impl Service {
-    /// The service of a member with this `--max-request-bytes`.
+    /// Creates the service for a member with this `--max-request-bytes`.
     #[must_use]
     pub fn new(max_request_bytes: usize) -> Self {
         // Percent-encoding takes up to three bytes per byte.
@@ -66,7 +66,7 @@ impl Service {
         }
     }
 
-    /// The size up to which the server must read a request body.
+    /// The maximum size of a request body. The server must accept bodies up to this size.
     #[must_use]
     pub fn max_body_bytes(&self) -> usize {
         self.max_body_bytes

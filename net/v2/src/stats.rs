@@ -47,7 +47,7 @@ impl From<&Operation> for Counted {
     }
 }
 
-/// What this member has served since it started.
+/// Counts of the v2 operations that this member has served since it started.
 #[derive(Default)]
 pub(crate) struct Counters {
     successes: [AtomicU64; NAMES.len()],
@@ -56,7 +56,7 @@ pub(crate) struct Counters {
     waiters: Arc<AtomicU64>,
 }
 
-/// Counts a waiter until it is dropped.
+/// Counts one watch (`wait=true` request) against the limit until this is dropped.
 pub(crate) struct WaiterPermit(Arc<AtomicU64>);
 
 impl Drop for WaiterPermit {
@@ -102,14 +102,14 @@ impl Counters {
     }
 }
 
-/// `name` is `store`, `self` or `leader`; `start_time` is when this member started.
+/// Serves `/v2/stats/<name>`, where `name` is `store`, `self` or `leader`. `start_time` is when this member started.
 pub(crate) async fn respond(
     session: &Session,
     name: &[u8],
     counters: &Counters,
     start_time: i64,
 ) -> Result<Response, RpcError> {
-    // This call also makes v3 authorization decide who may read statistics.
+    // Listing the members also serves as the authorization check for all statistics.
     let members = members::list(session).await?;
     let status = session.backend.status();
     Ok(match name {
@@ -120,7 +120,8 @@ pub(crate) async fn respond(
     })
 }
 
-/// Reeve does not keep etcd's counts and latencies of append requests. The fields are 0, because collectors expect them.
+/// The response of `/v2/stats/self`. Reeve does not track etcd's counts and latencies of append requests, but reports those fields
+/// as 0 because monitoring tools expect them.
 fn self_stats(status: &MemberStatus, members: &[Member], start_time: i64) -> Value {
     let id = format!("{:x}", status.member);
     let own = members.iter().find(|member| member.id == id);
@@ -159,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waiters_are_limited_until_one_leaves() {
+    fn a_waiter_over_the_limit_is_rejected_until_a_permit_is_dropped() {
         let counters = Counters::default();
         let admit = |_| counters.admit_waiter().unwrap();
         let mut permits: Vec<_> = (0..MAX_WAITERS).map(admit).collect();

@@ -1,4 +1,4 @@
-//! The members of an etcd cluster, as one member knows them.
+//! Reads the membership of an etcd cluster from the files of one member.
 
 use super::messages::{CONF_CHANGE, ConfChange, NORMAL};
 use super::v2::V2Store;
@@ -17,10 +17,10 @@ const REMOVE: i32 = 1;
 const UPDATE: i32 = 2;
 const ADD_LEARNER: i32 = 3;
 
-/// The members after the last entry of a log.
+/// The membership as of the last entry of a Raft log.
 #[derive(Clone, Debug, Default)]
 pub struct Membership {
-    /// The members by ID. They have no client URLs: under Reeve, these mean that the member has a Reeve WAL.
+    /// The members by ID. Client URLs are left empty, because Reeve takes a member with client URLs to have a Reeve WAL already.
     pub members: BTreeMap<u64, MemberRecord>,
     /// The IDs of removed members.
     pub removed: BTreeSet<u64>,
@@ -28,7 +28,7 @@ pub struct Membership {
     pub voter_sets: Vec<Vec<u64>>,
 }
 
-/// etcd's JSON form of a member, or of a part of one.
+/// etcd's JSON encoding of a member, or of a subset of its attributes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Attributes {
@@ -53,8 +53,10 @@ impl Attributes {
 }
 
 impl Membership {
-    /// Reads the members from where etcd does, and applies the later changes in the WAL. Before 3.6 that is the v2 store: the
-    /// database can list the members of the cluster that it was restored from.
+    /// Reads the members from the same source as etcd, then applies the later membership changes in the WAL.
+    ///
+    /// Before etcd 3.6 the source is the v2 store, because a database that was restored from a snapshot can still list the members
+    /// of the original cluster.
     pub(super) fn read(
         file: &SnapshotFile,
         v2: &V2Store,
@@ -117,7 +119,7 @@ impl Membership {
         Ok(membership)
     }
 
-    /// From the directory `/0` of the v2 store.
+    /// Reads the membership from the directory `/0` of the v2 store.
     fn in_v2_store(cluster: &Value) -> Option<Self> {
         let children = |name: &str| {
             let children = cluster["Children"][name]["Children"].as_object();
@@ -141,7 +143,7 @@ impl Membership {
         Some(membership)
     }
 
-    /// Applies a change, unless etcd would reject it. `None` if it is malformed.
+    /// Applies a membership change, unless etcd would reject it. Returns `None` if the change is malformed.
     fn apply(&mut self, change: &ConfChange) -> Option<()> {
         let id = change.member;
         if change.kind == REMOVE {

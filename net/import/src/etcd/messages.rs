@@ -137,7 +137,7 @@ pub(super) struct RequestHeader {
     pub(super) auth_revision: u64,
 }
 
-/// A request that changes nothing that is imported.
+/// A request that does not affect the imported data.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Ignored {}
 

@@ -1,4 +1,4 @@
-//! A stopped etcd member, 3.4 to 3.7: its database, its WAL and its v2 store.
+//! Reads the database, WAL and v2 store of a stopped etcd member (versions 3.4 to 3.7).
 
 mod membership;
 pub(crate) mod messages;
@@ -26,7 +26,7 @@ use std::path::Path;
 use v2::V2Store;
 use wal::WalContents;
 
-/// A member that has been read and checked. etcd cannot start on it while this exists.
+/// The validated files of an etcd member. This value holds a lock on the database, which keeps etcd from starting.
 #[derive(Debug)]
 pub struct EtcdMember {
     /// Its database.
@@ -37,21 +37,21 @@ pub struct EtcdMember {
     pub position: Position,
     /// The highest term that it has seen.
     pub term: u64,
-    /// The members after the last entry.
+    /// The membership as of the last log entry.
     pub membership: Membership,
-    /// The etcd version that its files are written for.
+    /// The etcd version whose storage format the files use.
     pub version: Version,
     /// Its v2 store.
     pub v2: V2Store,
     /// The highest index that is known to be committed.
     commit: u64,
-    /// The v3 requests that the database does not have yet.
+    /// The v3 requests in the WAL that have not been applied to the database.
     tail: Vec<Entry>,
     _lock: File,
 }
 
 impl EtcdMember {
-    /// Reads a member as etcd does when it starts. Changes nothing.
+    /// Reads a member's files the way etcd does at startup, without modifying them.
     pub fn open(layout: &Layout) -> Result<Self, Failure> {
         let lock = lock(&layout.database())?;
         let mut file = SnapshotFile::open(&layout.database())?;
@@ -69,7 +69,7 @@ impl EtcdMember {
             applied = file.meta_number(schema::CONSISTENT_INDEX)?;
         }
         let storage_version = file.storage_version()?;
-        let position = settle_log(&mut wal, applied, file.meta_number(schema::TERM)?).ok_or_else(|| {
+        let position = reconcile_log(&mut wal, applied, file.meta_number(schema::TERM)?).ok_or_else(|| {
             let what = "the WAL does not continue where the database ends: they are corrupt or belong to different members";
             Failure::at(&layout.etcd_wal(), what)
         })?;
@@ -106,7 +106,7 @@ impl EtcdMember {
         })
     }
 
-    /// Whether the log ends with requests that only the other voters can confirm as committed.
+    /// Whether the log has requests beyond its commit index. Only the other voters can determine whether those were committed.
     #[must_use]
     pub fn has_undecided_requests(&self) -> bool {
         let alone = [self.identity.member_id];
@@ -124,7 +124,7 @@ impl EtcdMember {
         has_peers && requests.any(|entry| entry.index > self.commit)
     }
 
-    /// Adds everything that is not in the database to a store that holds the database: the WAL's tail, then the v2 keys.
+    /// Completes a store into which the database has been imported: applies the unapplied WAL entries, then adds the v2 keys.
     pub fn replay(&self, store: &mut NewStore<'_>) -> Result<Replayed, Failure> {
         let mut commands = Commands::begin(store)?;
         replay::apply_tail(self, &mut commands)?;
@@ -133,15 +133,16 @@ impl EtcdMember {
     }
 }
 
-/// Drops the entries that a snapshot has superseded, and returns the end of the log. `None` if entries are missing.
-fn settle_log(wal: &mut WalContents, applied: u64, applied_term: u64) -> Option<Position> {
-    // etcd 3.4 does not maintain the term in the database, which can then be that of the cluster that it was restored from.
+/// Drops the entries that a snapshot has superseded, and returns the position of the last entry. Returns `None` if entries are
+/// missing.
+fn reconcile_log(wal: &mut WalContents, applied: u64, applied_term: u64) -> Option<Position> {
+    // etcd 3.4 does not update the term in the database, so after a restore it can still be the term of the original cluster.
     let applied_term = if applied_term <= wal.state.term {
         applied_term
     } else {
         0
     };
-    // Terms never fall along a log, so an uncommitted entry with a lower term than a committed one was overwritten.
+    // Terms never decrease along a log, so an uncommitted entry with a lower term than a committed entry has been superseded.
     let floor = wal.snapshot.term.max(applied_term);
     let commit = wal.state.commit.max(applied);
     wal.entries
@@ -166,7 +167,7 @@ fn settle_log(wal: &mut WalContents, applied: u64, applied_term: u64) -> Option<
     (wal.snapshot.index <= applied && commit <= end.index).then_some(end)
 }
 
-/// Shares bbolt's lock, which etcd holds exclusively while it runs.
+/// Takes a shared lock on the bbolt file. etcd holds an exclusive lock on that file while it runs.
 fn lock(path: &Path) -> Result<File, Failure> {
     let file = File::open(path).map_err(at(path))?;
     match file.try_lock_shared() {
@@ -183,7 +184,7 @@ fn lock(path: &Path) -> Result<File, Failure> {
 mod tests {
     use super::*;
 
-    /// The end of a log with these entries, as term and index, after a database at index 10 and term 2.
+    /// The last position of a log with these `(term, index)` entries, given a database at term 2 and index 10.
     fn end(entries: &[(u64, u64)], commit: u64, snapshot: u64) -> Option<(u64, u64)> {
         let entry = |&(term, index): &(u64, u64)| Entry {
             term,
@@ -196,19 +197,19 @@ mod tests {
             ..WalContents::default()
         };
         (wal.state.term, wal.state.commit, wal.snapshot.index) = (3, commit, snapshot);
-        settle_log(&mut wal, 10, 2).map(|end| (end.term, end.index))
+        reconcile_log(&mut wal, 10, 2).map(|end| (end.term, end.index))
     }
 
     #[test]
     fn the_log_must_continue_after_the_database() {
         assert_eq!(end(&[(2, 11), (3, 12)], 11, 0), Some((3, 12)));
-        assert_eq!(end(&[(1, 8)], 8, 0), Some((2, 10)), "the database is ahead");
+        assert_eq!(end(&[(1, 8)], 8, 0), Some((2, 10)), "database ahead of WAL");
         assert_eq!(
             end(&[(1, 11)], 10, 10),
             Some((2, 10)),
             "superseded by a snapshot"
         );
-        assert_eq!(end(&[(2, 12)], 10, 0), None, "a gap");
+        assert_eq!(end(&[(2, 12)], 10, 0), None, "entry 11 is missing");
         assert_eq!(end(&[(2, 11)], 12, 0), None, "a committed entry is missing");
         assert_eq!(
             end(&[(2, 11)], 11, 11),

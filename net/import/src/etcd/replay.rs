@@ -24,7 +24,7 @@ const BCRYPT_COST: u32 = 10;
 /// The result of a replay.
 #[derive(Debug, Default)]
 pub struct Replayed {
-    /// The revision afterwards.
+    /// The store's revision after the replay.
     pub revision: i64,
     /// The number of requests from the WAL.
     pub requests: usize,
@@ -34,7 +34,7 @@ pub struct Replayed {
     pub warnings: Vec<String>,
 }
 
-/// Applies commands to an imported store before it has a log. They count as part of the import.
+/// Applies commands directly to an imported store that has no WAL yet. The commands do not advance the final applied index.
 pub struct Commands<'a, 'b> {
     store: &'a mut NewStore<'b>,
     applier: Applier,
@@ -55,7 +55,7 @@ impl<'a, 'b> Commands<'a, 'b> {
         })
     }
 
-    /// Applies a command as the user root. Returns why it was refused, if it was.
+    /// Applies a command as the root user. Returns the reason if the command was rejected.
     pub fn apply(&mut self, body: &Body<'_>) -> Result<Option<Refusal>, Failure> {
         let header = Header {
             user: ROOT,
@@ -107,7 +107,7 @@ impl<'a, 'b> Commands<'a, 'b> {
     }
 }
 
-/// etcd's alarms, as type and member. They decide which requests fail, but are not imported.
+/// etcd's active alarms, as `(type, member ID)`. They determine which replayed requests fail, but are not imported.
 struct Alarms(BTreeSet<(i32, u64)>);
 
 impl Alarms {
@@ -181,7 +181,7 @@ pub(super) fn apply_tail(
     Ok(())
 }
 
-/// The password hash that a request sets. `None` if it has none, or etcd fails the request.
+/// The password hash that a request sets. `None` if the request sets no password, or if etcd would reject it.
 fn password_hash(request: &Request, entry: &Entry) -> Option<Vec<u8>> {
     let (plain, hashed) = match request {
         Request::UserAdd(add) if add.options.is_some_and(|options| options.no_password) => {
@@ -194,13 +194,14 @@ fn password_hash(request: &Request, entry: &Entry) -> Option<Vec<u8>> {
     if plain.is_empty() || !hashed.is_empty() {
         return BASE64.decode(hashed).ok();
     }
-    // etcd 3.4 logs the password itself. The entry has a unique request ID, and every import of it must give the same hash.
+    // etcd 3.4 writes the plaintext password to its WAL. Every import of the entry must produce the same hash, so the salt is
+    // derived from the entry, which contains a unique request ID.
     let salt = *digest(&SHA256, &entry.data).as_ref().first_chunk()?;
     let hash = bcrypt::hash_with_salt(plain, BCRYPT_COST, salt).ok()?;
     Some(hash.format_for_version(bcrypt::Version::TwoA).into_bytes())
 }
 
-/// The command with the same effect, if the request has one.
+/// Converts an etcd request to the equivalent Reeve command. `None` if the request does not affect the imported data.
 fn body<'a>(request: &'a Request, password: Option<&'a [u8]>) -> Option<Body<'a>> {
     Some(match request {
         Request::Put(put) => Body::Put(convert::put(put)),
@@ -212,7 +213,7 @@ fn body<'a>(request: &'a Request, password: Option<&'a [u8]>) -> Option<Body<'a>
         }),
         Request::LeaseGrant(grant) => Body::LeaseGrant(LeaseGrant {
             id: grant.id,
-            // etcd's minimum with its default heartbeat interval and election timeout.
+            // etcd's minimum TTL with its default heartbeat interval and election timeout.
             ttl: clamp_ttl(grant.ttl, minimum_ttl(100, 1000)),
         }),
         Request::LeaseRevoke(revoke) => Body::LeaseRevoke(LeaseRevoke {

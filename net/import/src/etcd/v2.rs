@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Limit on a `.snap` file, which is read into memory.
+/// The maximum size of a `.snap` file, which is read into memory.
 const MAX_SNAP_BYTES: u64 = 1 << 30;
 
 /// The v2 store of a member.
@@ -30,7 +30,7 @@ pub struct V2Store {
     pub(super) has_keys: bool,
 }
 
-/// `etcdserverpb.Request`. A v3 request has no text in field 2.
+/// `etcdserverpb.Request`, a v2 request. A v3 request has no string in field 2, which tells the two apart.
 #[derive(Clone, PartialEq, Message)]
 struct Request {
     #[prost(string, tag = "2")]

@@ -7,8 +7,8 @@ use crate::failure::Failure;
 use reeve_engine::command::{Body, Put};
 use reeve_v2::import::{ImportError, Store};
 
-/// Adds the v2 keys after all v3 data. The result depends only on the files, because `reeveutl migrate` runs once for each
-/// member of a new cluster.
+/// Adds the v2 keys after all v3 data. The result must be deterministic, because `reeveutl migrate` runs separately for each member
+/// of a new cluster.
 pub(super) fn import(v2: &V2Store, commands: &mut Commands<'_, '_>) -> Result<(), Failure> {
     if !v2.has_keys {
         return Ok(());

@@ -18,10 +18,11 @@ const STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// Limit on the entries that are held in memory. etcd commits its database ten times a second.
+/// The maximum size of the entries held in memory. etcd commits its database ten times a second, so few entries are normally
+/// unapplied.
 const MAX_KEPT_BYTES: usize = 1 << 30;
 
-/// Limit on a segment. etcd's have 64 MB, plus the last batch of entries.
+/// The maximum size of a segment file. etcd's segments are 64 MB plus the last batch of entries.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
 /// The unit that a disk writes atomically.
@@ -30,23 +31,23 @@ const SECTOR_BYTES: usize = 512;
 const CORRUPT: &str = "etcd's WAL is corrupt: replace this member, or restore member/snap/db with --skip-hash-check, which may lose \
                        the last writes";
 
-/// What a WAL holds.
+/// The contents of a WAL.
 #[derive(Debug, Default)]
 pub(super) struct WalContents {
     pub(super) metadata: Metadata,
     pub(super) state: HardState,
-    /// The newest snapshot whose index is committed. etcd ignores the others.
+    /// The newest snapshot whose index is committed. etcd ignores snapshots beyond the commit index.
     pub(super) snapshot: WalSnapshot,
     /// Term and index of the last entry.
     pub(super) last: (u64, u64),
-    /// The entries that the caller wanted, in order.
+    /// The entries that the caller's filter selected, in order.
     pub(super) entries: Vec<Entry>,
 }
 
 /// The state of a segment's tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    Whole,
+    Intact,
     /// The last record is torn.
     Torn,
     Corrupt,
@@ -62,8 +63,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// `None` if the record is malformed.
-    fn take(&mut self, record: &Record, is_wanted: &dyn Fn(&Entry) -> bool) -> Option<()> {
+    /// Adds a record to the contents. Returns `None` if the record is malformed.
+    fn add_record(&mut self, record: &Record, is_wanted: &dyn Fn(&Entry) -> bool) -> Option<()> {
         let (contents, data) = (&mut self.contents, &record.data[..]);
         match record.kind {
             METADATA => contents.metadata = Metadata::decode(data).ok()?,
@@ -95,10 +96,10 @@ pub(super) fn read(
 ) -> Result<WalContents, Failure> {
     let files = segments(directory)?;
     let mut reader = Reader::default();
-    for (place, path) in files.iter().enumerate() {
+    for (index, path) in files.iter().enumerate() {
         let end = read_file(&read_bytes(path)?, &mut reader, is_wanted);
         // Only the last record of the WAL can be torn.
-        if end == End::Corrupt || (end == End::Torn && place + 1 < files.len()) {
+        if end == End::Corrupt || (end == End::Torn && index + 1 < files.len()) {
             return Err(Failure::at(path, CORRUPT));
         }
         if reader.kept_bytes > MAX_KEPT_BYTES {
@@ -117,7 +118,7 @@ pub(super) fn read(
     Ok(contents)
 }
 
-/// The segments in order, without a gap.
+/// The paths of the segments, in order. Fails if a segment is missing.
 fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let missing = "no etcd WAL here. If etcd ran with --wal-dir, pass that directory (to the server: --wal-dir; to reeveutl migrate: \
                    --from-wal-dir)";
@@ -143,7 +144,7 @@ fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(files.into_iter().map(|(_, path)| path).collect())
 }
 
-/// The only segment of a WAL that continues after a snapshot and has no entries.
+/// Encodes a WAL of one segment, which starts at `snapshot` and has no entries.
 pub(crate) fn segment_after(metadata: &Metadata, snapshot: &WalSnapshot) -> Vec<u8> {
     let state = HardState {
         term: snapshot.term,
@@ -193,22 +194,22 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
 /// Passes the records of a segment to the reader.
 fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bool) -> End {
     let mut rest = bytes;
-    while let Some((frame, behind)) = rest.split_first_chunk::<8>() {
+    while let Some((frame, after_frame)) = rest.split_first_chunk::<8>() {
         let frame = u64::from_le_bytes(*frame);
         let length = usize::try_from(frame & 0x00ff_ffff_ffff_ffff).unwrap_or(usize::MAX);
-        // If the top bit is set, the low three bits of that byte are the padding length.
+        // If the top bit of the highest byte is set, that byte's low three bits are the padding length.
         let padding = (frame >> 56) as usize;
         let padding = if padding & 0x80 != 0 { padding & 7 } else { 0 };
         if length == 0 {
             // Preallocated space.
-            return End::Whole;
+            return End::Intact;
         }
-        // etcd preallocates the file, so a record that it cuts short means that the file was truncated.
-        let Some(data) = behind.get(..length) else {
+        // etcd preallocates segments, so a record that extends past the end of the file means that the file was truncated.
+        let Some(data) = after_frame.get(..length) else {
             return End::Corrupt;
         };
         let broken = || {
-            if is_torn(data, bytes.len() - behind.len()) {
+            if is_torn(data, bytes.len() - after_frame.len()) {
                 End::Torn
             } else {
                 End::Corrupt
@@ -226,20 +227,21 @@ fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bo
             return broken();
         }
         reader.sum = Some(sum);
-        if reader.take(&record, is_wanted).is_none() {
+        if reader.add_record(&record, is_wanted).is_none() {
             return End::Corrupt;
         }
-        rest = behind.get(length + padding..).unwrap_or_default();
+        rest = after_frame.get(length + padding..).unwrap_or_default();
     }
     if rest.is_empty() {
-        End::Whole
+        End::Intact
     } else {
         End::Corrupt
     }
 }
 
-/// Whether a record was being written at a crash, by etcd's rule: one of its sectors is still zero. Such a record was never
-/// acknowledged; any other unreadable record may have been.
+/// Whether a record was only partly written before a crash. As in etcd, that is the case if one of its sectors is all zeros.
+///
+/// A torn record was never acknowledged, but any other unreadable record may have been.
 fn is_torn(data: &[u8], offset: usize) -> bool {
     let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(data.len());
     let (first, others) = data.split_at(first);
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_committed_snapshot_counts() {
+    fn snapshots_beyond_the_commit_index_are_ignored() {
         let snapshot = |index| {
             WalSnapshot {
                 index,

@@ -1,4 +1,4 @@
-//! Iterates over the contents of a root, in the order of etcd's buckets and their keys.
+//! Iterates over one immutable version of the store (a root), in the order of etcd's buckets and their keys.
 
 use super::tables::{self, Rows};
 use crate::version::Version;
@@ -79,7 +79,7 @@ impl Contents {
         }
     }
 
-    /// Writes until the budget is spent or `enough` bytes are ready. Returns true when the export is complete.
+    /// Writes until the work budget is spent or the writer has buffered `enough` bytes. Returns true when the export is complete.
     pub fn step(
         &mut self,
         view: &impl View,
@@ -88,7 +88,7 @@ impl Contents {
         enough: usize,
     ) -> Result<bool, Halt> {
         while let Some(&bucket) = BUCKETS.get(self.bucket) {
-            let is_whole = match bucket {
+            let is_complete = match bucket {
                 schema::ALARM => self.table(writer, tables::alarms(view)?)?,
                 schema::AUTH => self.table(writer, tables::auth(view)?)?,
                 schema::CLUSTER => self.table(writer, tables::cluster(self.version))?,
@@ -110,7 +110,7 @@ impl Contents {
                 schema::LEASE => self.leases(view, writer, budget)?,
                 _ => self.history(view, writer, budget, enough)?,
             };
-            if !is_whole {
+            if !is_complete {
                 return Ok(false);
             }
             self.bucket += 1;
@@ -178,11 +178,11 @@ impl Contents {
         self.begin(writer)?;
         let mut cursor = view.cursor(TreeId::Leases);
         let mut entry = cursor.seek(&self.next_lease)?;
-        while let Some(here) = entry {
+        while let Some(current) = entry {
             if !budget.take() {
                 return Ok(false);
             }
-            let key = &*here.key()?;
+            let key = &*current.key()?;
             let id = key.try_into().map(i64::from_be_bytes).unwrap_or_default();
             if let Some(lease) = load_lease(view, id)? {
                 writer.put(key, &tables::lease(id, lease))?;

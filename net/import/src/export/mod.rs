@@ -28,7 +28,7 @@ pub fn page_file_to_database(pages: &Path, database: &Path) -> Result<i64, Failu
     Ok(revision)
 }
 
-/// Writes a store as a database for this version of etcd, durably.
+/// Writes a store as a database file for etcd `version`, and fsyncs it.
 pub(crate) fn write_database(
     store: &mut NewStore<'_>,
     path: &Path,

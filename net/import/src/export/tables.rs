@@ -1,4 +1,4 @@
-//! Encodes the small buckets, and single records of the large ones, in etcd's formats.
+//! Encodes data in etcd's formats: small buckets as a whole, and large buckets one record at a time.
 
 use crate::version::Version;
 use prost::Message;
@@ -44,7 +44,7 @@ pub(super) fn auth(view: &impl View) -> Outcome<Rows> {
     ])
 }
 
-/// The file has no downgrade in progress: its version is already the target version.
+/// The `cluster` bucket. It records no downgrade, because the file is already written for the target version.
 pub(super) fn cluster(version: Version) -> Rows {
     let downgrade = json!({"target-version": "", "enabled": false}).to_string();
     vec![

@@ -1,16 +1,16 @@
-//! The registry of etcd's v3 discovery, which the members of a new cluster write to another cluster in order to find each other.
-//! The keys and values are etcd's, so either side may be etcd.
+//! The registry of etcd's v3 discovery protocol. The members of a new cluster find each other by writing keys to an existing
+//! cluster, the discovery cluster. The format is etcd's, so the discovery cluster and the new cluster can each run etcd or Reeve.
 //!
 //! ```text
 //! /_etcd/registry/<token>/_config/size    the number of members, in decimal, set by the operator
 //! /_etcd/registry/<token>/members/<id>    name=url,name=url of the member with this ID (hex), written by that member
 //! ```
 //!
-//! The first `size` members by create revision form the cluster. Later ones are rejected.
+//! The first `size` members, ordered by create revision, form the cluster. Members that register later are rejected.
 
 use crate::config::Url;
 
-/// The keys of one new cluster.
+/// The registry keys of one new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Keys {
     pub(super) size: String,
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_etcds() {
+    fn registry_keys_match_etcd() {
         let keys = Keys::new("3e86b59982e49066c5d813af1c2e2579cbf573de");
         let prefix = "/_etcd/registry/3e86b59982e49066c5d813af1c2e2579cbf573de";
         assert_eq!(keys.size, format!("{prefix}/_config/size"));

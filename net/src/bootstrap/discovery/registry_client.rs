@@ -12,7 +12,7 @@ use std::time::Duration;
 /// open across restarts of the discovery cluster.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The retry backoff starts at two seconds and doubles up to this exponent, as in etcd.
+/// The retry delay is `2^n` seconds after `n` consecutive failures, with `n` capped at this value, as in etcd.
 const MAX_BACKOFF_EXPONENT: u32 = 8;
 
 /// Registers the member with this ID and these addresses (`name=url,...`), and blocks until all members have registered. Returns

@@ -159,7 +159,7 @@ struct Listed {
     is_own: bool,
 }
 
-/// Formats the members for `--initial-cluster`: this one under its name, the others under numbers.
+/// Formats the members for `--initial-cluster`. The local member gets its own name, and the others get numbers as names.
 fn named(own: &str, found: &[Listed]) -> Vec<String> {
     let mut numbers = (0_u32..).map(|number| number.to_string());
     let mut texts = Vec::new();

@@ -85,7 +85,7 @@ fn discovery_srv_name_selects_records_by_suffix() {
 }
 
 #[test]
-fn tls_and_plain_records_are_merged_and_must_match_the_own_scheme() {
+fn tls_and_plain_records_are_merged_but_the_local_scheme_must_match() {
     let both: [Record; 2] = [
         (SECURE, 2380, "b.example.org"),
         (PLAIN, 2380, "a.example.org"),

@@ -1,7 +1,7 @@
-//! TLS and login for the client ports of the other members.
+//! The TLS settings and credentials with which `reeve rebuild` connects to the client ports of the other members.
 //!
-//! The flags and environment variables are etcdctl's. They are read apart from the server's configuration, so they also work
-//! with `--config-file`.
+//! The flags and environment variables are the same as etcdctl's. They are parsed separately from the server's configuration, so
+//! they also work with `--config-file`.
 
 use crate::client::{Connection, plain_connection};
 use crate::config::Config;
@@ -11,7 +11,8 @@ use std::path::PathBuf;
 const SKIP_VERIFY: &str = "insecure-skip-tls-verify";
 const FLAGS: [&str; 6] = ["cacert", "cert", "key", "user", "password", SKIP_VERIFY];
 
-/// How `reeve rebuild` connects to the other members. The default uses the member's own certificates and no login.
+/// How `reeve rebuild` connects to the other members. By default it uses the member's own certificates and no user name or
+/// password.
 #[derive(Clone, Default)]
 pub struct ClientOptions {
     cacert: Option<PathBuf>,
@@ -21,10 +22,10 @@ pub struct ClientOptions {
 }
 
 impl ClientOptions {
-    /// Removes the client's flags from `arguments`. A flag overrides its `ETCDCTL_` variable.
+    /// Parses the client flags and removes them from `arguments`. A flag overrides its `ETCDCTL_` variable.
     ///
     /// # Errors
-    /// A flag has no value, or lacks the flag that belongs with it.
+    /// A flag has no value, or requires another flag that is not set.
     pub fn extract(
         arguments: &mut Vec<String>,
         environment: &BTreeMap<String, String>,
@@ -89,7 +90,7 @@ impl ClientOptions {
         })
     }
 
-    /// The connection settings, completed from the member's configuration.
+    /// The connection settings. Certificates that the options do not set are taken from the member's configuration.
     pub(super) fn connection(&self, config: &Config) -> Connection {
         let own = &config.client_transport_security;
         let set = |path: &PathBuf| Some(path.clone()).filter(|path| !path.as_os_str().is_empty());
@@ -99,7 +100,8 @@ impl ClientOptions {
         let identity = (self.identity.clone())
             .or_else(|| set(&own.client_cert_file).zip(set(&own.client_key_file)))
             .or_else(|| set(&own.cert_file).zip(set(&own.key_file)));
-        // Generated certificates cannot be verified. A password goes to an unverified server only on explicit request.
+        // `--auto-tls` certificates cannot be verified, so skip verification, unless a password would be sent. That requires an
+        // explicit `--insecure-skip-tls-verify`.
         let is_unverifiable =
             own.auto_tls && own.is_empty() && self.cacert.is_none() && self.login.is_none();
         Connection {

@@ -10,8 +10,8 @@ use reeve_api::etcdserverpb::{
 use reeve_node::MemberRecord;
 use std::time::{Duration, Instant};
 
-/// How long, and at what interval, a request is retried while the cluster is unhealthy. The members count a peer as connected only
-/// after five seconds.
+/// How long, and at what interval, a request is retried while the cluster is unhealthy. After a restart this lasts at least five
+/// seconds, because only then do members count a peer as connected.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -29,7 +29,7 @@ pub(super) struct ClusterClient {
     own_urls: Vec<String>,
 }
 
-/// The next step towards having an unstarted learner with this member's peer URLs.
+/// The next step of a rebuild. The goal is a new learner that has this member's peer URLs and has not started yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Remove the old member.
@@ -104,11 +104,12 @@ impl ClusterClient {
         }
     }
 
-    /// Ensures that a learner that has never run has this member's peer URLs, removing `leaving` if necessary. Returns the
-    /// learner's ID and the new member list. The list is fetched before each step, so lost responses do no harm.
+    /// Removes the member `leaving`, if any, and adds a learner with this member's peer URLs, unless an unstarted one already
+    /// exists. Returns the learner's ID and the new member list. The list is fetched again before each step, so a lost response is
+    /// harmless.
     ///
     /// # Errors
-    /// Why the replacement failed, as a message for the operator. Completed steps are not undone.
+    /// The replacement failed. The message is meant for the operator. Completed steps are not undone.
     pub(super) fn replace_member(
         &self,
         leaving: Option<u64>,
@@ -136,8 +137,8 @@ impl ClusterClient {
                     });
                     match added {
                         Ok(()) => {}
-                        // A member ID is derived from the peer URLs and the current second, so it collides with that of a member
-                        // that was added and removed within the same second.
+                        // A member ID is derived from the peer URLs and the current time in seconds. The new ID therefore collides
+                        // with that of a member that was added and removed within the same second.
                         Err(error) if error.is_not_found() => wait(&error),
                         Err(error) => {
                             return Err(format!(
@@ -153,10 +154,10 @@ impl ClusterClient {
     }
 }
 
-/// Chooses the next step from the member that currently has these peer URLs.
+/// Chooses the next step, based on which member currently has the peer URLs `own_urls`.
 ///
 /// # Errors
-/// An unexpected member has appeared with them.
+/// An unexpected member has joined with these URLs.
 pub(super) fn next_step(
     members: &[MemberRecord],
     own_urls: &[String],

@@ -1,13 +1,13 @@
 //! `reeve rebuild`: replaces a member whose data is corrupt or lost with a new member under a new ID.
 //!
-//! The old ID cannot be reused. The member's votes and acknowledged entries were on the failed disk. Without them it could vote
-//! twice in one term, or be counted for entries that it does not have, and acknowledged writes could be lost (Ongaro, "Consensus:
-//! Bridging Theory and Practice", section 11.7.2). So the old ID is permanently removed from the cluster, and a learner with a new
-//! ID is added. The learner does not count towards any quorum, and requests promotion once it has caught up. A rebuilt member that
-//! loses its data again before it has caught up also gets a new ID.
+//! The old ID cannot be reused, because the member's votes and acknowledged entries were on the failed disk. Without them the
+//! member could vote twice in one term, or count towards the quorum for entries that it does not have, and acknowledged writes
+//! could be lost (Ongaro, "Consensus: Bridging Theory and Practice", section 11.7.2). So the old ID is permanently removed from the
+//! cluster, and a learner with a new ID is added. The learner does not count towards any quorum, and requests promotion once it has
+//! caught up. If it loses its data before it has caught up, the next rebuild assigns yet another ID.
 //!
-//! The command may crash after any step, and resumes when it is run again. To allow that, it writes its plan to a directory next to
-//! the member's (`quarantine`) before it changes the cluster. All checks that can fail run before that.
+//! If the command crashes after any step, running it again resumes the rebuild. For that purpose it saves a plan in the directory
+//! `member.new` before it changes the cluster (see `quarantine`). All precondition checks run before the plan is saved.
 
 mod client_options;
 mod cluster_client;
@@ -37,7 +37,7 @@ pub fn rebuild(config: &Config) -> Result<String, String> {
     rebuild_with(config, &ClientOptions::default())
 }
 
-/// Like [`rebuild`], with certificates or a login for the client ports of the other members.
+/// Like [`rebuild`], but connects to the client ports of the other members with the certificates or credentials in `client`.
 ///
 /// # Errors
 /// As for [`rebuild`].
@@ -79,7 +79,8 @@ pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, S
         founders: Vec::new(),
         peers: members.clone(),
         rebuilt: Some(role),
-        // This describes the member being replaced, which may have run unless it is the waiting learner.
+        // In a plan, `begun` refers to the member being replaced. That member may have run, unless it is the unstarted learner from
+        // an earlier attempt.
         begun: waiting.is_none(),
     };
     let quarantine = Quarantine::prepare(&data, wal, &plan)
@@ -182,7 +183,7 @@ fn find_own<'a>(
         .find(|member| urls_equivalent(&member.peer_urls, own_urls));
     let by_id = members.iter().find(|member| Some(member.id) == known);
     match (by_urls, by_id) {
-        // The directory belongs to a previous member with these peer URLs.
+        // The data directory belongs to an earlier member that had the same peer URLs.
         (Some(by_urls), _) if by_urls.is_started() && known.is_some_and(|id| id != by_urls.id) => {
             Err(format!(
                 "member {:x} has this member's peer URLs and has started, but the data here belongs to {:x}. Check whether it \
@@ -207,7 +208,8 @@ fn find_own<'a>(
     }
 }
 
-/// Checks the learner limit in advance. The cluster would reject the new learner only after the old member was removed.
+/// Checks the learner limit in advance. Otherwise the cluster would reject the new learner after the old member had already been
+/// removed.
 fn check_learner_limit(
     members: &[MemberRecord],
     old: Option<&MemberRecord>,

@@ -1,4 +1,4 @@
-//! What a member's directories still reveal: its previous identity, and the state of an unfinished rebuild.
+//! Recovers a member's previous identity, and the state of any unfinished rebuild, from what is left in its directories.
 
 use super::quarantine::prepared;
 use crate::bootstrap::{Bootstrap, Rebuilt, wal_identity};
@@ -28,7 +28,7 @@ pub(super) enum Log {
 }
 
 impl PreviousIdentity {
-    /// Reads whatever is readable.
+    /// Reads the WAL identity, the bootstrap record and the rebuild plan, tolerating any that are missing or corrupt.
     pub(super) fn read(data: &Path, directory: &DataDirectory) -> Self {
         let log = match wal_identity(directory.write_ahead_log()) {
             Ok(None) => Log::Missing,
@@ -70,19 +70,21 @@ impl PreviousIdentity {
         }
     }
 
-    /// Whether this member has certainly never run under `id`, and may therefore take it.
+    /// Whether it is certain that this member has never run under `id`, so that it can safely use that ID.
     pub(super) fn never_ran_as(&self, id: u64) -> bool {
         match self.log {
             Log::Of(identity) => identity.member_id != id,
             // The WAL might belong to `id`.
             Log::Unreadable => false,
-            Log::Missing => !self.has_run(id) && (self.pending.is_some() || self.waits_as(id)),
+            Log::Missing => {
+                !self.has_run(id) && (self.pending.is_some() || self.is_unstarted_as(id))
+            }
         }
     }
 
     /// Whether an earlier run has completed the rebuild for `id`.
     pub(super) fn is_rebuilt_as(&self, id: u64) -> bool {
-        self.log == Log::Missing && self.pending.is_none() && self.waits_as(id)
+        self.log == Log::Missing && self.pending.is_none() && self.is_unstarted_as(id)
     }
 
     /// Whether a record says that this member has, or may have, run under `id`.
@@ -91,14 +93,14 @@ impl PreviousIdentity {
         records.any(|record| record.member == id && record.begun)
     }
 
-    fn waits_as(&self, id: u64) -> bool {
+    fn is_unstarted_as(&self, id: u64) -> bool {
         self.saved
             .as_ref()
             .is_some_and(|saved| saved.member == id && !saved.begun)
     }
 
-    /// The role that the rebuilt member should get. `own` is the cluster's record with this member's peer URLs. Only a member that
-    /// was a voter, or was being rebuilt as one, becomes a voter.
+    /// The role that the rebuilt member should get. `own` is the cluster's member record with this member's peer URLs. The new
+    /// member becomes a voter only if the old one was a voter, or was a rebuilt voter still awaiting promotion.
     pub(super) fn role(&self, own: Option<&MemberRecord>) -> Rebuilt {
         let pending = self.pending.iter();
         let role = match own {

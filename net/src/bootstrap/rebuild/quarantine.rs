@@ -1,9 +1,9 @@
-//! The directory changes of a rebuild. The new `member` directory is prepared as `member.new`. It contains a plan before the
-//! cluster is changed, and the bootstrap record afterwards. The old data is then quarantined under a new name, and the new
-//! directory takes its place.
+//! The directory changes of a rebuild. The new `member` directory is prepared as `member.new`. It holds the rebuild plan until the
+//! cluster's membership has been changed, and the new bootstrap record afterwards. The old `member` directory is then renamed
+//! (quarantined), and `member.new` takes its place.
 //!
-//! `--wal-dir` is often a mount point, or its parent is writable only by root, so the WAL files are moved into a subdirectory of
-//! it.
+//! A separate `--wal-dir` often cannot be renamed, because it is a mount point or only root can write to its parent. So the WAL
+//! files are moved into a subdirectory of it instead.
 
 use crate::bootstrap::Bootstrap;
 use crate::storage::{FatalError, LockKind, make_directory, sync_parent};
@@ -136,11 +136,11 @@ pub(crate) fn finish_interrupted(data: &Path) -> Result<(), FatalError> {
     })
 }
 
-/// Refuses to bootstrap a member on an empty directory that contains an unfinished rebuild. The member would take the ID that the
-/// rebuild has added, or was about to add, without knowing that it was rebuilt.
+/// Refuses to bootstrap a member in a data directory that holds nothing but an unfinished rebuild. The member would take the ID
+/// that the rebuild has added, or was about to add, without knowing that it replaces another member.
 ///
 /// # Errors
-/// What the operator should do.
+/// A rebuild is unfinished. The message tells the operator what to do.
 pub(crate) fn check_no_pending_rebuild(data: &Path) -> Result<(), FatalError> {
     let next = data.join(NEXT);
     match Bootstrap::prepared(&next) {
@@ -181,7 +181,7 @@ fn move_files(from: &Path, to: &Path) -> io::Result<bool> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
-        // This process holds the lock file, which is not part of the WAL.
+        // Leave the lock file in place: this process holds it, and it is not part of the WAL.
         if !entry.file_type()?.is_dir() && entry.file_name() != LockKind::Log.file() {
             files.push(entry.file_name());
         }

@@ -44,7 +44,7 @@ fn learner(id: u64) -> MemberRecord {
 }
 
 /// A learner that has not started.
-fn waiting(id: u64) -> MemberRecord {
+fn unstarted_learner(id: u64) -> MemberRecord {
     MemberRecord {
         name: String::new(),
         ..learner(id)
@@ -100,7 +100,7 @@ fn peer_urls_come_from_the_flags_and_the_record() {
 }
 
 #[test]
-fn the_own_record_is_matched_by_peer_urls_and_never_guessed() {
+fn the_local_member_is_matched_by_peer_urls() {
     let members = [member(1, "http://127.0.0.1:1"), member(2, OWN)];
     let own = |url: &str, known| {
         find_own(&members, &[url.to_owned()], known).map(|found| found.map(|member| member.id))
@@ -109,7 +109,7 @@ fn the_own_record_is_matched_by_peer_urls_and_never_guessed() {
     assert_eq!(
         own("http://127.0.0.1:9", Some(5)),
         Ok(None),
-        "it was removed"
+        "a removed member has no record"
     );
     let moved = own("http://127.0.0.1:9", Some(2)).unwrap_err();
     assert!(moved.contains(OWN), "{moved}");
@@ -130,7 +130,7 @@ fn a_started_replacement_is_not_removed() {
     assert!(refused.contains("Nothing was changed"), "{refused}");
     assert_eq!(own(voter(9), Some(9)), Ok(Some(9)));
     assert_eq!(own(voter(9), None), Ok(Some(9)));
-    assert_eq!(own(waiting(9), Some(2)), Ok(Some(9)));
+    assert_eq!(own(unstarted_learner(9), Some(2)), Ok(Some(9)));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn an_id_is_taken_only_if_the_member_never_ran_under_it() {
         begun: false,
         ..record(9, Some(Rebuilt::Voter))
     };
-    // A second run after the learner was added, with the old data still in place.
+    // The command runs again after the learner was added, with the old data still in place.
     assert!(previous(log_of(2), Some(record(2, None)), planned()).never_ran_as(9));
     // The data was lost again while the member was catching up.
     assert!(!previous(log_of(9), Some(record(9, None)), None).never_ran_as(9));
@@ -164,9 +164,9 @@ fn an_id_is_taken_only_if_the_member_never_ran_under_it() {
     // An earlier run failed while it was replacing this ID.
     assert!(!previous(Log::Missing, None, Some(record(9, None))).never_ran_as(9));
     assert!(previous(Log::Missing, None, Some(unused.clone())).never_ran_as(9));
-    // A new disk: the old one may have held a WAL for this ID.
+    // The disk was replaced, and the old disk may have held a WAL for this ID.
     assert!(!previous(Log::Missing, None, None).never_ran_as(9));
-    // A second run on a new disk.
+    // The command runs again on the replacement disk, and finds its plan.
     assert!(previous(Log::Missing, None, planned()).never_ran_as(9));
     // The rebuild is complete, but the member has not started yet.
     let placed = previous(Log::Missing, Some(unused), None);
@@ -179,24 +179,24 @@ fn only_former_voters_become_voters() {
     let none = || previous(log_of(2), Some(record(2, None)), None);
     assert_eq!(none().role(Some(&voter(2))), Rebuilt::Voter);
     assert_eq!(none().role(Some(&learner(2))), Rebuilt::Learner);
-    assert_eq!(none().role(Some(&waiting(2))), Rebuilt::Learner);
+    assert_eq!(none().role(Some(&unstarted_learner(2))), Rebuilt::Learner);
     // The member was rebuilt, is running as a learner, and may be waiting for promotion.
     for (role, own) in [
         (Rebuilt::Voter, learner(2)),
-        (Rebuilt::Voter, waiting(2)),
+        (Rebuilt::Voter, unstarted_learner(2)),
         (Rebuilt::Learner, learner(2)),
     ] {
         let rebuilt = previous(Log::Unreadable, Some(record(2, Some(role))), None);
         assert_eq!(rebuilt.role(Some(&own)), role);
     }
-    // An earlier run was interrupted after the addition, or after the removal.
+    // An earlier run was interrupted after adding the learner, or after removing the old member.
     for role in [Rebuilt::Voter, Rebuilt::Learner] {
         let interrupted = previous(
             log_of(2),
             Some(record(2, None)),
             Some(record(2, Some(role))),
         );
-        assert_eq!(interrupted.role(Some(&waiting(9))), role);
+        assert_eq!(interrupted.role(Some(&unstarted_learner(9))), role);
         assert_eq!(interrupted.role(None), role);
     }
     // The plan of an abandoned run does not apply to a learner that was added later.
@@ -217,7 +217,7 @@ fn a_manually_removed_member_becomes_a_voter_if_its_record_shows_it_was_one() {
     let role = |saved| previous(log_of(2), saved, None).role(None);
     assert_eq!(role(Some(founder)), Rebuilt::Voter);
     let joined = Bootstrap {
-        peers: vec![waiting(2)],
+        peers: vec![unstarted_learner(2)],
         ..record(2, None)
     };
     assert_eq!(role(Some(joined)), Rebuilt::Learner);
@@ -236,7 +236,7 @@ fn the_learner_limit_is_checked_first() {
     assert_eq!(
         check(&[learner(2)], 1),
         Ok(()),
-        "the replaced learner does not count"
+        "the learner being replaced must not count towards the limit"
     );
     assert_eq!(check(&[voter(2), other_learner.clone()], 2), Ok(()));
     let refused = check(&[voter(2), other_learner], 1).unwrap_err();
@@ -249,9 +249,9 @@ fn the_next_step_follows_from_the_member_list() {
     let next = |members: &[MemberRecord], leaving| next_step(members, &own, leaving);
     assert_eq!(next(&[voter(2)], Some(2)), Ok(Step::Remove(2)));
     assert_eq!(next(&[], Some(2)), Ok(Step::Add));
-    assert_eq!(next(&[waiting(9)], Some(2)), Ok(Step::Done(9)));
-    assert_eq!(next(&[waiting(9)], None), Ok(Step::Done(9)));
-    assert_eq!(next(&[waiting(9)], Some(9)), Ok(Step::Remove(9)));
+    assert_eq!(next(&[unstarted_learner(9)], Some(2)), Ok(Step::Done(9)));
+    assert_eq!(next(&[unstarted_learner(9)], None), Ok(Step::Done(9)));
+    assert_eq!(next(&[unstarted_learner(9)], Some(9)), Ok(Step::Remove(9)));
     assert!(next(&[voter(9)], Some(2)).is_err());
 }
 
@@ -262,27 +262,27 @@ fn a_rejection_after_a_lost_response_is_not_final() {
     assert!(change(|| Ok(())).is_ok());
     let refused = change(|| Err::<(), _>(not_found())).unwrap_err();
     assert!(refused.is_not_found(), "{refused}");
-    let mut asked = 0;
+    let mut attempts = 0;
     let repeated = change(|| {
-        asked += 1;
-        match asked {
+        attempts += 1;
+        match attempts {
             1 => Err::<(), _>(refusal(Status::deadline_exceeded("no answer"))),
             _ => Err(not_found()),
         }
     });
     assert!(repeated.is_ok(), "{repeated:?}");
-    assert_eq!(asked, 2);
+    assert_eq!(attempts, 2);
     // No response was lost, so the rejection is final.
-    let mut asked = 0;
+    let mut attempts = 0;
     let mut first = Some(refusal(Status::unavailable(
         "etcdserver: unhealthy cluster",
     )));
     let refused = change(|| {
-        asked += 1;
+        attempts += 1;
         Err::<(), _>(first.take().unwrap_or_else(not_found))
     });
     assert!(refused.unwrap_err().is_not_found());
-    assert_eq!(asked, 2);
+    assert_eq!(attempts, 2);
 }
 
 /// Creates a data directory and a WAL directory with corrupt files.
@@ -332,13 +332,16 @@ fn the_old_data_is_quarantined_and_the_record_is_written() {
 }
 
 #[test]
-fn a_rebuild_that_ended_between_its_last_steps_is_finished() {
+fn a_rebuild_interrupted_before_its_last_rename_is_finished() {
     let folder = tempfile::tempdir().unwrap();
     let (data, next) = (folder.path(), folder.path().join("member.new"));
     std::fs::create_dir(&next).unwrap();
     record(2, Some(Rebuilt::Voter)).plan(&next).unwrap();
     finish_interrupted(data).unwrap();
-    assert!(!data.join("member").exists(), "a plan is not enough");
+    assert!(
+        !data.join("member").exists(),
+        "a plan must not be installed"
+    );
     // No member may bootstrap in the directory in the meantime.
     let refused = check_no_pending_rebuild(data).unwrap_err();
     assert!(refused.needs_repair(), "{refused}");
@@ -376,7 +379,7 @@ fn data_that_cannot_be_moved_is_rejected_before_any_change() {
     let plan = record(2, Some(Rebuilt::Voter));
     let refused = Quarantine::prepare(&data, None, &plan).unwrap_err();
     assert!(refused.contains("member.new"), "{refused}");
-    // The replacement could end up on a different disk.
+    // If `member` is a symbolic link, its replacement could end up on a different disk.
     let linked = folder.path().join("linked");
     std::fs::create_dir(&linked).unwrap();
     std::os::unix::fs::symlink(data.join("member"), linked.join("member")).unwrap();

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 /// Samples per second of CPU time, as in Go.
 const FREQUENCY: i32 = 100;
 
-/// Held for a whole profile, because the library's own lock is released between [`prepare`] and the sampling.
+/// Held for the duration of a profile, because the `pprof` crate releases its own lock between [`prepare`] and the sampling.
 static IN_PROGRESS: Mutex<()> = Mutex::new(());
 
 /// How often to check whether the client is still waiting.
@@ -37,7 +37,8 @@ impl From<Error> for CpuError {
     }
 }
 
-/// Profiles for `time` on a dedicated thread, because symbolization is slow too. Stops early if the future is dropped.
+/// Profiles the process for `time`. This runs on a dedicated thread, because both sampling and symbolization block. Stops early if
+/// the future is dropped.
 pub(super) async fn sample(time: Duration) -> Result<Vec<u8>, CpuError> {
     let reply = Arc::new(ThreadReply::default());
     let sender = Arc::clone(&reply);
@@ -52,11 +53,11 @@ pub(super) async fn sample(time: Duration) -> Result<Vec<u8>, CpuError> {
 }
 
 fn take(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u8>, CpuError> {
-    let _turn = match IN_PROGRESS.try_lock() {
+    let _guard = match IN_PROGRESS.try_lock() {
         Err(TryLockError::WouldBlock) => return Err(CpuError::Busy),
         // The previous profile panicked, so it is no longer running.
-        Err(TryLockError::Poisoned(turn)) => turn.into_inner(),
-        Ok(turn) => turn,
+        Err(TryLockError::Poisoned(guard)) => guard.into_inner(),
+        Ok(guard) => guard,
     };
     prepare()?;
     let profiler = ProfilerGuardBuilder::default()
@@ -79,8 +80,8 @@ fn take(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u8>, CpuErr
     Ok(write(&report))
 }
 
-/// Takes one sample in advance, because the first sample allocates. A signal can interrupt another allocation, so the first one
-/// must arrive here, where this thread is doing nothing else.
+/// Triggers one sample in advance. The first sample allocates memory in the signal handler, which is unsafe if the signal
+/// interrupts another allocation. So raise the first signal here, where this thread is not allocating.
 fn prepare() -> Result<(), CpuError> {
     let profiler = ProfilerGuardBuilder::default().frequency(1).build()?;
     let raised = raise(SIGPROF);

@@ -18,7 +18,7 @@ const MAX_SECONDS: u64 = 600;
 /// Go's profiles that this server cannot provide.
 const MISSING: [&str; 5] = ["allocs", "block", "heap", "mutex", "trace"];
 
-/// Whether a request is a CPU profile, which must be canceled if its client disconnects because it blocks other profiles.
+/// Whether a request asks for a CPU profile. Only one can run at a time, so it must be canceled if its client disconnects.
 pub(crate) fn takes_long(request: &Request) -> bool {
     request.path.strip_prefix(ROOT) == Some("/profile")
 }

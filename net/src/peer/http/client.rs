@@ -142,12 +142,12 @@ fn connect(url: &Url, deadline: Instant) -> io::Result<TcpStream> {
     connect_to_any(&addresses, deadline)
 }
 
-/// Connects to the first address that accepts. Each address gets an equal share of the remaining time, so that one that drops
-/// packets cannot use it all.
+/// Connects to the first address that accepts. Each address gets an equal share of the remaining time, so that an address that
+/// drops packets cannot use up the whole timeout.
 fn connect_to_any(addresses: &[SocketAddr], deadline: Instant) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let share = left(deadline)? / u32::try_from(untried).unwrap_or(u32::MAX);
+        let share = time_left(deadline)? / u32::try_from(untried).unwrap_or(u32::MAX);
         match TcpStream::connect_timeout(address, share) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
@@ -156,13 +156,13 @@ fn connect_to_any(addresses: &[SocketAddr], deadline: Instant) -> io::Result<Tcp
     Err(last)
 }
 
-/// The time until the deadline. Zero is an error, because sockets do not accept a zero timeout.
-fn left(deadline: Instant) -> io::Result<Duration> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() {
+/// The time until the deadline. Fails if no time is left, because sockets do not accept a zero timeout.
+fn time_left(deadline: Instant) -> io::Result<Duration> {
+    let time_left = deadline.saturating_duration_since(Instant::now());
+    if time_left.is_zero() {
         return Err(io::ErrorKind::TimedOut.into());
     }
-    Ok(left)
+    Ok(time_left)
 }
 
 /// A stream whose operations fail after a deadline.
@@ -187,15 +187,15 @@ impl Timed {
     }
 
     fn limit(&self) -> io::Result<()> {
-        let left = left(self.deadline)?;
+        let time_left = time_left(self.deadline)?;
         match &self.stream {
             TimedStream::Tcp(stream) => {
-                stream.set_read_timeout(Some(left))?;
-                stream.set_write_timeout(Some(left))
+                stream.set_read_timeout(Some(time_left))?;
+                stream.set_write_timeout(Some(time_left))
             }
             TimedStream::Unix(stream) => {
-                stream.set_read_timeout(Some(left))?;
-                stream.set_write_timeout(Some(left))
+                stream.set_read_timeout(Some(time_left))?;
+                stream.set_write_timeout(Some(time_left))
             }
         }
     }
@@ -273,7 +273,7 @@ fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>>
     }
 }
 
-/// Whether a response is complete, by its `Content-Length` or else because its body is a whole line of JSON.
+/// Whether a response is complete: its body matches `Content-Length` or, without that header, is a full line of JSON.
 fn is_complete(bytes: &[u8]) -> bool {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut response = httparse::Response::new(&mut headers);
@@ -334,12 +334,12 @@ mod tests {
     #[test]
     fn the_next_address_is_tried_if_one_drops_packets() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let there = listener.local_addr().unwrap();
-        let gone = SocketAddr::from(([127, 0, 0, 2], there.port()));
-        let _deaf = BlackHole::at(gone);
+        let reachable_address = listener.local_addr().unwrap();
+        let unreachable_address = SocketAddr::from(([127, 0, 0, 2], reachable_address.port()));
+        let _black_hole = BlackHole::at(unreachable_address);
         let deadline = Instant::now() + Duration::from_secs(10);
-        let stream = connect_to_any(&[gone, there], deadline).unwrap();
-        assert_eq!(stream.peer_addr().unwrap(), there);
+        let stream = connect_to_any(&[unreachable_address, reachable_address], deadline).unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), reachable_address);
         assert!(connect_to_any(&[], deadline).is_err());
     }
 }

@@ -167,7 +167,7 @@ fn bodies_headers_and_methods_are_validated() {
 }
 
 #[test]
-fn lists_are_etcds_json() {
+fn member_lists_use_etcds_json_format() {
     let text = write_listing(&members());
     let expected = concat!(
         r#"[{"id":1,"peerURLs":["http://127.0.0.1:1"],"name":"one","clientURLs":["http://o:1"]},"#,

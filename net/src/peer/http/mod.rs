@@ -68,7 +68,8 @@ pub(crate) trait PeerSource {
     fn report(&self) -> PeerOutcome<String>;
     /// The members, sorted by ID.
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>>;
-    /// Promotes a learner for the holder of `token`, and returns the members. A forwarded request is not forwarded again.
+    /// Promotes a learner, authorized by `token`, and returns the new member list. A request that was already forwarded is not
+    /// forwarded again.
     fn promote(
         &self,
         id: u64,
@@ -94,7 +95,8 @@ const FORWARDED: &str = "forwarded";
 /// The query parameter that marks a dry run of a promotion. Success is status 202.
 const CHECK_ONLY: &str = "check-only";
 
-/// The path at which a member asks the leader to promote a learner, or only to check that it may be promoted.
+/// The URL path with which a member asks the leader to promote a learner or, with `check_only`, to check that the learner can be
+/// promoted.
 pub(crate) fn forwarded_promotion(id: u64, check_only: bool) -> String {
     let path = format!("{PROMOTE}{id}?{FORWARDED}=true");
     if check_only {

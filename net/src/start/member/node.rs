@@ -24,11 +24,11 @@ const ENTRIES_BYTES: u64 = 64 << 20;
 /// The rate at which checkpoints write pages while clients are writing, in bytes per millisecond.
 const PAGES_PACE: u64 = 64 << 10;
 
-/// The number of page loader threads. They mostly wait, and disks serve many concurrent reads in the time of one.
+/// The number of page loader threads. They mostly wait for the disk, which serves several concurrent reads about as fast as one.
 const PAGE_LOADER_THREADS: usize = 8;
 
-/// From this many keys on, the metadata that puts modify is stored separately from the keys, because the key rows are then larger
-/// than the dirty pages allowed between two checkpoints.
+/// In a store with at least this many keys, the key metadata that puts modify is stored separately from the keys. At that size the
+/// key rows exceed the dirty pages allowed between two checkpoints.
 const LARGE_STORE_KEYS: u64 = 1 << 18;
 
 /// The default interval of the leader's corruption check.
@@ -64,7 +64,8 @@ impl Member {
         // From here on the member may vote and acknowledge entries, so its ID must never be reused without this WAL.
         match self.bootstrap.mark_wal_created(self.directory()) {
             Err(error) if storage.log.created => return Err(text(&error).into()),
-            // Probably the directory of an early release that had no bootstrap record, on a full disk.
+            // This is probably a data directory from an early release, which had no bootstrap record, and the disk is too full to
+            // add one.
             Err(error) => {
                 crate::warn!("failed to update the bootstrap record", "error" => Shown(error))
             }
@@ -166,7 +167,7 @@ impl Member {
             large_store_keys: LARGE_STORE_KEYS,
             snapshots: SnapshotOptions::for_ticks_of(config.heartbeat_interval),
             comparison_ticks: self.comparison_ticks(),
-            // It was validated when the configuration was loaded.
+            // The auto-compaction flags were validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),
             planted: Planted::default(),
         }
@@ -187,7 +188,7 @@ impl Member {
         u64::try_from(ticks).unwrap_or(u64::MAX).max(1)
     }
 
-    /// A member with peers caches more of its log, for followers that lag slightly.
+    /// The size of the in-memory cache of Raft entries. It is larger on a member with peers, to serve followers that lag slightly.
     fn log_cache_bytes(&self) -> usize {
         match self.bootstrap.founders.len() {
             1 => LOG_CACHE_BYTES,

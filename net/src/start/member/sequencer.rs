@@ -1,4 +1,4 @@
-//! Starts the sequencer task and the peer links.
+//! Starts the sequencer, the task that drives Raft and the store, and the connections (links) to the peers.
 
 use super::{Member, random};
 use crate::config::{Config, REEVE_VERSION};
@@ -17,8 +17,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-/// The approximate maximum size of a peer frame. It is far above the batch size, so that members with different request size limits
-/// can communicate.
+/// The approximate maximum size of a peer frame. It is far above the size of an append batch, so that members with different
+/// `--max-request-bytes` can communicate.
 const LINK_FRAME_BYTES: usize = 64 << 20;
 
 /// The version of the WAL and page formats that this build writes.

@@ -1,9 +1,9 @@
 //! Prefetches the pages that WAL replay will need.
 //!
 //! The entries after the last checkpoint are replayed in order by one thread. In a large store almost every command needs pages
-//! that are not loaded yet, and mapping and verifying them takes as long as the replay itself. Other threads therefore load them
-//! ahead, one *window* of commands at a time and in key order, so that neighboring keys share pages and the disk gets many
-//! concurrent reads.
+//! that are not loaded yet, and mapping and verifying them takes as long as the replay itself. Other threads therefore load the
+//! pages in advance, one batch of commands (a *window*) at a time. They load each window in key order, so that neighboring keys
+//! share pages and the disk gets many concurrent reads.
 
 use crate::metrics::TimedDisk;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use std::num::NonZero;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
-/// Commands per window, unless their pages would not fit into memory.
+/// The number of commands per window. It is reduced if their pages would not fit into memory.
 const WINDOW: usize = 1 << 15;
 
 /// The estimated number of unshared pages per command: one for the key and one for its metadata.
@@ -27,7 +27,7 @@ const BATCH_PAGES: usize = 64;
 /// The maximum number of lookups per key. A page's children are known only after it is loaded.
 const MAX_LOOKUPS: usize = 8;
 
-/// Fewer commands than this are replayed faster than threads can start.
+/// With fewer commands than this, the replay finishes before prefetch threads could start.
 const MIN_COMMANDS: usize = 1000;
 
 /// One in this many commands is sampled to decide whether a window needs any pages.
@@ -35,8 +35,8 @@ const SAMPLE: usize = 64;
 
 const MAX_THREADS: usize = 4;
 
-/// Starts prefetching for the commands to be replayed. The threads exit by themselves. A single member waits for the first window;
-/// a member with peers must take part in its cluster immediately.
+/// Starts prefetching for the commands to be replayed. The threads exit when they are done. In a single-member cluster this waits
+/// for the first window. A member with peers does not wait, because it must respond to them immediately.
 pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
     let commands = std::mem::take(&mut started.commands_to_apply);
     if commands.len() < MIN_COMMANDS {
@@ -48,7 +48,8 @@ pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
     // Each prefetch thread keeps one window in memory, and the replay keeps another.
     let fitting = reader.space().scattered_pages() / PAGES_PER_COMMAND / (threads + 1);
     let window = fitting.clamp(1, WINDOW).min(commands.len());
-    // Record the file's modification state now, or the first check would cause all pages to be verified again.
+    // Record the file's modification state now. Otherwise the first check for external writes would invalidate all prefetched
+    // pages, and they would be verified again.
     reader.space().detect_external_writes();
     let mut first = 0;
     if started.node.is_alone() {
@@ -116,7 +117,7 @@ fn lacks_pages(reader: &Reader, commands: &[Bytes]) -> bool {
 fn prefetch(reader: &Reader, keys: &[Bytes]) -> bool {
     let mut left = keys;
     while !left.is_empty() {
-        // Pages loaded too early would only evict others.
+        // Stop when the cache is nearly full, because pages loaded too early would evict pages that are needed sooner.
         if reader.space().is_nearly_full() {
             return false;
         }

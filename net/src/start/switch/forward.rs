@@ -1,4 +1,5 @@
-//! Forwards client connections to etcd, byte for byte. TLS is not terminated, so etcd authenticates the client itself.
+//! Forwards client connections to the remaining etcd members during a migration, as a TCP proxy. TLS is not terminated, so etcd
+//! authenticates the client itself.
 
 use crate::config::Url;
 use crate::reactor;
@@ -23,9 +24,9 @@ pub(super) struct Upstream {
     pub(super) is_secure: bool,
 }
 
-/// Resolves URLs, and leaves out those that lead to one of this member's `own` listeners. Blocks.
+/// Resolves URLs to addresses, leaving out the addresses of this member's `own` listeners. Blocks.
 pub(super) fn resolve(urls: &[Url], own: &[SocketAddr]) -> Vec<Upstream> {
-    // Members on different hosts may all advertise localhost.
+    // Members on different hosts may all advertise localhost, which here would lead back to this member.
     let is_own = |address: &SocketAddr| {
         let is_local = address.ip().is_loopback() || address.ip().is_unspecified();
         own.iter().any(|own| {
@@ -46,7 +47,7 @@ pub(super) fn resolve(urls: &[Url], own: &[SocketAddr]) -> Vec<Upstream> {
     upstreams
 }
 
-/// The sockets that are closed when the standby ends.
+/// The open sockets, tracked so that they can be closed when the standby server stops.
 #[derive(Default)]
 pub(super) struct OpenSockets(RefCell<Vec<Weak<Socket>>>);
 
@@ -70,7 +71,7 @@ impl OpenSockets {
     }
 }
 
-/// Connects a client to the first of these addresses that accepts, until either side closes.
+/// Connects to the first of these addresses that accepts, and copies data between it and the client until the connections close.
 pub(super) async fn forward(arrival: Arrival, addresses: Vec<SocketAddr>, open: Rc<OpenSockets>) {
     let client = TransportStream::plain(open.add(arrival.stream));
     let connected =
@@ -79,7 +80,7 @@ pub(super) async fn forward(arrival: Arrival, addresses: Vec<SocketAddr>, open: 
         return;
     };
     let socket = open.add(Stream::Tcp(stream));
-    // It fails only on a closed connection, which the first read reports.
+    // Setting the timeout fails only on a closed connection, and the first read reports that.
     let _ = socket.set_user_timeout(TCP_USER_TIMEOUT);
     let server = TransportStream::plain(socket);
     let _ = futures_lite::future::try_zip(copy(&client, &server), copy(&server, &client)).await;

@@ -1,8 +1,8 @@
-//! Starting on the data directory of an etcd member.
+//! Migrates a member in place when Reeve starts on an etcd data directory.
 //!
 //! The member imports etcd's data and then waits in [`standby`] until a majority of the voters run Reeve; a single-member cluster
-//! does not wait. `reeve_import::election` chooses which member's data the cluster continues with, and `reeve_import::switch`
-//! changes the files.
+//! does not wait. `reeve_import::election` chooses the member whose data the Reeve cluster starts from, and `reeve_import::switch`
+//! converts the files.
 
 mod forward;
 mod standby;
@@ -28,14 +28,14 @@ use survey::Survey;
 /// Timeout of a request to a peer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The interval between surveys while etcd has a quorum, and during an outage.
+/// The interval between polls of the peers: `STANDBY_INTERVAL` while etcd has a quorum, and `OUTAGE_INTERVAL` while it has none.
 const STANDBY_INTERVAL: Duration = Duration::from_millis(500);
 const OUTAGE_INTERVAL: Duration = Duration::from_millis(50);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Why the switch from etcd failed.
+/// Why the migration from etcd failed.
 #[derive(Debug, thiserror::Error)]
 enum SwitchError {
     #[error(transparent)]
@@ -79,7 +79,7 @@ pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), OpenError
 fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     let _lock = layout.lock()?;
     if !matches!(layout.kind(), Kind::Etcd | Kind::Fenced) {
-        // Another process has just completed it.
+        // Another process completed the migration while this one waited for the lock.
         return Ok(());
     }
     // Check the settings now, so that invalid ones fail while it is still possible to go back to etcd.
@@ -120,7 +120,8 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     Ok(())
 }
 
-/// Advances to [`Stage::Seed`] or [`Stage::Joins`]. Returns the members to connect to.
+/// Runs the election until this member reaches [`Stage::Seed`] (its data is used) or [`Stage::Joins`] (it joins without data).
+/// Returns the members to connect to.
 fn elect(
     config: &Config,
     switch: &mut Switch,
@@ -253,7 +254,7 @@ impl Reminder {
             "reeve-peers" => survey.reports.len() as u64,
             "unreachable" => survey.errors.join("; "),
         );
-        // systemd must not time out while this member waits for the next one to be switched.
+        // Notify systemd, so that it does not time out while this member waits for the next member to be migrated.
         notify::systemd(if is_forwarding {
             notify::READY
         } else {

@@ -1,5 +1,5 @@
-//! What a member serves before it has a store: health endpoints, its election report on the peer port, and client connections
-//! forwarded to etcd while that has a quorum.
+//! The standby server, which runs during a migration from etcd until the member has a store. It serves the health endpoints, and
+//! this member's election report on the peer port. While etcd has a quorum, it forwards client connections to etcd.
 
 use super::forward::{self, OpenSockets, Upstream};
 use super::survey::REPORT_HEADER;
@@ -31,19 +31,20 @@ use std::time::Duration;
 
 const REASON: &str = "switching from etcd";
 
-/// The maximum number of connections. A forwarded one takes two file descriptors, so a low descriptor limit reduces this.
+/// The maximum number of client connections. A forwarded connection takes two file descriptors, so a low descriptor limit reduces
+/// this.
 const MAX_CLIENTS: usize = 8192;
 const MAX_PEERS: usize = 128;
 
-/// Timeout for a whole connection to the peer port.
+/// The maximum lifetime of a connection to the peer port.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// State shared between the switching thread and the reactor.
+/// State shared between the thread that runs the migration and the reactor (event loop thread) that serves the ports.
 #[derive(Default)]
 struct State {
-    /// As JSON; empty until the import is complete.
+    /// The election report as JSON; empty until the import is complete.
     report: Vec<u8>,
     upstreams: Vec<Upstream>,
     is_over: bool,
@@ -123,7 +124,8 @@ impl Standby {
         })
     }
 
-    /// Sets the report for peers and the upstreams for new client connections. Returns whether clients are forwarded. Blocks.
+    /// Sets the election report that peers see, and the etcd URLs to which new client connections are forwarded. Returns whether
+    /// clients are forwarded. Blocks.
     pub(super) fn publish(&self, report: &Report, etcd_urls: &[Url]) -> bool {
         let upstreams = forward::resolve(etcd_urls, &self.own_addresses);
         let mut state = self.shared.get();
@@ -159,7 +161,7 @@ async fn serve(
     while !setup.shared.get().is_over {
         let is_forwarding = setup.shared.is_forwarding();
         if is_forwarding && !was_forwarding {
-            // Clients that are being refused must reconnect.
+            // Close the connections whose requests were being rejected locally, so that their clients reconnect and are forwarded.
             let old = std::mem::replace(&mut local, LocalServer::start(&setup));
             old.server.stop(POLL_INTERVAL).await;
         }
@@ -194,7 +196,7 @@ async fn serve(
     if let Ok(metrics) = metrics {
         metrics.close().await;
     }
-    // The tasks of the closed connections release their sockets.
+    // Give the tasks of the closed connections time to release their sockets.
     reactor::sleep(POLL_INTERVAL).await;
 }
 
@@ -226,7 +228,7 @@ impl Setup {
     /// The etcd addresses that match this client's TLS mode, rotated by `turn` for round-robin.
     fn upstreams_for(&self, arrival: &Arrival, turn: usize) -> Vec<SocketAddr> {
         let state = self.shared.get();
-        // Members do not advertise their HTTP-only ports.
+        // HTTP-only ports are never forwarded, because etcd members do not advertise theirs.
         let fits = |upstream: &&Upstream| {
             upstream.is_secure == arrival.is_secure && arrival.traffic != Traffic::Http
         };
@@ -274,10 +276,11 @@ impl LocalServer {
 
     fn serve(&self, mut arrival: Arrival) {
         if !arrival.is_secure {
-            // This closes gRPC connections, so that their clients use other members. Over TLS, probes use HTTP/2 as well.
+            // Treating the port as HTTP-only closes gRPC connections, so that their clients try other members. That is not possible
+            // with TLS, where health probes also use HTTP/2.
             arrival.traffic = Traffic::Http;
         }
-        // The mailbox holds as many connections as there can be.
+        // This cannot fail: the mailbox's capacity is the connection limit.
         let _ = self.sender.send(Priority::Client, arrival);
     }
 }
@@ -352,7 +355,8 @@ async fn serve_peer(
     drop(arrival.slot);
 }
 
-/// Every request gets status 503, which etcd treats as a peer that is down. With 403 or 410 it would stop as a removed member.
+/// Responds to every peer request with status 503, which etcd treats as a peer that is down. Status 403 or 410 would make etcd
+/// conclude that it was removed, and stop.
 impl Handler for Shared {
     fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
         let response = if request.path == "/members" {

@@ -1,28 +1,30 @@
-//! Asks every other member what it runs: etcd, Reeve in standby, or Reeve. One `GET /members` on the peer port shows all three.
+//! Finds out whether each other member runs etcd, is in standby during the migration, or runs Reeve. The response to one `GET
+//! /members` on the peer port distinguishes the three cases.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient, PeerResponse, REEVE_VERSION, read_listing};
 use reeve_import::election::Report;
 use reeve_node::MemberRecord;
 
-/// Marks the response of a member in standby, whose body is its [`Report`].
+/// The header that marks a response from a member in standby. The body of that response is the member's [`Report`].
 pub(super) const REPORT_HEADER: &str = "X-Reeve-Switch";
 
-/// The members of this cluster that responded.
+/// The responses of the other members of this cluster.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
-    /// Those that run etcd, each with its own member list.
+    /// The ID and member list of each member that runs etcd.
     pub(super) etcd: Vec<(u64, Vec<MemberRecord>)>,
-    /// Those in standby that have imported their data.
+    /// The reports of the members in standby that have imported their data.
     pub(super) reports: Vec<Report>,
-    /// The member lists of those that run Reeve and have data.
+    /// The member list of each member that runs Reeve and has data.
     pub(super) reeve: Vec<Vec<MemberRecord>>,
-    /// Why others did not respond.
+    /// The errors of the requests that failed.
     pub(super) errors: Vec<String>,
 }
 
 impl Survey {
-    /// Asks all `members` at once, and updates them from the responses: the cluster can change while this member waits.
+    /// Queries all `members` in parallel. Also updates `members` from the responses, because the membership can change while this
+    /// member waits.
     pub(super) fn take(
         cluster: u64,
         own: u64,
@@ -32,10 +34,10 @@ impl Survey {
         let mut survey = Survey::default();
         std::thread::scope(|scope| {
             let peers = members.iter().filter(|member| member.id != own);
-            let asked: Vec<_> = peers
-                .map(|peer| (peer.id, scope.spawn(|| ask(peer, client))))
+            let requests: Vec<_> = peers
+                .map(|peer| (peer.id, scope.spawn(|| fetch_members(peer, client))))
                 .collect();
-            for (peer, thread) in asked {
+            for (peer, thread) in requests {
                 match thread.join() {
                     Ok(Ok(response)) => survey.add(cluster, peer, &response),
                     Ok(Err(error)) => survey.errors.push(error),
@@ -75,7 +77,7 @@ impl Survey {
         }
         let members = read_listing(&response.body).unwrap_or_default();
         if members.is_empty() {
-            // It has joined and awaits its snapshot.
+            // The peer has joined the Reeve cluster, but has not received its snapshot yet.
         } else if response.header(REEVE_VERSION).is_some() {
             self.reeve.push(members);
         } else {
@@ -97,7 +99,7 @@ impl Survey {
         self.etcd_quorum().is_some()
     }
 
-    /// Where etcd serves clients; empty if it has no quorum.
+    /// The client URLs of the voters that run etcd; empty if etcd has no quorum.
     pub(super) fn etcd_client_urls(&self) -> Vec<Url> {
         let voters = self.etcd_quorum().unwrap_or_default();
         let urls = voters.into_iter().flat_map(|voter| &voter.client_urls);
@@ -105,13 +107,13 @@ impl Survey {
     }
 }
 
-fn ask(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, String> {
-    let mut last = format!("member {:x} has no valid peer URL", peer.id);
+fn fetch_members(peer: &MemberRecord, client: &PeerClient) -> Result<PeerResponse, String> {
+    let mut last_error = format!("member {:x} has no valid peer URL", peer.id);
     for url in peer.peer_urls.iter().filter_map(|url| Url::parse(url).ok()) {
         match client.request("GET", &url, "/members") {
             Ok(response) => return Ok(response),
-            Err(error) => last = error.to_string(),
+            Err(error) => last_error = error.to_string(),
         }
     }
-    Err(last)
+    Err(last_error)
 }

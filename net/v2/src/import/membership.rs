@@ -1,4 +1,5 @@
-//! Follows etcd's member records to count the v2 indexes that their changes use up.
+//! Tracks etcd's membership during the replay. etcd stores its members in the v2 store, so membership changes also advance the v2
+//! index.
 
 use super::ImportError;
 use prost::Message;
@@ -45,7 +46,8 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// The number of indexes that etcd's own PUT of the cluster version or of a member's attributes uses.
+    /// How far the v2 index advances for one of etcd's internal PUT requests, which set the cluster version or a member's
+    /// attributes.
     pub(super) fn apply_put(&self, path: &str) -> u64 {
         let member = path.strip_prefix("/0/members/");
         let member = member.and_then(|rest| rest.strip_suffix("/attributes"));
@@ -55,7 +57,7 @@ impl Membership {
         }
     }
 
-    /// The number of indexes that a configuration change uses: none if etcd rejects it when it is applied.
+    /// Applies a configuration change, and returns how far the v2 index advances. That is 0 if etcd would reject the change.
     pub(super) fn apply_change(&mut self, data: &[u8]) -> Result<u64, ImportError> {
         let change = ConfigurationChange::decode(data);
         let change = change.map_err(|error| ImportError::Entry(error.to_string()))?;
@@ -65,7 +67,7 @@ impl Membership {
                 return Ok(0);
             }
             self.removed.insert(id);
-            // One deletes the member, and one records its removal.
+            // One index for deleting the member, and one for recording its removal.
             return Ok(2);
         }
         let new: Attributes = serde_json::from_slice(&change.context)

@@ -1,8 +1,8 @@
 //! Converts the v2 store of etcd 3.5 or older into v3 keys.
 //!
 //! etcd persists that store only as JSON in `member/snap/*.snap`, and rebuilds it at each start by replaying the WAL after the
-//! snapshot. [`Store`] does the same. The replay must reproduce etcd's index exactly, because in-order key names and `prevIndex`
-//! depend on it, so it also follows etcd's own records of members.
+//! snapshot. [`Store`] does the same. The replay must reproduce etcd's v2 index exactly, because the names of in-order keys and
+//! `prevIndex` conditions depend on it. Membership changes also advance that index, so they are replayed too.
 
 mod membership;
 mod snapshot;
@@ -75,11 +75,11 @@ struct WrappedRequest {
 #[derive(Default)]
 pub struct Store {
     index: u64,
-    /// The keys API, `/1` in etcd.
+    /// The keys of v2 clients, which etcd stores under `/1`.
     keys: Tree,
-    /// v2 users and roles, `/2` in etcd. They are not imported, but their changes advance the index.
+    /// The v2 users and roles, which etcd stores under `/2`. They are not imported, but changes to them advance the index.
     auth: Tree,
-    /// `/0` in etcd.
+    /// The cluster's members, which etcd stores under `/0`.
     membership: Membership,
 }
 
@@ -89,7 +89,8 @@ impl Store {
     /// # Errors
     /// [`ImportError::Key`].
     pub fn apply_request(&mut self, data: &[u8]) -> Result<(), ImportError> {
-        // Field 2 is the method in one message and the wrapped request in the other. The bytes "POST" also decode as a message.
+        // Protobuf field 2 is the method in a `LoggedRequest`, but the nested request in a `WrappedRequest`. Try `LoggedRequest`
+        // first, because the bytes "POST" also decode as a valid nested message.
         let bare = LoggedRequest::decode(data).ok().filter(|request| {
             ["POST", "PUT", "DELETE", "QGET", "SYNC"].contains(&request.method.as_str())
         });
@@ -184,7 +185,7 @@ fn parse_key(key: &str) -> Result<KeyPath, ImportError> {
     })
 }
 
-/// etcd treats an expiration before the year 2000 as none.
+/// Converts an expiration time to a TTL. As in etcd, a time before the year 2000 means that there is no TTL.
 fn ttl_until(expiration: i64) -> Option<Ttl> {
     const YEAR_2000: i64 = 946_684_800 * clock::SECOND;
     (expiration >= YEAR_2000).then_some(Ttl {

@@ -21,7 +21,7 @@ struct SavedNode {
     modified_index: u64,
     expire_time: String,
     value: String,
-    /// `null` for a key.
+    /// The children of a directory; `null` if the node is a key.
     children: Option<BTreeMap<String, SavedNode>>,
 }
 

@@ -1,4 +1,4 @@
-//! A v2 tree in memory.
+//! An in-memory v2 key tree, to which the import applies the requests from etcd's WAL.
 
 use super::ImportError;
 use crate::error::{Code, Error};
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(super) struct Tree {
-    /// By v3 key, which keeps each subtree together.
+    /// The nodes, ordered by their v3 key so that each subtree is contiguous.
     nodes: BTreeMap<Bytes, (KeyPath, Record)>,
     expirations: BTreeSet<(i64, KeyPath)>,
 }
@@ -36,7 +36,7 @@ impl Tree {
         self.nodes.insert(path.key(), (path, record));
     }
 
-    /// Applies a write and advances `index`, unless etcd refused the write too.
+    /// Applies a write and advances `index`. A write that etcd would have rejected has no effect.
     pub(super) fn apply(&mut self, write: &Write, index: &mut u64) -> Result<(), ImportError> {
         let descendants = write.path.descendants_start()..write.path.subtree_end();
         let state = State {
@@ -46,7 +46,8 @@ impl Tree {
         };
         let change = match write.decide(&state) {
             Ok(change) => change,
-            // The name of an in-order key exceeds a limit that etcd does not have.
+            // The generated name of an in-order key exceeds Reeve's limit on path length or depth. etcd has no such limit and
+            // accepted the write, so the import must fail.
             Err(Error::Refused {
                 code: Code::InvalidField,
                 cause: reason,
@@ -58,7 +59,7 @@ impl Tree {
             Err(_) => return Ok(()),
         };
         if change.previous.is_none() && self.get(&change.path).is_some() {
-            // A client has taken the name of this in-order key.
+            // A key with the generated in-order name already exists, so the write fails.
             return Ok(());
         }
         *index += 1;
@@ -72,7 +73,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Deletes what has expired at `time`. Each expiry advances `index`.
+    /// Deletes the nodes that have expired by `time`. Each deletion advances `index`.
     pub(super) fn expire(&mut self, time: i64, index: &mut u64) {
         while let Some((expiration, path)) = self.expirations.first().cloned()
             && expiration <= time

@@ -1,8 +1,8 @@
-//! Deletes expired nodes.
+//! Deletes expired nodes (keys and directories).
 //!
-//! v3 leases cannot express v2 TTLs: a directory's TTL covers descendants that have TTLs of their own, a TTL may be shorter than
-//! the minimum lease, and an election must not extend it. So each record stores its expiration time, each member tracks these
-//! through a watch, and the leader deletes what is due with a conditional transaction.
+//! v3 leases cannot express v2 TTLs: a directory's TTL also applies to descendants that have their own TTLs, a TTL may be shorter
+//! than the minimum lease TTL, and a leader election must not extend it. So each record stores its expiration time, and each member
+//! tracks those times through a v3 watch. The leader deletes each expired node with a conditional transaction.
 
 use super::locks::PathLocks;
 use super::lookup::{Consistency, look_up};
@@ -27,17 +27,17 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Deletions in flight. Each is a transaction of its own, so that each event has its own index.
+/// The maximum number of concurrent deletions. Each is a separate transaction, so that each event has its own index.
 const BATCH: usize = 128;
 
-/// Followers delete a node this long after its TTL, in case the leader runs without `--enable-v2`.
+/// A follower deletes a node this many seconds after it has expired, in case the leader runs without `--enable-v2`.
 const FOLLOWER_DELAY_SECONDS: u32 = 2;
 
 /// The nodes that have a TTL.
 #[derive(Default)]
 struct Schedule {
     expirations: HashMap<KeyPath, i64>,
-    /// From expiration and path to the time at which a follower may delete the node.
+    /// Maps each `(expiration time, path)` to the later time at which a follower may delete the node.
     queue: BTreeMap<(i64, KeyPath), i64>,
 }
 
@@ -52,7 +52,7 @@ impl Schedule {
             self.queue.remove(&(known, path.clone()));
         }
         if let Some(ttl) = ttl {
-            // Counting the whole TTL from now keeps a follower with a fast clock from deleting early.
+            // Wait at least the whole TTL from now, so that a follower whose clock is ahead does not delete the node early.
             let observed_end = clock::after(now, ttl.seconds).max(ttl.expiration);
             let fallback = clock::after(observed_end, FOLLOWER_DELAY_SECONDS);
             self.expirations.insert(path.clone(), ttl.expiration);
@@ -85,12 +85,12 @@ struct Expiry<'a> {
     session: &'a Session,
     locks: &'a PathLocks,
     counters: &'a Counters,
-    /// A persistent error is logged once.
+    /// The last error, kept so that a persistent error is logged only once.
     last_error: Option<Error>,
 }
 
 impl Expiry<'_> {
-    /// Builds the schedule and works through it until the watch fails.
+    /// Loads all expiration times, then deletes nodes as they expire. Returns only on an error, such as a failed watch.
     async fn follow(&mut self) -> Result<Infallible, RpcError> {
         let (session, backend) = (self.session, &self.session.backend);
         let (mut schedule, mut watch) = load(session).await?;
@@ -156,7 +156,7 @@ impl Expiry<'_> {
     }
 }
 
-/// Scans all nodes, and watches from the next revision.
+/// Builds the schedule from a scan of all nodes, and starts a watch at the next revision.
 async fn load(session: &Session) -> Result<(Schedule, Watch), RpcError> {
     let root = KeyPath::default();
     let lookup = look_up(session, &root, false, Consistency::Local).await?;
@@ -177,7 +177,7 @@ async fn load(session: &Session) -> Result<(Schedule, Watch), RpcError> {
     Ok((schedule, Watch::create(session, create).await?))
 }
 
-/// Applies events to the schedule. The future can be dropped at any await point.
+/// Applies watch events to the schedule. This is cancel-safe: the future can be dropped at any await point.
 async fn track(
     session: &Session,
     watch: &mut Watch,

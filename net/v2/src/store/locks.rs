@@ -1,6 +1,6 @@
-//! Queues this member's conditional writes to the same path.
+//! Per-path locks that serialize this member's conditional writes to the same path.
 //!
-//! Correctness does not depend on it. Without it, n concurrent writers would commit O(n²) failed transactions.
+//! They are only an optimization: without them, n concurrent writers would commit O(n²) failed transactions.
 
 use crate::path::KeyPath;
 use std::collections::HashMap;
@@ -11,7 +11,7 @@ type Lock = Arc<tokio::sync::Mutex<()>>;
 #[derive(Default)]
 pub(crate) struct PathLocks(Mutex<HashMap<KeyPath, (Lock, usize)>>);
 
-/// One user of a path's lock. The lock is forgotten with its last user.
+/// A counted reference to a path's lock. The lock is removed from the table when its last ticket is dropped.
 pub(super) struct Ticket<'a> {
     locks: &'a PathLocks,
     path: &'a KeyPath,

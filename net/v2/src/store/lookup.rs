@@ -20,7 +20,7 @@ pub(super) enum Consistency {
 /// The keys that a lookup reads.
 #[derive(Clone, Debug)]
 pub(super) struct Query {
-    /// Outermost first; the last one is the node itself.
+    /// The paths to read, outermost ancestor first. The last one is the node itself.
     paths: Vec<KeyPath>,
     counts_children: bool,
 }
@@ -31,7 +31,7 @@ pub(super) struct Lookup {
     pub(super) query: Query,
     pub(super) revision: i64,
     pub(super) state: State,
-    /// The innermost path that is stored: the node itself or an ancestor.
+    /// The deepest of the paths that exists, which is the node itself or an ancestor, with its v3 key-value.
     pub(super) innermost: Option<(KeyPath, KeyValue)>,
 }
 
@@ -111,14 +111,14 @@ impl Query {
 }
 
 impl Lookup {
-    /// Whether the node is missing and the ancestors that were read do not show where its path ends.
+    /// Whether the lookup is inconclusive: none of the paths that were read exists, and further ancestors were not read.
     pub(super) fn is_partial(&self) -> bool {
         let outermost = self.query.paths.first();
         self.innermost.is_none() && outermost.is_some_and(|path| path.depth() > 1)
     }
 }
 
-/// Reads `path` and its ancestors, or as many of them as the caller may read.
+/// Reads `path` and its ancestors. Ancestors that the caller has no permission to read are left out.
 pub(super) async fn look_up(
     session: &Session,
     path: &KeyPath,
@@ -137,7 +137,8 @@ pub(super) async fn look_up(
     if !matches!(result, Err(RpcError::Denied(_))) {
         return result;
     }
-    // A role usually covers one subtree. Walk outwards until a node exists or the permission ends.
+    // A role usually covers only one subtree. Retry with one more ancestor each time, until an existing node is found or permission
+    // is denied.
     for outermost in (1..lineage.len()).rev() {
         match read_from(outermost).await {
             Ok(lookup) if lookup.is_partial() => result = Ok(lookup),

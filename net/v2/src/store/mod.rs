@@ -1,10 +1,12 @@
-//! The v2 tree on the v3 store.
+//! The v2 tree, stored as v3 keys.
 //!
-//! **Invariant**: every ancestor of a stored node is a stored directory, except the root, which needs no record. A node that
-//! exists can therefore be served without permission on its ancestors.
+//! **Invariant**: every ancestor of a stored node is a stored directory, except the root, which needs no record. A node that exists
+//! can therefore be served without permission on its ancestors.
 //!
-//! **Invariant**: each visible change is one transaction whose comparisons cover all the state that decided it, and a revision
-//! holds at most one v2 event. Writes are thus linearizable on any member, and `waitIndex` skips nothing.
+//! **Invariant**: each visible change is one transaction, whose comparisons cover all the state on which the change depends. Writes
+//! are therefore linearizable on any member.
+//!
+//! **Invariant**: a revision holds at most one v2 event, so a client that resumes a watch with `waitIndex` misses no events.
 
 mod expiry;
 mod locks;

@@ -17,7 +17,7 @@ const MAX_LISTING_BYTES: usize = 256 << 20;
 /// The memory that a listed node takes in addition to its key and value.
 const NODE_OVERHEAD_BYTES: usize = 200;
 
-/// A listing restarts when a compaction removes its revision between two pages.
+/// The maximum number of attempts at a listing. A listing restarts if its revision is compacted between two pages.
 const ATTEMPTS: usize = 3;
 
 /// A node and its listed descendants.
@@ -26,7 +26,7 @@ pub(crate) struct Listing {
     /// The approximate size of the response.
     pub(crate) bytes: usize,
     node: (KeyPath, Record),
-    /// In v3 key order.
+    /// The descendants, in v3 key order.
     descendants: Vec<(KeyPath, Record)>,
 }
 
@@ -64,7 +64,8 @@ async fn get_once(session: &Session, request: &Get) -> Result<Listing, Error> {
     };
     let mut scan = Scan::new(&request.path, lookup.revision);
     while let Some(page) = scan.next_page(session).await? {
-        // Skipping the rest of an unlisted subtree keeps the cost proportional to the response.
+        // If the page ends inside a subtree that is not part of the listing, skip the rest of that subtree. This keeps the cost
+        // proportional to the size of the response.
         if let Some((last, _)) = page.last().filter(|(path, _)| !is_listed(path)) {
             let mut below = last.lineage().into_iter().skip(request.path.depth());
             let is_leaf = |path: &KeyPath| !request.recursive || !is_listed(path);
@@ -73,7 +74,7 @@ async fn get_once(session: &Session, request: &Get) -> Result<Listing, Error> {
             }
         }
         for (path, mut record) in page.into_iter().filter(|(path, _)| is_listed(path)) {
-            // The value would otherwise keep its whole page in memory.
+            // Copy the value, which would otherwise keep the whole Range response in memory.
             record.value = Bytes::copy_from_slice(&record.value);
             listing.bytes += path.as_str().len() + record.value.len() + NODE_OVERHEAD_BYTES;
             listing.descendants.push((path, record));
@@ -106,7 +107,7 @@ fn build_tree(
     while let Some(child) = rest.next_if(|(next, _)| path.contains(next)) {
         node.nodes.push(build_tree(child, rest, now));
     }
-    // The final slash of the v3 keys sorts `a-b` before `a`.
+    // Sort by v2 key, because v3 order differs: with the final slash, `a-b/` sorts before `a/`.
     node.nodes.sort_by(|left, right| left.key.cmp(&right.key));
     node
 }

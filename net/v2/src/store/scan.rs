@@ -6,13 +6,13 @@ use crate::record::Record;
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 
-/// The page size adapts to the size of the values, aiming at `PAGE_BYTES`.
+/// The bounds on the number of keys per page. Within them, the number adapts so that a page has about `PAGE_BYTES`.
 const MIN_PAGE_KEYS: usize = 16;
 const MAX_PAGE_KEYS: usize = 1024;
 const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) struct Scan {
-    /// The next page; `None` after the last one.
+    /// The request for the next page; `None` after the last page.
     request: Option<pb::RangeRequest>,
 }
 
@@ -57,7 +57,7 @@ impl Scan {
         Ok(Some(nodes.collect()))
     }
 
-    /// Continues after a subtree that the last page ended in.
+    /// Skips the rest of `subtree`, in which the last page ended.
     pub(super) fn skip(&mut self, subtree: &KeyPath) {
         if let Some(request) = &mut self.request {
             request.key = subtree.subtree_end();

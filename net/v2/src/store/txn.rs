@@ -43,7 +43,8 @@ pub(super) fn delete(path: &KeyPath, subtree: bool) -> RequestOp {
     }))
 }
 
-/// Has no effect, but requires write permission on the subtree: v3 authorizes both branches of a transaction.
+/// An operation that changes nothing but requires write permission on the subtree. It puts a delete into a branch that never runs,
+/// and v3 authorizes both branches of a transaction.
 pub(super) fn require_write_permission(path: &KeyPath) -> RequestOp {
     operation(Request::RequestTxn(pb::TxnRequest {
         failure: vec![delete(path, true)],
@@ -51,12 +52,12 @@ pub(super) fn require_write_permission(path: &KeyPath) -> RequestOp {
     }))
 }
 
-/// Revision 0 matches a missing key.
+/// Compares the node's mod revision with `revision`. Revision 0 matches a missing key.
 pub(super) fn modified_at(path: &KeyPath, revision: i64) -> Compare {
     equals(path, CompareTarget::Mod, TargetUnion::ModRevision(revision))
 }
 
-/// Revision 0 matches a missing key.
+/// Compares the node's create revision with `revision`. Revision 0 matches a missing key.
 pub(super) fn created_at(path: &KeyPath, revision: i64) -> Compare {
     let expected = TargetUnion::CreateRevision(revision);
     equals(path, CompareTarget::Create, expected)

@@ -15,7 +15,7 @@ use reeve_api::mvccpb::{self, event::EventType};
 /// A v3 watch that has been created.
 pub(super) struct Watch {
     responses: Responses,
-    /// The store's revision at its creation.
+    /// The store's revision when the watch was created.
     revision: i64,
 }
 
@@ -38,7 +38,7 @@ impl Watch {
         })
     }
 
-    /// The events of the next response. None are lost if the future is dropped.
+    /// The events of the next response. This is cancel-safe: dropping the future loses no events.
     pub(super) async fn next_events(&mut self) -> Result<Vec<mvccpb::Event>, RpcError> {
         let response: pb::WatchResponse = next_message(&mut self.responses).await?;
         if response.compact_revision != 0 {
@@ -52,13 +52,14 @@ impl Watch {
     }
 }
 
-/// A request with `wait=true`.
+/// A v2 watch, that is, a request with `wait=true`.
 pub(crate) struct Waiter {
     session: Session,
     request: Wait,
     watch: Watch,
     pending: std::vec::IntoIter<mvccpb::Event>,
-    /// The last deleted node and its revision. Its descendants follow it and are part of the same event.
+    /// The last deleted node and the revision of its deletion. The v3 delete events of its descendants follow, and belong to the
+    /// same v2 event.
     deleted: Option<(KeyPath, i64)>,
 }
 
@@ -105,7 +106,8 @@ impl Waiter {
             let stored = event.kv.as_ref()?;
             let is_deletion = event.r#type() == EventType::Delete;
             if event.prev_kv.is_none() && (is_deletion || stored.version > 1) {
-                // A compaction has removed the previous node. The repeated request gets error 401.
+                // A compaction has removed the previous value, so end the watch. When the client repeats the request, it gets v2
+                // error code 401 (history cleared).
                 return None;
             }
             let Some(mutation) = self.translate(&event, stored, is_deletion) else {
@@ -119,7 +121,7 @@ impl Waiter {
         }
     }
 
-    /// `None` for a v3 event that is not a v2 event for this waiter.
+    /// Converts a v3 event to a v2 event; `None` if this watch should not report it.
     fn translate(
         &mut self,
         event: &mvccpb::Event,
@@ -141,7 +143,8 @@ impl Waiter {
                 previous.as_ref()?.removal_action()
             }
         };
-        // Like etcd, hide only live events. A wait for a past index also returns hidden keys.
+        // As in etcd, hidden keys are filtered only from live events. A watch with an old `waitIndex` also returns historical
+        // events of hidden keys.
         let is_hidden = revision > self.watch.revision && path.is_hidden_below(&self.request.path);
         (action != Action::Silent && !is_hidden).then_some(Mutation {
             action,
@@ -152,7 +155,8 @@ impl Waiter {
         })
     }
 
-    /// The deletion of the directory that took the watched node with it, if there was one and the caller may read it.
+    /// If the watched node was deleted as part of an ancestor directory, returns the deletion of that directory. `None` otherwise,
+    /// or if the caller may not read the directory.
     async fn deleted_ancestor(&self, revision: i64) -> Option<Mutation> {
         let locate = async |path: &KeyPath, revision| {
             let lookup = look_up(&self.session, path, false, Consistency::At(revision)).await;
@@ -174,7 +178,8 @@ impl Waiter {
     }
 }
 
-/// v2 reports compacted history in the HTTP status, but v3 only after the watch has been created, so it is checked first.
+/// Checks that the history from `start` on has not been compacted. This must be done before the watch starts, because v2 reports
+/// the error in the HTTP status, whereas v3 reports it only after creating the watch.
 async fn check_compaction(session: &Session, path: &KeyPath, start: i64) -> Result<(), Error> {
     // `prevNode` needs the revision before the first event.
     let revision = (start - 1).max(1);
@@ -191,7 +196,7 @@ async fn check_compaction(session: &Session, path: &KeyPath, start: i64) -> Resu
         Err(RpcError::Compacted(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    // Only a watch reports the compaction revision.
+    // The error message needs the compact revision, which only a watch response contains.
     let create = pb::WatchCreateRequest {
         key: path.key(),
         start_revision: revision,
@@ -203,7 +208,7 @@ async fn check_compaction(session: &Session, path: &KeyPath, start: i64) -> Resu
     Err(history_cleared(oldest, start, now))
 }
 
-/// Refuses an index from before an import. The check is skipped for a caller who may not read the root directory.
+/// Rejects a `waitIndex` from before the import from etcd. The check is skipped if the caller may not read the root directory.
 async fn check_import(session: &Session, start: u64) -> Result<(), Error> {
     let state = match look_up(session, &KeyPath::default(), false, Consistency::Local).await {
         Err(RpcError::Denied(_)) => return Ok(()),

@@ -1,4 +1,5 @@
-//! Writes with optimistic concurrency control: read the path, decide, and commit unless the path has changed.
+//! Writes with optimistic concurrency control: read the path, compute the change, and commit it unless the path has changed in the
+//! meantime.
 
 use super::locks::PathLocks;
 use super::lookup::{Consistency, Lookup, look_up};
@@ -11,7 +12,8 @@ use crate::rules::{Change, Location, Operation, Write};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op, response_op};
 use std::time::{Duration, Instant};
 
-/// No new attempt starts after this time, so a timeout is only reported for a write that was not applied.
+/// How long a conflicting write is retried. The deadline is checked only between attempts, so this timeout always means that the
+/// write was not applied.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) async fn write(
@@ -53,16 +55,19 @@ pub(crate) async fn write(
             });
         }
         if index == lookup.state.index {
-            // Nothing that was read has changed, so the conflict is with the one key that was not read: the next in-order key.
+            // The store has not changed since the lookup, so the failed comparison is on the only key that was not read: the new
+            // in-order key already exists.
             return Err(Code::KeyExists.error_at(change.path.as_str(), index));
         }
-        // Retrying with the failure branch's state saves a round trip, which keeps followers from starving behind the leader.
+        // The failure branch has returned the current state. Reusing it saves a round trip, so that writes through followers do not
+        // keep losing to writes through the leader.
         known = Some(lookup.query.interpret(response)).filter(|lookup| !lookup.is_partial());
     }
     Err(Code::Internal.error("etcdserver: request timed out"))
 }
 
-/// The most common write, a set of an existing key, takes one transaction and never conflicts. `None` in all other cases.
+/// The fast path for the most common write, a set of an existing key, which takes one transaction and never conflicts. Returns
+/// `None` for any other write.
 async fn overwrite(session: &Session, write: &Write) -> Result<Option<Mutation>, RpcError> {
     let is_plain_set = matches!(write.operation, Operation::Set) && !write.refresh;
     if !is_plain_set || write.directory || write.path.is_root() {
@@ -105,7 +110,7 @@ struct Attempt<'a> {
 impl Attempt<'_> {
     async fn commit(&self) -> Result<pb::TxnResponse, RpcError> {
         if self.lookup.is_partial() {
-            // The caller may not read the ancestor that the new node would be created in.
+            // The caller has no permission to read the directory in which the new node would be created.
             return Err(RpcError::Denied("permission denied".to_owned()));
         }
         let (path, change) = (&self.change.path, self.change);
@@ -123,7 +128,8 @@ impl Attempt<'_> {
                 vec![txn::modified_at(path, mod_revision)]
             }
             Location::Found(parent) => {
-                // Each in-order key rewrites its directory. Concurrent ones conflict, so names increase in commit order.
+                // Creating an in-order key also rewrites its directory. Concurrent creations therefore conflict, which ensures that
+                // key names increase in commit order.
                 success.push(txn::put(
                     &self.write.path,
                     &rewritten(parent, Action::Silent),
@@ -132,16 +138,17 @@ impl Attempt<'_> {
                 vec![unchanged, txn::created_at(path, 0)]
             }
             Location::Missing(missing) | Location::BelowFile(missing) => {
-                // A directory stays one until it is deleted, so siblings can be created concurrently.
+                // Compare the ancestor's create revision, not its mod revision, so that siblings can be created concurrently. A
+                // directory remains a directory until it is deleted.
                 let same_directory = innermost
                     .map(|(ancestor, stored)| txn::created_at(ancestor, stored.create_revision));
                 let still_missing = txn::created_at(missing, 0);
                 same_directory.into_iter().chain([still_missing]).collect()
             }
         };
-        // The expiry of a directory deletes its descendants.
-        let endangers_subtree = record.is_directory() && record.ttl.is_some();
-        let subtree = Some(path).filter(|_| endangers_subtree);
+        // A directory's expiry deletes its descendants, so setting its TTL requires write permission on the whole subtree.
+        let can_delete_subtree = record.is_directory() && record.ttl.is_some();
+        let subtree = Some(path).filter(|_| can_delete_subtree);
         self.run(compare, success, subtree).await
     }
 
@@ -150,8 +157,8 @@ impl Attempt<'_> {
         let previous = self.change.previous.as_ref();
         let is_directory = previous.is_some_and(Record::is_directory);
         let subtree = Some(path).filter(|_| is_directory);
-        // Waiters learn the action from the deleted record, so it is stored first unless it is the default. This step changes
-        // nothing that a v2 client can read.
+        // Watchers read the action of a deletion from the deleted record, so first store the action in the record, unless it is the
+        // default. This extra write changes nothing that a v2 client can read.
         if let Some(previous) = previous.filter(|previous| previous.removal_action() != action) {
             let compare = vec![txn::modified_at(path, mod_revision)];
             let mark = vec![txn::put(path, &rewritten(previous, action))];
@@ -159,7 +166,7 @@ impl Attempt<'_> {
                 Ok(response) if response.succeeded => {
                     mod_revision = txn::revision(response.header.as_ref());
                 }
-                // Deleting must stay possible, even if waiters then see the default action.
+                // The deletion must proceed even if this write is rejected. Watchers then see the default action.
                 Err(RpcError::NoSpace(_) | RpcError::TooLarge(_)) => {}
                 conflict_or_error => return conflict_or_error,
             }
@@ -172,7 +179,8 @@ impl Attempt<'_> {
             .await
     }
 
-    /// Runs a transaction whose failure branch repeats the lookup, and which requires write permission on `subtree`.
+    /// Runs a transaction whose failure branch repeats the lookup. If `subtree` is set, the transaction also requires write
+    /// permission on that subtree.
     async fn run(
         &self,
         compare: Vec<pb::Compare>,
@@ -190,7 +198,7 @@ impl Attempt<'_> {
     }
 }
 
-/// The same node, to be stored again without notifying waiters.
+/// A copy of `record` whose write produces no watch event, with `removal` as the action for its deletion.
 fn rewritten(record: &Record, removal: Action) -> Record {
     Record {
         action: Action::Silent.into(),
