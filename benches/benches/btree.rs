@@ -1,4 +1,5 @@
-//! B+tree microbenchmarks: inserting a put's two rows in batches of several sizes, a lookup, a page of 500 records and a count.
+//! B+tree microbenchmarks: inserting the two rows that a put writes (in batches of several sizes), looking up a key, scanning 500
+//! records, and counting a range.
 //!
 //! The store holds `REEVE_BENCH_KEYS` keys (default 1 million) of 64 bytes, each with one revision and a 256-byte value.
 #![allow(missing_docs)]

@@ -18,11 +18,11 @@ const LIMIT: usize = 1 << 20;
 /// How a client encodes its request headers.
 #[derive(Clone, Copy, PartialEq)]
 enum Style {
-    /// Every field is indexed, as by grpc-go and h2load.
+    /// Every field is indexed, as grpc-go and h2load do.
     Indexed,
     /// The path is a literal in every request, as with Rust's h2.
     LiteralPath,
-    /// Like `Indexed`, plus a unique `grpc-timeout` that is added to the table, as by grpc-go with deadlines.
+    /// Like `Indexed`, plus a unique `grpc-timeout` that is added to the HPACK table, as grpc-go does for requests with deadlines.
     Timeouts,
     /// No field is indexed, so every string is Huffman-decoded in every request.
     Literals,
@@ -142,7 +142,7 @@ fn unary(criterion: &mut Criterion) {
     let shapes = [(0, 10), (256, 1), (256, 10), (256, 100)];
     for (name, style) in STYLES {
         for (payload, per_read) in shapes {
-            // The number of calls per read has little effect on header decoding.
+            // Vary the calls per read for only one style, because that number has little effect on header decoding.
             if style != Style::Indexed && per_read != 10 {
                 continue;
             }

@@ -108,7 +108,7 @@ fn encoding(criterion: &mut Criterion) {
     group.bench_function("page of 500, from messages", |bencher| {
         bencher.iter(|| black_box(&page).encode_to_vec());
     });
-    // The server's method: encode key-values directly from the tree, without building a message first.
+    // This is how the server does it: key-values are encoded directly from the tree, without building a message first.
     let stored = mvcc::KeyValue {
         key: KEY,
         create_revision: 1_000,

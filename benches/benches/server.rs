@@ -34,7 +34,7 @@ impl Server {
     /// Starts the server, or returns `None` if it has not been built.
     fn start() -> Option<Self> {
         let own = std::env::current_exe().unwrap();
-        // This benchmark's binary is in `deps`, one level below the server's.
+        // This benchmark's binary is in `deps`, and the server's binary is in the parent directory.
         let program: PathBuf = own.parent()?.parent()?.join("reeve");
         if !program.is_file() {
             println!("skipped: there is no {}", program.display());

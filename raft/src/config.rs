@@ -12,8 +12,8 @@ use crate::output::HardState;
 pub struct Config {
     /// This member's ID; not 0.
     pub id: MemberId,
-    /// Ticks without a leader before an election; the actual value is drawn from
-    /// `election_ticks..2 * election_ticks`. Greater than `heartbeat_ticks`.
+    /// Ticks without a leader before an election; the actual value is drawn from `election_ticks..2 * election_ticks`. Must be
+    /// greater than `heartbeat_ticks`.
     pub election_ticks: u32,
     /// Ticks between heartbeats; at least 1.
     pub heartbeat_ticks: u32,
@@ -23,24 +23,24 @@ pub struct Config {
     pub max_append_bytes: u64,
     /// Unacknowledged bytes per peer at which sending pauses.
     pub inflight_bytes: u64,
-    /// Bytes that may wait for the quorum, for the leader's own disk or for the host to apply them, before proposals are rejected.
-    /// One proposal is always allowed.
+    /// The limit on the proposal backlog: bytes of entries that wait for the quorum, for the leader's own disk or for the
+    /// application to apply them. Proposals beyond it are rejected, unless the backlog is empty.
     pub max_uncommitted_bytes: u64,
-    /// Bytes of committed entries that the host may hold unapplied. One entry is always allowed, as are the entries that the host
-    /// recovered at startup.
+    /// The limit on bytes of committed entries that the application has received and not yet applied. A single entry may exceed it,
+    /// and so may the entries recovered at startup.
     pub apply_bytes: u64,
-    /// Bytes of entries that stay in memory for peers after they are durable and committed. A leader also keeps those that it has
-    /// not handed to the host. Older entries are read back through [`LogRead`](crate::LogRead).
+    /// Bytes of entries that stay in memory for peers after they are durable and committed. A leader also keeps the entries that it
+    /// has not yet handed to the application. Older entries are read back through [`LogRead`](crate::LogRead).
     pub memory_bytes: u64,
     /// Maximum number of reads that wait for a leader or a heartbeat round.
     pub max_waiting_reads: usize,
     /// Enables lease reads: the nanoseconds for which a confirmed heartbeat round proves leadership. Must be shorter than
-    /// `election_ticks` by more than the clock drift. All members must agree on whether this is enabled, because only then does a
-    /// restarted member withhold its vote for `election_ticks`.
+    /// `election_ticks` by more than the clock drift. Enable it on all members or on none, because a restarted member withholds its
+    /// vote for `election_ticks` only if it has this setting.
     pub lease_nanoseconds: Option<u64>,
-    /// Seed of the election timeouts. Members should have different ones.
+    /// Seed for the randomized election timeouts. Each member should have a different seed.
     pub seed: u64,
-    /// A value that no earlier run of this member had (random, or a durable counter).
+    /// Identifies this process. It must differ from every earlier start of this member: use a random number or a durable counter.
     pub incarnation: u64,
     /// A deliberate bug, used to verify that the tests detect it.
     #[cfg(any(test, feature = "planted-bugs"))]
@@ -103,8 +103,8 @@ pub struct Recovered {
     pub configuration: ConfigurationState,
     /// The log begins right after this point (the snapshot or compaction point).
     pub start: LogPoint,
-    /// The first index of each run of equal terms between `start` and `entries`, in ascending order. Empty if `entries` begin right
-    /// after `start`.
+    /// The terms of the entries between `start` and `entries`, which are not loaded: the first point of each range of entries with
+    /// the same term, in ascending order. Empty if `entries` begin right after `start`.
     pub terms: Vec<LogPoint>,
     /// The tail of the log, in order and without gaps. It may begin after `start.index + 1` if `terms` covers the gap; those
     /// entries are read back when needed.

@@ -78,8 +78,8 @@ impl ConfigurationState {
         self.voters.iter().chain(&self.learners).copied()
     }
 
-    /// The configuration after `change`. All members validate a change against the same state, so one that fails here has no effect
-    /// anywhere.
+    /// The configuration after `change`. All members validate a change against the same state, so a change that is invalid on this
+    /// member has no effect on any member.
     ///
     /// # Errors
     /// [`ConfigurationError`] if the change is invalid for this configuration.
@@ -179,7 +179,7 @@ pub struct ConfigurationChange {
     pub kind: ChangeKind,
     /// The affected member; never 0.
     pub member: MemberId,
-    /// Opaque data of the host, such as the member's addresses and name.
+    /// Opaque data of the application, such as the member's addresses and name.
     pub context: Bytes,
 }
 

@@ -37,12 +37,12 @@ fn a_configuration_survives_encoding_and_corruption_is_rejected() {
             "cut at {length}"
         );
     }
-    for place in 0..9 {
-        let mut damaged = bytes.to_vec();
-        damaged[place] ^= 0x40;
+    for offset in 0..9 {
+        let mut corrupt = bytes.to_vec();
+        corrupt[offset] ^= 0x40;
         assert!(
-            ConfigurationState::from_bytes(&damaged).is_err(),
-            "corruption at {place}"
+            ConfigurationState::from_bytes(&corrupt).is_err(),
+            "corruption at {offset}"
         );
     }
 }
@@ -67,19 +67,19 @@ fn a_change_survives_encoding_and_corruption_is_rejected() {
         for length in 0..10 {
             assert!(ConfigurationChange::from_bytes(&bytes.slice(..length)).is_err());
         }
-        for place in 0..2 {
-            let mut damaged = bytes.to_vec();
-            damaged[place] ^= 0x40;
-            assert!(ConfigurationChange::from_bytes(&damaged.into()).is_err());
+        for offset in 0..2 {
+            let mut corrupt = bytes.to_vec();
+            corrupt[offset] ^= 0x40;
+            assert!(ConfigurationChange::from_bytes(&corrupt.into()).is_err());
         }
     }
-    let nobody = ConfigurationChange {
+    let zero_id = ConfigurationChange {
         kind: ChangeKind::Remove,
         member: 0,
         context: Bytes::new(),
     };
     assert_eq!(
-        ConfigurationChange::from_bytes(&nobody.to_bytes()),
+        ConfigurationChange::from_bytes(&zero_id.to_bytes()),
         Err(ConfigurationError::ZeroId)
     );
 }

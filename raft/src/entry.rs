@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// Bytes that every size limit adds to an entry's data.
+/// The fixed number of bytes that is added to an entry's data when the entry is counted against a size limit.
 ///
 /// Without it, a flood of empty entries would never reach a limit.
 pub const ENTRY_OVERHEAD: u64 = 32;
@@ -10,7 +10,7 @@ pub const ENTRY_OVERHEAD: u64 = 32;
 /// The type of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum EntryKind {
-    /// An opaque command of the host.
+    /// An opaque command of the application.
     Command,
     /// The entry without data that every leader appends first (Raft paper, section 8).
     Empty,
@@ -50,7 +50,7 @@ pub struct Entry {
     pub index: u64,
     /// The type of the entry.
     pub kind: EntryKind,
-    /// The host's bytes; empty for [`EntryKind::Empty`].
+    /// The application's bytes; empty for [`EntryKind::Empty`].
     pub data: Bytes,
 }
 
@@ -73,8 +73,8 @@ impl Entry {
 
 /// A position in the log together with the term of the entry there.
 ///
-/// Two logs that hold an entry at the same point are equal up to it (log matching, Raft paper,
-/// section 5.3).
+/// If two logs hold an entry with the same index and term, they are identical up to that entry (log matching, Raft paper, section
+/// 5.3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogPoint {
     /// Index of the entry; 0 stands for the empty log.

@@ -28,13 +28,13 @@ pub enum ConfigurationError {
     Malformed,
 }
 
-/// The host started the core with invalid values.
+/// The application passed invalid arguments to [`Raft::new`](crate::Raft::new).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// A field of [`Config`](crate::Config) is out of its range.
     #[error("raft configuration: {0}")]
     Config(&'static str),
-    /// The recovered state is inconsistent, because of corruption or a bug in the host.
+    /// The recovered state is inconsistent, because of corruption or a bug in the application.
     #[error("recovered raft state: {0}")]
     Recovered(&'static str),
 }
@@ -42,7 +42,7 @@ pub enum StartError {
 /// Why a proposal was rejected. Nothing was appended to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Only the leader appends.
+    /// This member is not the leader, and only the leader appends entries.
     #[error("not the leader")]
     NotLeader {
         /// The leader, if known.
@@ -57,12 +57,12 @@ pub enum ProposeError {
     /// The leader is being removed from the cluster and appends nothing more; retry with the next leader.
     #[error("the leader is leaving the cluster")]
     Leaving,
-    /// Too many bytes are waiting for the quorum, for the leader's own disk, or for the host to apply them.
+    /// Too many bytes are waiting for the quorum, for the leader's own disk, or for the application to apply them.
     #[error(
         "{bytes} bytes are uncommitted, not durable on the leader or not handed to its host, the limit is {limit}"
     )]
     TooManyUncommitted {
-        /// The waiting bytes.
+        /// The current size of this backlog in bytes.
         bytes: u64,
         /// [`Config::max_uncommitted_bytes`](crate::Config::max_uncommitted_bytes).
         limit: u64,
@@ -84,7 +84,7 @@ pub enum ProposeError {
 /// Why a read was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// [`Config::max_waiting_reads`](crate::Config::max_waiting_reads) are waiting already.
+    /// The number of pending reads has reached [`Config::max_waiting_reads`](crate::Config::max_waiting_reads).
     #[error("{limit} reads are already waiting")]
     TooMany {
         /// The limit.
@@ -115,8 +115,8 @@ pub enum TransferError {
     },
 }
 
-/// Why a message was dropped without effect: no correct peer sends it. The peer, the connection or the addressing is at fault,
-/// never this member.
+/// An invalid message, which a correct peer would never send. It is dropped without effect. The fault is in the peer, the
+/// connection or the addressing, never in this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
     /// The message is addressed to another member.
@@ -125,7 +125,7 @@ pub enum StepError {
         /// The addressee.
         to: MemberId,
     },
-    /// Fields that contradict each other or are out of any plausible range.
+    /// The message has fields that contradict each other or are out of range.
     #[error("malformed message from {from:x}: {what}")]
     Malformed {
         /// The sender.
@@ -133,14 +133,14 @@ pub enum StepError {
         /// The rule that the message breaks.
         what: &'static str,
     },
-    /// A second leader in one term, which is impossible among correct members.
+    /// The sender claims to be the leader of a term that already has one, which is impossible among correct members.
     #[error("{from:x} claims to lead term {term}, whose leader is {leader:x}")]
     TwoLeaders {
         /// The sender.
         from: MemberId,
         /// The leader as this member knows it.
         leader: MemberId,
-        /// The term of both.
+        /// The term in which both members claim to be the leader.
         term: u64,
     },
     /// The peer's log contradicts entries that are committed here, so one of the two members has lost or corrupted data.
@@ -153,7 +153,7 @@ pub enum StepError {
     },
 }
 
-/// The entries that the host read back from its log are not the requested ones.
+/// The entries that the application read back from its log are not the requested ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry read back at index {index} is not the one in the log")]
 pub struct LogReadError {

@@ -2,9 +2,10 @@
 //! messages, proposals and reports go in; an [`Output`] comes out that says what to write, send and apply. There is no clock, no
 //! I/O, no thread and no randomness except a seed. A single voter runs the same code as a cluster of five.
 //!
-//! # The contract between the core and its host
+//! # The contract between the core and the application
 //!
-//! In each turn, give [`Raft`] any number of inputs, call [`Raft::drain`] once, and execute the output.
+//! The application is the code that embeds this crate and performs its I/O. In each iteration of its loop, it passes [`Raft`] any
+//! number of inputs, calls [`Raft::drain`] once, and executes the output.
 //!
 //! 1. **Writes.** An output with [`Output::write`] `= Some(n)` requests one write: hard state, then the snapshot to install, then
 //!    entries. Writes go to the log in the order of their numbers; any number may be outstanding. Once write `n` and all before it
@@ -22,18 +23,19 @@
 //! 5. **Configuration entries** are resolved with [`Raft::apply_configuration`], each once, before [`Raft::applied`] includes it.
 //!    The change takes effect immediately. A checkpoint or snapshot at index `i` must store the configuration after all entries up
 //!    to `i`.
-//! 6. **Sending snapshots.** For each member in [`Output::snapshots_needed`] the host makes a snapshot and calls
-//!    [`Raft::send_snapshot`], or calls [`Raft::snapshot_failed`]. The data is sent separately from the message. The host keeps the
-//!    log above the snapshot (does not [`Raft::compact`] beyond it) until the peer has caught up or the host gives up on it.
-//! 7. **Receiving snapshots.** The host steps a [`Body::Snapshot`] message only when the data is complete and durable. If the core
-//!    accepts it, [`Output::install`] is part of the write. When that is durable and the state machine was replaced, the host calls
-//!    [`Raft::applied`] with the snapshot's index. No entries are handed over in between, and on seeing `install` the host drops
-//!    those that it has not applied yet.
-//! 8. **Reading back.** [`Output::log_reads`] requests entries that are no longer in memory. The host responds, at any later time,
-//!    with [`Raft::entries_read`] or [`Raft::entries_unavailable`].
+//! 6. **Sending snapshots.** For each member in [`Output::snapshots_needed`] the application makes a snapshot and calls
+//!    [`Raft::send_snapshot`], or calls [`Raft::snapshot_failed`]. The data is sent separately from the message. The application
+//!    keeps the log above the snapshot (does not [`Raft::compact`] beyond it) until the peer has caught up or the application gives
+//!    up on it.
+//! 7. **Receiving snapshots.** The application passes a [`Body::Snapshot`] message to [`Raft::step`] only when the data is complete
+//!    and durable. If the core accepts it, [`Output::install`] is part of the write. When that is durable and the state machine was
+//!    replaced, the application calls [`Raft::applied`] with the snapshot's index. No entries are handed over in between, and on
+//!    seeing `install` the application drops those that it has not applied yet.
+//! 8. **Reading back.** [`Output::log_reads`] requests entries that are no longer in memory. The application responds, at any later
+//!    time, with [`Raft::entries_read`] or [`Raft::entries_unavailable`].
 //! 9. **Reads.** A read in [`Output::reads`] may be served once its index is applied. With one voter, [`Raft::local_reads_valid`]
 //!    makes the read index unnecessary.
-//! 10. **After a failed write** the host stops and never calls this object again.
+//! 10. **After a failed write** the application stops and never calls this object again.
 //! 11. **At startup** [`Recovered`] holds the log as it is on disk. [`Config::incarnation`] is new each time.
 //!
 //! A message that no correct peer sends is rejected with a [`StepError`] and has no effect. Assertions check only this member's own
@@ -80,8 +82,8 @@ pub use planted::PlantedBug;
 /// A member's ID; 0 means no member.
 pub type MemberId = u64;
 
-/// The host's ID for a read.
+/// The application's ID for a read.
 pub type ReadId = u64;
 
-/// The host's ID for a group of forwarded proposals.
+/// The application's ID for a group of forwarded proposals.
 pub type ProposalId = u64;

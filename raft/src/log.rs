@@ -12,8 +12,8 @@ struct Slot {
     end: u64,
 }
 
-/// The entries from `start` (exclusive) to the last one. Runs of equal terms give the term of every entry, even after the oldest
-/// entries were evicted from memory.
+/// The entries from `start` (exclusive) to the last one. A run is a range of consecutive entries with the same term. The runs give
+/// the term of every entry, even after the oldest entries were evicted from memory.
 #[derive(Debug)]
 pub(crate) struct Log {
     start: LogPoint,
@@ -22,7 +22,7 @@ pub(crate) struct Log {
     memory: VecDeque<Slot>,
     /// Index of the first slot; one past the last entry if there is none.
     memory_first: u64,
-    /// The first index that was not yet handed to the host for writing.
+    /// The first index that was not yet handed to the application for writing.
     unwritten: u64,
 }
 
@@ -63,7 +63,7 @@ impl Log {
         }
     }
 
-    /// The term at `index`, from the start point to the last entry.
+    /// The term at `index`; `None` if the index is before the start point or after the last entry.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         if index < self.start.index || index > self.last_index() {
             return None;
@@ -198,8 +198,8 @@ impl Log {
         (end.end + begin.entry.size()).saturating_sub(begin.end)
     }
 
-    /// The last index of a batch that begins at `first` (in memory), ends at or before `last` and has
-    /// at most `max_bytes`, except that the first entry is always part of it.
+    /// The last index of a batch that begins at `first` (which is in memory), ends at or before `last` and has at most `max_bytes`.
+    /// The first entry is always included, whatever its size.
     pub(crate) fn batch_end(&self, first: u64, last: u64, max_bytes: u64) -> u64 {
         let last = last.min(self.last_index());
         let Some(begin) = self.slot(first) else {
@@ -227,7 +227,7 @@ impl Log {
             .map(|slot| &slot.entry)
     }
 
-    /// Shares the entries `first..=last`, which are in memory.
+    /// Returns the entries `first..=last`, which must be in memory, as a slice that several messages can share.
     pub(crate) fn share(&self, first: u64, last: u64) -> Arc<[Entry]> {
         self.entries(first, last).cloned().collect()
     }
@@ -237,7 +237,7 @@ impl Log {
         into.extend(self.entries(first, last).cloned());
     }
 
-    /// Copies the entries that the host has yet to write, and marks them as handed over.
+    /// Copies the entries that the application has yet to write, and marks them as handed over.
     pub(crate) fn take_unwritten(&mut self, into: &mut Vec<Entry>) {
         let (first, last) = (self.unwritten, self.last_index());
         if first <= last {

@@ -87,10 +87,13 @@ fn compare_memory(log: &Log, model: &Model, random: &mut Random) {
     let end = log.batch_end(from, last, limit);
     let size = |to: u64| model.range(from, to).iter().map(Entry::size).sum::<u64>();
     assert_eq!(log.bytes(from, end), size(end));
-    assert!(end == from || size(end) <= limit, "a batch keeps its limit");
+    assert!(
+        end == from || size(end) <= limit,
+        "the batch exceeds the limit"
+    );
     assert!(
         end == last || size(end + 1) > limit,
-        "and is as long as it can be"
+        "the next entry would also have fit in the batch"
     );
     assert_eq!(log.share(from, end).to_vec(), model.range(from, end));
 }

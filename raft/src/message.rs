@@ -27,7 +27,7 @@ pub struct Message {
     pub from: MemberId,
     /// Recipient.
     pub to: MemberId,
-    /// The sender's current term, also in [`Body::PreVote`].
+    /// The sender's current term. A [`Body::PreVote`] also carries the current term, not the next one.
     pub term: u64,
     /// The content.
     pub body: Body,
@@ -64,7 +64,8 @@ pub enum Body {
     Vote {
         /// End of the candidate's log.
         last: LogPoint,
-        /// The leader requested this election, or a quorum found it down, so voters ignore their leader lease.
+        /// Voters must vote even if they have recently heard from the leader, because the leader requested this election or a
+        /// quorum has found it to be down.
         transfer: bool,
     },
     /// The response to [`Body::Vote`].
@@ -88,7 +89,7 @@ pub enum Body {
     },
     /// The sender's log does not contain the `previous` point of a [`Body::Append`].
     AppendRejected {
-        /// Index of that `previous`.
+        /// The index of the `previous` point in the rejected message.
         previous: u64,
         /// The last point of the sender's log that may agree with the leader's.
         hint: LogPoint,
@@ -102,17 +103,20 @@ pub enum Body {
     HeartbeatResponse {
         /// The round of the heartbeat.
         round: u64,
-        /// The sender's commit index, so that the leader notices when it lags.
+        /// The sender's commit index, so that the leader notices when the sender has missed a commit message.
         commit: u64,
-        /// The index up to which the sender's log is known in this term to match the leader's. It need not be durable.
+        /// The index up to which the sender has verified, in this term, that its log matches the leader's. These entries need not
+        /// be durable.
         matched: u64,
     },
-    /// Everything up to this point is committed. There is no response; the next heartbeat response reveals a loss.
+    /// Everything up to this point is committed. There is no response; if this message is lost, the leader notices from the next
+    /// heartbeat response.
     Commit {
-        /// A point that the leader has sent before.
+        /// The index and term of an entry that the leader has already sent to the recipient.
         point: LogPoint,
     },
-    /// InstallSnapshot. The host sends the data separately, and steps this message only when the data is complete and durable.
+    /// InstallSnapshot. The application sends the data separately, and steps this message only when the data is complete and
+    /// durable.
     Snapshot {
         /// The snapshot's index, term and configuration.
         point: SnapshotPoint,

@@ -1,4 +1,4 @@
-//! The core's output: the work that the host must perform.
+//! The core's output: the work that the application must perform.
 
 use std::fmt;
 
@@ -14,7 +14,8 @@ pub struct HardState {
     pub term: u64,
     /// The candidate that this member voted for in that term.
     pub vote: Option<MemberId>,
-    /// The highest committed index that the earlier writes contain. Recovery may find an older value.
+    /// The commit index, limited to entries that earlier writes have stored. After a crash, the recovered value may be lower than
+    /// the last one in memory.
     pub commit: u64,
 }
 
@@ -71,12 +72,12 @@ pub struct ReadReady {
     pub index: u64,
 }
 
-/// What entries are read back from the log for.
+/// The purpose for which entries are read back from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogReadPurpose {
-    /// This member's own state machine.
+    /// To apply them to this member's state machine.
     Apply,
-    /// A peer that lags.
+    /// To send them to a lagging peer.
     Peer(MemberId),
 }
 
@@ -94,8 +95,8 @@ pub struct LogRead {
     pub max_bytes: u64,
 }
 
-/// The work for the host, filled by [`Raft::drain`](crate::Raft::drain). Pass the same value each time, so that its buffers are
-/// reused. The [crate documentation](crate) lists the obligations for each field.
+/// The work for the application, filled by [`Raft::drain`](crate::Raft::drain). Pass the same value each time, so that its buffers
+/// are reused. The [crate documentation](crate) lists the obligations for each field.
 #[derive(Debug, Default)]
 pub struct Output {
     /// If set, `hard_state`, `install` and `entries` are to be written, in this order and after
@@ -161,9 +162,9 @@ pub enum PeerPhase {
     Probe,
     /// Pipelining appends without waiting for responses.
     Replicate,
-    /// Waiting for a snapshot to be made, sent or installed; its index once known.
+    /// Waiting for a snapshot to be made, sent or installed.
     Snapshot {
-        /// Index of the snapshot. Keep the log above it until the peer has caught up.
+        /// The index of the snapshot, once known. Keep the log after this index until the peer has caught up.
         index: Option<u64>,
     },
 }
@@ -175,7 +176,7 @@ pub struct PeerStatus {
     pub member: MemberId,
     /// Whether the peer is a learner.
     pub learner: bool,
-    /// The last index known to match and be durable on the peer.
+    /// The last index that is known to match the leader's log and to be durable on the peer.
     pub matched: u64,
     /// Next index to be sent.
     pub next: u64,

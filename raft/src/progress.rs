@@ -79,7 +79,7 @@ impl Progress {
         self.phase
     }
 
-    /// Whether sending entries is paused.
+    /// Whether sending entries is paused. `window` is the limit on unacknowledged bytes.
     pub(crate) fn is_paused(&self, window: u64) -> bool {
         self.reading
             || match self.phase {
@@ -89,7 +89,7 @@ impl Progress {
             }
     }
 
-    /// Whether the peer may be sent something, ignoring the window.
+    /// Whether a message may be sent to the peer, ignoring the limit on unacknowledged bytes.
     pub(crate) fn is_reachable(&self) -> bool {
         !self.reading
             && match self.phase {

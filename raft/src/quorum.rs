@@ -6,7 +6,7 @@ pub(crate) const fn majority(voters: usize) -> usize {
 }
 
 /// The greatest value that a majority has reached, or 0 without voters. Sorts `reached`, which holds one value per voter.
-pub(crate) fn agreed(reached: &mut [u64]) -> u64 {
+pub(crate) fn quorum_value(reached: &mut [u64]) -> u64 {
     reached.sort_unstable();
     match reached.len().checked_sub(majority(reached.len())) {
         Some(place) => reached[place],

@@ -1,25 +1,25 @@
 //! Exhaustive tests of quorum arithmetic for small clusters.
 
 use crate::configuration::{ChangeKind, ConfigurationChange, ConfigurationState};
-use crate::quorum::{Tally, agreed, majority, tally};
+use crate::quorum::{Tally, majority, quorum_value, tally};
 
-/// All sequences of length `places` over `values`.
-fn all<T: Copy>(values: &[T], places: usize) -> Vec<Vec<T>> {
-    let mut ways = vec![Vec::new()];
-    for _ in 0..places {
-        let longer = |way: &Vec<T>| {
+/// All sequences of length `length` over `values`.
+fn all<T: Copy>(values: &[T], length: usize) -> Vec<Vec<T>> {
+    let mut sequences = vec![Vec::new()];
+    for _ in 0..length {
+        let longer = |sequence: &Vec<T>| {
             values
                 .iter()
-                .map(|value| way.iter().copied().chain([*value]).collect())
+                .map(|value| sequence.iter().copied().chain([*value]).collect())
                 .collect::<Vec<Vec<T>>>()
         };
-        ways = ways.iter().flat_map(longer).collect();
+        sequences = sequences.iter().flat_map(longer).collect();
     }
-    ways
+    sequences
 }
 
 #[test]
-fn agreed_is_the_greatest_value_that_a_majority_has_reached() {
+fn quorum_value_is_the_greatest_value_that_a_majority_has_reached() {
     for voters in 0..=7 {
         for reached in all(&[0, 1, 2, 3], voters) {
             let has = |value: u64| reached.iter().filter(|&&other| other >= value).count();
@@ -27,13 +27,13 @@ fn agreed_is_the_greatest_value_that_a_majority_has_reached() {
                 .rev()
                 .find(|&value| has(value) >= majority(voters))
                 .unwrap_or(0);
-            assert_eq!(agreed(&mut reached.clone()), expected, "{reached:?}");
+            assert_eq!(quorum_value(&mut reached.clone()), expected, "{reached:?}");
         }
     }
 }
 
 #[test]
-fn an_election_is_won_by_a_majority_and_lost_when_none_is_possible() {
+fn an_election_is_won_by_a_majority_and_lost_when_no_majority_is_possible() {
     for voters in 0..=7 {
         for votes in all(&[None, Some(true), Some(false)], voters) {
             let count = |answer| votes.iter().filter(|&&vote| vote == answer).count();
@@ -50,7 +50,7 @@ fn an_election_is_won_by_a_majority_and_lost_when_none_is_possible() {
     }
 }
 
-/// Members of a set given as bits.
+/// The member IDs in a bit set; bit 0 is member 1.
 fn members(bits: u32) -> Vec<u64> {
     (0..10)
         .filter(|bit| bits & 1 << bit != 0)
@@ -81,7 +81,7 @@ fn majorities_of_configurations_one_change_apart_overlap() {
 }
 
 #[test]
-fn a_change_moves_one_member_and_keeps_the_lists_sorted_and_apart() {
+fn a_change_affects_one_member_and_keeps_the_lists_sorted_and_disjoint() {
     let kinds = [
         ChangeKind::AddVoter,
         ChangeKind::AddLearner,

@@ -6,7 +6,7 @@ use crate::message::ReadContext;
 use crate::output::ReadReady;
 use crate::{MemberId, ReadId};
 
-/// Maximum number of concurrent rounds or forwarded groups. Further reads wait for one of them to end.
+/// Maximum number of heartbeat rounds, or of forwarded groups of reads, in flight. Further reads wait for one of them to end.
 pub(crate) const MAX_OPEN_ROUNDS: usize = 8;
 
 /// The origin of a read.
@@ -16,7 +16,7 @@ pub(crate) enum Reader {
     Peer(MemberId, ReadContext),
 }
 
-/// Reads that share one exchange of heartbeats.
+/// A heartbeat round: one exchange of heartbeats that confirms leadership for a batch of reads.
 #[derive(Debug)]
 pub(crate) struct Round {
     pub(crate) number: u64,
@@ -35,8 +35,8 @@ struct Forwarded {
     readers: Vec<Reader>,
 }
 
-/// The pending reads of one member, in any role. A read joins only a round or forwarded group that is sent after it arrived, and a
-/// process never reuses a number.
+/// The pending reads of one member, in any role. A read joins only a round or forwarded group that is sent after the read arrived,
+/// and a process never reuses the number of a round or group.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,

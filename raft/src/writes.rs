@@ -11,8 +11,8 @@ struct Outstanding {
     last_index: u64,
 }
 
-/// Writes have ascending numbers, and the host reports the highest number up to which all are durable. Unlike an index, a number
-/// cannot confuse an entry with the one that superseded it.
+/// Writes have ascending sequence numbers, and the application reports the highest number up to which all writes are durable. A log
+/// index would be ambiguous, because an entry and the entry that overwrote it have the same index.
 #[derive(Debug)]
 pub(crate) struct Writes {
     next: u64,
@@ -83,7 +83,7 @@ impl Writes {
     /// with entries or a snapshot, or when forced.
     ///
     /// A crash may keep a write's hard state and lose its entries. So `commit` must be valid without this write's entries, because
-    /// the log may still hold the ones that they were to supersede.
+    /// the log may still hold the old entries that they were meant to overwrite.
     pub(crate) fn hard_state(
         &self,
         hard: HardState,
@@ -120,7 +120,7 @@ impl Writes {
         sequence
     }
 
-    /// The host reports durable writes.
+    /// The application reports durable writes.
     pub(crate) fn persisted(&mut self, sequence: u64) {
         assert!(
             sequence < self.next,

@@ -1,4 +1,4 @@
-//! Fuzzes a member with arbitrary messages. It must not panic or break its contract with the host. Agreement is not checked,
+//! Fuzzes a member with arbitrary messages. It must not panic or break its contract with the application. Agreement is not checked,
 //! because Raft does not tolerate Byzantine members.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
@@ -165,7 +165,7 @@ fn body(random: &mut Random, raft: &Raft) -> Body {
     }
 }
 
-/// A host that executes the output late and in parts.
+/// An application that executes the output late and in parts.
 struct Host {
     raft: Raft,
     output: Output,
@@ -189,7 +189,7 @@ impl Host {
             if self.raft.entries_read(read.purpose, entries).is_err() {
                 assert!(
                     self.raft.commit_index() >= read.first,
-                    "only what is committed is certain"
+                    "only a mismatch in committed entries may be an error"
                 );
                 self.raft.entries_unavailable(read.purpose);
             }
@@ -242,7 +242,7 @@ impl Host {
             14..17 => self.persist(),
             17..19 => self.apply(),
             _ => {
-                // Mostly use the current term. If every message raised it, only followers would be tested.
+                // Mostly use the current term. If every message raised the term, the member would always be a follower.
                 let near = self.raft.term() + random.below(2);
                 let term = match random.below(40) {
                     0 => random.number(near),
@@ -263,7 +263,10 @@ impl Host {
                     .is_err()
                 {
                     let now = self.raft.hard_state();
-                    assert_eq!(before.commit, now.commit, "what is refused commits nothing");
+                    assert_eq!(
+                        before.commit, now.commit,
+                        "a rejected message changed the commit index"
+                    );
                 }
             }
         }
@@ -296,8 +299,9 @@ fn restarted(host: &Host) -> Option<Result<Raft, reeve_raft::StartError>> {
     Some(Raft::new(Config::new(1), recovered))
 }
 
-/// One of three members: either new, or with a log of which only the terms are loaded and nothing is known to be committed.
-fn beginning(seed: u64) -> Recovered {
+/// The initial state of one of three voters: either new, or with a log of which only the terms are loaded and nothing is known to
+/// be committed.
+fn initial_state(seed: u64) -> Recovered {
     let fresh = Recovered::fresh(ConfigurationState::new([1, 2, 3], [4]).unwrap());
     if !seed.is_multiple_of(7) {
         return fresh;
@@ -322,8 +326,8 @@ fn beginning(seed: u64) -> Recovered {
 }
 
 #[test]
-fn no_message_raises_the_term_beyond_further_elections() {
-    let fresh = || Raft::new(Config::new(1), beginning(1)).unwrap();
+fn a_message_with_a_term_too_far_ahead_is_rejected() {
+    let fresh = || Raft::new(Config::new(1), initial_state(1)).unwrap();
     let mut random = Random(SplitMix64::new(1));
     for _ in 0..1000 {
         let mut raft = fresh();
@@ -352,14 +356,14 @@ fn no_message_raises_the_term_beyond_further_elections() {
 }
 
 #[test]
-fn after_the_last_term_there_is_no_campaign() {
-    let mut at_the_end = beginning(1);
-    at_the_end.hard_state.term = MAX_PLAUSIBLE;
+fn a_member_at_the_maximum_term_does_not_campaign() {
+    let mut at_max_term = initial_state(1);
+    at_max_term.hard_state.term = MAX_PLAUSIBLE;
     let config = Config {
         pre_vote: false,
         ..Config::new(1)
     };
-    let mut raft = Raft::new(config, at_the_end).unwrap();
+    let mut raft = Raft::new(config, at_max_term).unwrap();
     for _ in 0..100 {
         raft.tick();
         raft.campaign();
@@ -369,8 +373,8 @@ fn after_the_last_term_there_is_no_campaign() {
 }
 
 #[test]
-fn a_read_at_an_index_that_no_log_reaches_is_refused() {
-    let mut raft = Raft::new(Config::new(1), beginning(1)).unwrap();
+fn an_out_of_range_read_index_is_rejected() {
+    let mut raft = Raft::new(Config::new(1), initial_state(1)).unwrap();
     let message = Message {
         from: 2,
         to: 1,
@@ -399,7 +403,7 @@ fn no_message_causes_a_panic() {
             inflight_bytes: 200,
             ..Config::new(1)
         };
-        let raft = Raft::new(config, beginning(seed)).unwrap();
+        let raft = Raft::new(config, initial_state(seed)).unwrap();
         let mut host = Host {
             raft,
             output: Output::default(),

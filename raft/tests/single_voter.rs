@@ -64,7 +64,7 @@ fn elects_itself_without_a_tick() {
 }
 
 #[test]
-fn commits_on_its_own_flush_with_several_writes_outstanding() {
+fn commits_after_its_own_fsync_with_several_writes_outstanding() {
     let mut raft = leader();
     let mut writes = Vec::new();
     for number in 0..4u8 {
@@ -105,9 +105,9 @@ fn commits_on_its_own_flush_with_several_writes_outstanding() {
     assert_eq!(raft.durable_index(), 5);
 }
 
-/// Committed entries stay in memory until the host takes them, so a stalled host must eventually block proposals.
+/// Committed entries stay in memory until the application takes them, so a stalled application must eventually block proposals.
 #[test]
-fn refuses_proposals_while_the_host_takes_nothing() {
+fn rejects_proposals_while_the_application_applies_nothing() {
     let config = Config {
         max_uncommitted_bytes: 10_000,
         apply_bytes: 1000,
@@ -130,10 +130,13 @@ fn refuses_proposals_while_the_host_takes_nothing() {
     let mut accepted = 0;
     while raft.propose(Bytes::from(vec![7; 1000])).is_ok() {
         accepted += 1;
-        assert!(accepted < 100, "all is accepted while nothing is applied");
+        assert!(
+            accepted < 100,
+            "proposals are still accepted although nothing is applied"
+        );
         turn(&mut raft);
     }
-    // The host resumes applying.
+    // The application resumes applying.
     for _ in 0..100 {
         let handed = turn(&mut raft) as u64;
         raft.applied(handed);
@@ -173,7 +176,7 @@ fn leads_again_after_a_restart_and_commits_what_was_durable() {
     assert_eq!(
         output.committed.len(),
         1,
-        "only what was known to be committed"
+        "only entries up to the recovered commit index may be returned"
     );
     assert_eq!(output.hard_state.unwrap().term, 2);
     raft.persisted(output.write.unwrap());

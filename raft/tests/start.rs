@@ -40,7 +40,7 @@ fn at(index: u64, term: u64) -> LogPoint {
 }
 
 #[test]
-fn a_sound_state_starts() {
+fn valid_recovered_state_is_accepted() {
     let raft = Raft::new(Config::new(1), recovered()).unwrap();
     assert_eq!(raft.last_point(), at(13, 5));
     assert_eq!(
@@ -70,45 +70,50 @@ fn a_sound_state_starts() {
 }
 
 #[test]
-fn contradictions_are_refused() {
+fn inconsistent_recovered_state_is_rejected() {
     let cases: [Case<Recovered>; 13] = [
-        ("gap after the start", |state| {
+        ("gap before the first entry", |state| {
             state.entries = entries(12, &[3, 4])
         }),
-        ("gap inside", |state| drop(state.entries.remove(1))),
-        ("falling terms", |state| {
+        ("gap between entries", |state| drop(state.entries.remove(1))),
+        ("decreasing entry terms", |state| {
             state.entries = entries(11, &[4, 3])
         }),
-        ("terms below the start", |state| {
-            state.entries = entries(11, &[2, 3])
+        (
+            "entry term lower than the term at the log's start",
+            |state| state.entries = entries(11, &[2, 3]),
+        ),
+        ("last entry's term above the current term", |state| {
+            state.hard_state.term = 4
         }),
-        ("log ahead of the term", |state| state.hard_state.term = 4),
         ("applied beyond the log", |state| state.applied = 14),
         ("applied before the log", |state| state.applied = 9),
         ("commit beyond the log", |state| {
             state.hard_state.commit = 14
         }),
-        ("runs without entries", |state| {
+        ("term ranges but no entries", |state| {
             state.terms = vec![at(11, 3)];
             state.entries.clear();
         }),
-        ("runs after the start", |state| {
+        ("gap before the first term range", |state| {
             state.terms = vec![at(12, 3)];
             state.entries = entries(13, &[5]);
         }),
-        ("falling runs", |state| {
+        ("decreasing terms in the term ranges", |state| {
             state.terms = vec![at(11, 4), at(12, 3)];
             state.entries = entries(13, &[5]);
         }),
-        ("runs that overlap the entries", |state| {
+        ("term ranges overlap the entries", |state| {
             state.terms = vec![at(11, 3), at(13, 4)];
             state.entries = entries(13, &[5]);
         }),
-        ("a start without a term", |state| state.start.term = 0),
+        ("start point with an index but term 0", |state| {
+            state.start.term = 0
+        }),
     ];
-    for (name, spoil) in cases {
+    for (name, make_invalid) in cases {
         let mut state = recovered();
-        spoil(&mut state);
+        make_invalid(&mut state);
         let result = Raft::new(Config::new(1), state);
         assert!(
             matches!(result, Err(StartError::Recovered(_))),
@@ -118,7 +123,7 @@ fn contradictions_are_refused() {
 }
 
 #[test]
-fn impossible_settings_are_refused() {
+fn invalid_settings_are_rejected() {
     let cases: [Case<Config>; 7] = [
         ("id", |config| config.id = 0),
         ("heartbeat", |config| config.heartbeat_ticks = 0),
@@ -128,9 +133,9 @@ fn impossible_settings_are_refused() {
         ("apply", |config| config.apply_bytes = 0),
         ("reads", |config| config.max_waiting_reads = 0),
     ];
-    for (name, spoil) in cases {
+    for (name, make_invalid) in cases {
         let mut config = Config::new(1);
-        spoil(&mut config);
+        make_invalid(&mut config);
         let result = Raft::new(config, recovered());
         assert!(
             matches!(result, Err(StartError::Config(_))),

@@ -1,7 +1,8 @@
 //! Applies committed entries to the store.
 //!
-//! Entries are applied in order. The changes of a batch become visible together, and only then are its results returned. One entry
-//! may take many slices (a delete of millions of keys); the root is not published until it ends.
+//! Entries are applied in order. The changes of a batch become visible together, when the store's root is published to readers, and
+//! only then are the batch's results returned. One entry, such as a delete of millions of keys, may take many turns (calls of
+//! `Node::turn`); no root is published until that entry is complete.
 
 use crate::measured::{AppliedCommands, Measured, count_applied};
 use crate::recent_digests::RecentDigests;
@@ -46,9 +47,9 @@ pub(crate) struct Limits {
     pub(crate) budget: Budget,
     /// Entries that may start.
     pub(crate) entries: usize,
-    /// With this many free pages, an entry starts without estimating its space.
+    /// If at least this many pages are free, an entry starts without an estimate of the space that it needs.
     pub(crate) ample_pages: u64,
-    /// Start the next entry however few pages are free.
+    /// Start the next entry even if too few pages are free.
     pub(crate) force_next: bool,
     /// The time of the current turn.
     pub(crate) now_ms: u64,
@@ -59,7 +60,7 @@ pub(crate) struct Limits {
 pub(crate) enum Pause {
     /// Nothing is left to apply.
     Idle,
-    /// The budget is spent, or finished entries should be published before one that may take long.
+    /// The turn's work budget is used up, or finished entries should be published before a potentially slow entry starts.
     Budget,
     /// These pages must be loaded first.
     Pages(Vec<PageFault>),
@@ -82,7 +83,8 @@ impl Pause {
     }
 }
 
-/// Fails if the cluster uses a command format that this member cannot read, so that it stops before the first such entry.
+/// Fails if the cluster uses a command format that this member cannot read, so that the member stops before the first entry in that
+/// format.
 fn check_format(members: &MemberTable, format: u64) -> Result<(), NodeError> {
     match &members.version {
         Some(version) if version.format > format => Err(NodeError::TooOld {
@@ -120,7 +122,7 @@ pub(crate) struct Pipeline {
     follows_short_expiry: bool,
     /// The member part of this process's request IDs.
     nonce: u64,
-    /// Bytes of key-values that the response of a write may have.
+    /// The limit on the bytes of key-values in the response to a write.
     pub(crate) response_limit: u64,
     /// The members as of the entries applied so far.
     members: MemberTable,
@@ -257,7 +259,7 @@ impl Pipeline {
         limits: &mut Limits,
         events: &mut Events,
     ) -> Result<Pause, NodeError> {
-        // A run of expiries ends with the turn. Otherwise it could delay publication without bound.
+        // Consecutive lease expiries are batched only within one turn. Otherwise they could delay publication without bound.
         self.follows_short_expiry = false;
         loop {
             if self.current.is_none() {
@@ -277,11 +279,11 @@ impl Pipeline {
                     EntryKind::Command if self.lost == Some(entry.index % 16) => self.skip(&entry),
                     EntryKind::Command => {
                         let task = self.task(&entry)?;
-                        // No client waits for an expiry, so a run of them is published together.
+                        // No client waits for a lease expiry, so consecutive expiries are published together.
                         let is_expiry =
                             task.may_be_long() && task.request() == RequestId::default();
-                        let joins_run = is_expiry && self.follows_short_expiry;
-                        if self.dirty && task.may_be_long() && !joins_run {
+                        let joins_expiry_batch = is_expiry && self.follows_short_expiry;
+                        if self.dirty && task.may_be_long() && !joins_expiry_batch {
                             self.entries.push_front(entry);
                             return Ok(Pause::Budget);
                         }
@@ -307,8 +309,8 @@ impl Pipeline {
         }
     }
 
-    /// The number of free pages that the next entry needs, if fewer are free. Copied pages are not reclaimed in the middle of an
-    /// entry, so this is checked before it starts.
+    /// The number of free pages that the next entry needs, if fewer are free. Pages replaced by copy-on-write are not reclaimed in
+    /// the middle of an entry, so this is checked before the entry starts.
     fn lacks_free_pages(&self, store: &Store, limits: &mut Limits) -> Option<u64> {
         let next = self.entries.front();
         let next = next.filter(|entry| entry.kind == EntryKind::Command)?;
@@ -341,7 +343,8 @@ impl Pipeline {
         let task = ApplyTask::new(index, entry.term, &entry.data, Answer::Wanted);
         let mut task = task.map_err(|source| NodeError::Entry { index, source })?;
         task.limit_response(self.response_limit);
-        // Only the proposing process needs the response, not other members or an earlier process of this one.
+        // Only the process that proposed the command needs the response. Skip it if that was another member, or this member before
+        // a restart.
         if task.request().member != self.nonce {
             task.leave_unanswered();
         }

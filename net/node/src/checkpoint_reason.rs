@@ -17,7 +17,8 @@ pub enum CheckpointReason {
     Defragmentation,
     /// A compaction sweep waits for the pages that it copied to be written.
     Compaction,
-    /// An early write-back was due, and a checkpoint costs little more, as during a load in key order.
+    /// An early write-back of dirty pages was due, and a full checkpoint would cost little more. This is typical of a bulk load in
+    /// key order.
     WriteBack,
 }
 

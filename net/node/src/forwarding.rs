@@ -1,15 +1,16 @@
-//! Forwards proposals to the leader, and deduplicates them there.
+//! Forwards proposals to the leader, and deduplicates them there. A group is the commands that are forwarded in one message.
 //!
 //! The network may duplicate a message. A command that was appended twice would be applied twice, and could undo another client's
 //! write in between. The same would happen if a duplicate of an accepted command were rejected, because the sender proposes
 //! rejected commands again. So the leader accepts or rejects only the first copy of each group and silently drops the others.
 //!
-//! A message is valid only in its sender's term, and a member leads a term at most once and without a restart. It is therefore
-//! enough for a leader to remember, in memory, the groups of its current term, and of earlier terms for late duplicates. Nothing
-//! has to survive a restart: connections end with either process, so a message sent to one process never reaches the next.
+//! A message is valid only in its sender's term, and a leader that restarts never leads the same term again. It is therefore enough
+//! for a leader to remember, in memory, the groups of its current term, and those of earlier terms in case a duplicate arrives
+//! late. Nothing has to survive a restart: a connection closes when the process at either end exits, so a restarted member never
+//! receives a message that was sent to its previous process.
 //!
-//! For the same reason, a command forwarded in term T can only become an entry of term T. Once the sender has applied an entry of a
-//! later term without seeing the command, the command is certainly lost and may be proposed again.
+//! Because a message is valid only in its term, a command forwarded in term T can only become an entry of term T. Once the sender
+//! has applied an entry of a later term without seeing the command, the command is certainly lost and may be proposed again.
 
 use bytes::Bytes;
 use reeve_engine::command::{Command, RequestId};
@@ -22,8 +23,8 @@ const GROUP_BYTES: usize = 1 << 20;
 /// A sent group is forgotten after this many election timeouts, because its clients have timed out by then.
 const EXPIRY_ELECTION_TIMEOUTS: u32 = 20;
 
-/// Maximum number of ID ranges that a leader tracks per sending process. Large groups use a different lane from small ones, so
-/// thousands may overtake one. Those have consecutive IDs and form a single range.
+/// Maximum number of ID ranges that a leader tracks per sending process. Large groups travel on a different connection (lane) than
+/// small ones, so thousands of small groups may overtake a large one. Their IDs are consecutive, so they need only one range.
 const MAX_RANGES: usize = 4096;
 
 /// Processes remembered per sender and term. There are several if a member restarts under the same leader.
@@ -161,14 +162,15 @@ impl Forwarding {
         }
     }
 
-    /// A snapshot replaces entries that this member has not applied. Any unanswered request may be among them.
+    /// Forgets all unanswered requests when a snapshot is installed. Any of them may be among the entries that the snapshot
+    /// replaces, so none may be reported as lost.
     pub(crate) fn entries_skipped(&mut self) {
         self.unanswered.clear();
     }
 
     /// Takes the unanswered requests of terms before `applied_term`.
     pub(crate) fn take_lost(&mut self, applied_term: u64) -> Vec<RequestId> {
-        // A late refusal of these groups must not have their requests proposed a second time.
+        // Forget these groups, so that a late rejection does not cause their requests to be proposed a second time.
         let ended = self
             .open
             .iter()
@@ -299,9 +301,18 @@ mod tests {
             dedup.is_new(1, 7, 4),
             "a reordered group is not a duplicate"
         );
-        assert!(dedup.is_new(1, 8, 5), "another sender's");
-        assert!(dedup.is_new(1, 7, 1 << 32 | 5), "another process's");
-        assert!(dedup.is_new(2, 7, 5), "Raft rejects it by its term");
+        assert!(
+            dedup.is_new(1, 8, 5),
+            "the same ID from another sender is new"
+        );
+        assert!(
+            dedup.is_new(1, 7, 1 << 32 | 5),
+            "the same ID from another process is new"
+        );
+        assert!(
+            dedup.is_new(2, 7, 5),
+            "the same ID in a later term is new; Raft rejects stale terms"
+        );
     }
 
     #[test]
@@ -332,7 +343,10 @@ mod tests {
     #[test]
     fn a_group_accepted_in_an_earlier_term_is_not_rejected() {
         let mut dedup = DedupTable::default();
-        assert!(!dedup.may_be_accepted(1, 7, 1), "it was never the leader");
+        assert!(
+            !dedup.may_be_accepted(1, 7, 1),
+            "this member was never the leader"
+        );
         assert!(dedup.is_new(2, 7, 5));
         assert!(dedup.is_new(4, 7, 6));
         assert!(dedup.may_be_accepted(2, 7, 5) && dedup.may_be_accepted(4, 7, 6));
@@ -340,7 +354,10 @@ mod tests {
             assert!(!dedup.may_be_accepted(term, from, id));
         }
         assert!(dedup.is_new(6, 7, 9));
-        assert!(dedup.may_be_accepted(2, 7, 6), "the history was evicted");
+        assert!(
+            dedup.may_be_accepted(2, 7, 6),
+            "a group whose history was evicted may have been accepted"
+        );
         assert!(!dedup.may_be_accepted(3, 7, 6));
     }
 
@@ -354,12 +371,12 @@ mod tests {
         assert!(!dedup.is_new(1, 7, 999 << 32 | 1));
         assert!(
             dedup.may_be_accepted(1, 7, 1 << 32 | 1),
-            "the history was evicted"
+            "a group whose history was evicted may have been accepted"
         );
     }
 
     #[test]
-    fn a_request_is_lost_once_and_only_if_it_cannot_have_been_applied() {
+    fn a_request_is_reported_lost_once_and_only_if_it_cannot_have_been_applied() {
         let request = |sequence| RequestId {
             member: 3,
             sequence,

@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn ids_are_those_of_etcd() {
-        // What etcd prints for a member started without flags.
+        // The IDs that etcd prints for a member started without flags.
         let member = bootstrap_member_id(&["http://localhost:2380".to_owned()], "etcd-cluster");
         assert_eq!(member, 0x8e9e_05c5_2164_694d);
         assert_eq!(cluster_id(&[member]), 0xcdf8_1819_4e3a_8c32);
@@ -63,13 +63,13 @@ mod tests {
 
     #[test]
     fn the_order_of_urls_and_members_does_not_matter() {
-        let there = ["http://a:1".to_owned(), "http://b:1".to_owned()];
-        let back = ["http://b:1".to_owned(), "http://a:1".to_owned()];
+        let urls = ["http://a:1".to_owned(), "http://b:1".to_owned()];
+        let reversed = ["http://b:1".to_owned(), "http://a:1".to_owned()];
         assert_eq!(
-            bootstrap_member_id(&there, "t"),
-            bootstrap_member_id(&back, "t")
+            bootstrap_member_id(&urls, "t"),
+            bootstrap_member_id(&reversed, "t")
         );
         assert_eq!(cluster_id(&[1, 2]), cluster_id(&[2, 1]));
-        assert_ne!(added_member_id(&there, 1), added_member_id(&there, 2));
+        assert_ne!(added_member_id(&urls, 1), added_member_id(&urls, 2));
     }
 }

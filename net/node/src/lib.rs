@@ -1,16 +1,16 @@
 //! One Reeve member without networking: Raft, WAL, store and leases wired together.
 //!
 //! The node is deterministic. Time, disk completions, messages and requests reach it as values, so the same code runs in the server
-//! and in the simulator. The host calls [`Node::turn`] whenever there may be input, and gets back responses for clients and
-//! messages for other members.
+//! and in the simulator. These two are the node's *hosts*. The host calls [`Node::turn`] whenever there may be input. Each call is
+//! one turn, which does a bounded amount of work and returns responses for clients and messages for other members.
 //!
 //! Requests work the same way on every member. [`Node::propose`] sends a command to the leader, and its result is returned once
-//! this member has applied the entry. [`Node::read`] requests a linearizable read of this member's root.
-//! [`Node::submit_lease_request`] renews or inspects a lease, which only the leader can do.
+//! this member has applied the entry. [`Node::read`] requests a linearizable read of this member's published *root*, the immutable
+//! version of the store that readers see. [`Node::submit_lease_request`] renews or inspects a lease, which only the leader can do.
 //!
 //! A request may get no response if messages are lost or the leader changes, so the host must time it out. Definite rejections are
-//! reported immediately. The host retries a command that waits for space after each [`Node::tick`], and when [`Turn::room_settled`]
-//! is set.
+//! reported immediately. If a command has to wait for disk space, the host retries it after each [`Node::tick`], and when
+//! [`Turn::room_settled`] is set.
 
 mod apply;
 mod checkpoint_reason;

@@ -17,7 +17,7 @@ pub struct Measured {
     pub put_bytes: u64,
     /// Key revisions removed by compaction.
     pub compacted_changes: u64,
-    /// The duration of each compaction slice, during which the node does nothing else.
+    /// The duration of each slice (bounded step) of compaction work. The node does nothing else during a slice.
     pub compaction_slices: Vec<Duration>,
     /// State changes of snapshot transfers.
     pub transfers: Vec<Transfer>,

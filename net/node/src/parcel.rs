@@ -82,9 +82,9 @@ pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), ParcelError> {
     Ok((bytes[1], bytes.slice(HEADER_BYTES..end)))
 }
 
-/// Decodes hexadecimal bytes that were recorded from an earlier release.
+/// Decodes a string of hexadecimal digits into bytes.
 #[cfg(test)]
-pub(crate) fn released(digits: &str) -> Bytes {
+pub(crate) fn from_hex(digits: &str) -> Bytes {
     let pairs = digits.as_bytes().chunks(2);
     let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     pairs.map(byte).collect()
@@ -97,9 +97,9 @@ mod tests {
     /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
-        let said = released("01070000626f647950df19f9649c7f5e");
-        assert_eq!(encode_parcel(7, b"body"), said);
-        assert_eq!(open(&said), Ok((7, Bytes::from_static(b"body"))));
+        let recorded = from_hex("01070000626f647950df19f9649c7f5e");
+        assert_eq!(encode_parcel(7, b"body"), recorded);
+        assert_eq!(open(&recorded), Ok((7, Bytes::from_static(b"body"))));
     }
 
     #[test]
@@ -113,9 +113,9 @@ mod tests {
     fn corruption_and_truncation_are_detected() {
         let parcel = encode_parcel(7, b"body");
         for at in 0..parcel.len() {
-            let mut damaged = parcel.to_vec();
-            damaged[at] ^= 1;
-            assert_eq!(open(&damaged.into()), Err(ParcelError::Checksum));
+            let mut corrupt = parcel.to_vec();
+            corrupt[at] ^= 1;
+            assert_eq!(open(&corrupt.into()), Err(ParcelError::Checksum));
             assert!(open(&parcel.slice(..at)).is_err());
         }
     }

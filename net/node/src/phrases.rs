@@ -1,5 +1,5 @@
-//! The phrases by which the simulator recognises the messages in [`Turn`](crate::Turn). Messages are built from these constants,
-//! so rewording one changes no logic.
+//! The phrases by which the simulator recognises the log messages in [`Turn`](crate::Turn). Log messages are built from these
+//! constants, so a phrase can be reworded without breaking the simulator.
 
 /// A leader transfers leadership because of its fsync latency.
 pub const SLOW_DISK: &str = "this member's disk is slow";

@@ -1,6 +1,6 @@
 //! Deliberate bugs that can be enabled to verify that the simulator detects them.
 
-/// The deliberate bug to run with. The default is none, and builds without the `planted-bugs` feature have none.
+/// The deliberate bug to run with, if any. The default is no bug, and only builds with the `planted-bugs` feature can enable one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Planted {
     #[cfg(feature = "planted-bugs")]
@@ -16,7 +16,7 @@ enum Bug {
     Engine(reeve_engine::PlantedBug),
     /// The leader accepts a duplicate of a forwarded command.
     DuplicateAccepted,
-    /// A read is served as soon as its index is known, even if that is not applied.
+    /// A read is served as soon as its read index is known, even if that index is not applied yet.
     ReadBeforeApplied,
     /// A snapshot is used before its WAL record is durable.
     SnapshotSwappedEarly,
@@ -112,7 +112,7 @@ impl Planted {
         self.bug == Some(Bug::EntryAppliedTwice)
     }
 
-    /// Enables this bug in the storage engine for the current thread, or disables the engine's bugs.
+    /// If this is a storage engine bug, enables it for the current thread. Otherwise disables all engine bugs for the thread.
     pub fn plant_in_engine(self) {
         reeve_engine::plant(match self.bug {
             Some(Bug::Engine(bug)) => Some(bug),

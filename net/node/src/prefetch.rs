@@ -26,7 +26,7 @@ const ACTIVE_ENTRIES: u32 = 1024;
 /// Finds the missing pages of entries as they are appended, so that loading them overlaps with the WAL fsync.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetcher {
-    /// Entries left to inspect before the prefetcher turns off. A missing page resets it.
+    /// Entries left to inspect before the prefetcher turns off. A missing page resets this count.
     remaining: u32,
     /// Missing pages found since the last turn.
     found: Vec<PageFault>,

@@ -1,7 +1,7 @@
 //! The membership of a cluster restored from existing data. All members start with the same store and a WAL that continues from it.
 //!
 //! As in etcd, each member counts as added by one entry in term 1. The WAL marks those entries as covered by a snapshot, so a
-//! member that joins later receives a snapshot and not just the log.
+//! member that joins later receives a snapshot with the restored data, which the log does not contain.
 
 use crate::membership::CONFIGURATION_KEY;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ impl RestoredMembers {
         })
     }
 
-    /// The voters and learners of a cluster whose Raft log continues after this index and term.
+    /// The voters and learners of a cluster whose Raft log continues after the index and term in `applied`.
     ///
     /// # Errors
     /// [`ConfigurationError`]: there is no voter, or two members have the same ID.
@@ -73,7 +73,7 @@ impl RestoredMembers {
         store.insert(TreeId::Members, CONFIGURATION_KEY, &[], Some(&row), true)
     }
 
-    /// Writes the first records of a WAL that continues from that store.
+    /// Writes the first records of a WAL that continues from the restored store.
     ///
     /// # Errors
     /// [`AppendError`].

@@ -1,9 +1,9 @@
-//! Maps Raft's numbered writes to WAL positions, to report them once they are durable.
+//! Maps Raft's numbered writes to WAL positions, so that each write can be reported to Raft once it is durable.
 
 use reeve_engine::wal::Position;
 use std::collections::VecDeque;
 
-/// Pending writes: Raft's number for each, and the WAL group that completes it.
+/// Pending writes: Raft's number for each, and the position of the WAL group commit that completes it.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     queue: VecDeque<(u64, Position)>,

@@ -3,7 +3,7 @@
 mod several_members;
 mod single_member;
 
-/// The server's allocator. The C library's returns the simulated disks' memory immediately, and page faults then dominate the run
-/// time.
+/// Use the server's allocator. The C library's allocator returns the simulated disks' memory to the kernel immediately, and page
+/// faults then dominate the run time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

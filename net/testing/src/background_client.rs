@@ -36,7 +36,9 @@ impl BackgroundClient {
     /// Stops after the current round. Panics if a request failed or timed out.
     pub fn finish(self) -> ClientStats {
         self.stop.store(true, Ordering::Relaxed);
-        self.work.join().expect("the background client is served")
+        self.work
+            .join()
+            .expect("the background client must not panic")
     }
 }
 

@@ -34,7 +34,7 @@ pub struct Subject<'a> {
 }
 
 impl Subject<'_> {
-    /// A member on the loopback address.
+    /// The subject of a member on the loopback address.
     pub const LOCAL: Subject<'static> = Subject {
         name: "member",
         earlier_name: None,
@@ -97,7 +97,7 @@ impl Authority {
         files
     }
 
-    /// Issues a certificate and writes it and its key to files named after `file`.
+    /// Issues a certificate, and writes the certificate and its key to files named after `file`.
     pub fn certify(&self, folder: &Path, file: &str, subject: Subject<'_>) -> Files {
         let hosts: Vec<String> = subject
             .hosts

@@ -141,14 +141,14 @@ impl Client {
     }
 }
 
-/// Decodes a response. Detects unknown fields by checking that it encodes to the same length again.
+/// Decodes a response. Detects unknown fields by checking that re-encoding the response gives the same length.
 pub fn decode<R: Message + Default>(path: &str, bytes: Bytes) -> R {
     let answer = R::decode(bytes.clone())
-        .unwrap_or_else(|error| panic!("{path} answers what is no message: {error}: {bytes:?}"));
+        .unwrap_or_else(|error| panic!("cannot decode the response of {path}: {error}: {bytes:?}"));
     assert_eq!(
         answer.encoded_len(),
         bytes.len(),
-        "{path} answers fields that reeve-api does not know: {bytes:?}"
+        "the response of {path} has fields that reeve-api does not know: {bytes:?}"
     );
     answer
 }

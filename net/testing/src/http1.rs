@@ -136,7 +136,10 @@ impl Http {
     /// Reads more bytes into the buffer. Returns `false` at end of stream.
     pub fn more(&mut self) -> bool {
         let mut piece = [0; 65_536];
-        let count = self.socket.read(&mut piece).expect("an answer in time");
+        let count = self
+            .socket
+            .read(&mut piece)
+            .expect("cannot read the response");
         self.buffer.extend_from_slice(&piece[..count]);
         count > 0
     }

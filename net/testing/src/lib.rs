@@ -30,7 +30,7 @@ pub mod watch;
 
 use std::io::Write as _;
 
-/// Prints a line that bypasses libtest's output capture, such as a skipped test or a seed.
+/// Prints a notice, such as a skipped test or a seed, bypassing libtest's output capture.
 pub fn notice(text: &str) {
     let _ = std::io::stderr().write_all(format!("note: {text}\n").as_bytes());
 }

@@ -3,7 +3,8 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The range is below the ephemeral ports, so no outgoing connection can take a port before the server binds it.
+/// The start of the port range. The range is below the ephemeral ports, so no outgoing connection can take a port before the server
+/// binds it.
 const FIRST: u32 = 12_000;
 const COUNT: u32 = 18_000;
 

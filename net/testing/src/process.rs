@@ -17,11 +17,12 @@ pub fn peak_resident_bytes(pid: u32) -> u64 {
 }
 
 fn status_kilobytes(pid: u32, field: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process lives");
+    let status =
+        fs::read_to_string(format!("/proc/{pid}/status")).expect("the process must be running");
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix(field))
-        .expect("the kernel names the field");
+        .expect("field in /proc/PID/status");
     let number = line.split_whitespace().next().expect("a number");
     number.parse().expect("a number")
 }
@@ -46,7 +47,8 @@ pub fn completed_flushes(path: &Path) -> Option<u64> {
         folder.pop();
     }
     let statistics = fs::read_to_string(folder.join("stat")).ok()?;
-    // 11 fields of reads and writes, 4 of discards, then flush requests completed (kernel iostats, since 5.5).
+    // The file has 11 fields for reads and writes and 4 for discards, followed by the completed flush requests (kernel iostats,
+    // since 5.5).
     statistics.split_whitespace().nth(15)?.parse().ok()
 }
 
@@ -62,12 +64,13 @@ pub fn allow_many_files() -> u64 {
 /// Lowers the open file limit of process `pid`, so that it can open only `more` additional files.
 pub fn limit_files(pid: u32, more: u64) {
     use rustix::process::{Resource, Rlimit, prlimit};
-    let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("its open files");
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("/proc/PID/fd must be readable");
     let numbers = open.flatten().map(|file| file.file_name());
     let open: HashSet<u64> = numbers
         .filter_map(|name| name.to_str()?.parse().ok())
         .collect();
-    // The limit applies to descriptor numbers. The process may have inherited a high one, with free numbers below it.
+    // The limit applies to descriptor numbers, not to their count. The process may have inherited a high descriptor, with free
+    // numbers below it.
     let free = |number: &u64| !open.contains(number);
     let limit = (0..).filter(free).nth(more as usize);
     let limit = Rlimit {

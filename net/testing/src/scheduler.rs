@@ -16,7 +16,7 @@ use rustix::process::getpriority_process;
 const MIN_CONCURRENCY: usize = 2;
 /// Another test may start if the CPUs are at least this idle.
 const MIN_IDLE_PERCENT: u64 = 20;
-/// Long enough for the previous test's servers to have started working.
+/// The CPU sampling interval, long enough for the previous test's servers to have started working.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 
 static EXCLUSIVE: RwLock<()> = RwLock::new(());

@@ -49,7 +49,7 @@ impl Log {
 
     fn change(&self, change: impl FnOnce(&mut Lines)) {
         let (lines, changed) = &*self.0;
-        change(&mut lines.lock().expect("no reader panics"));
+        change(&mut lines.lock().expect("the log mutex must not be poisoned"));
         changed.notify_all();
     }
 
@@ -57,7 +57,7 @@ impl Log {
     pub fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
         let (lines, changed) = &*self.0;
         let end = Instant::now() + timeout;
-        let mut lines = lines.lock().expect("no reader panics");
+        let mut lines = lines.lock().expect("the log mutex must not be poisoned");
         loop {
             if done(&lines.text) {
                 return true;
@@ -68,7 +68,7 @@ impl Log {
             }
             lines = changed
                 .wait_timeout(lines, left)
-                .expect("no reader panics")
+                .expect("the log mutex must not be poisoned")
                 .0;
         }
     }
@@ -76,16 +76,23 @@ impl Log {
     /// Waits for end of file, without a timeout, and returns all output.
     pub fn finished(&self) -> String {
         let (lines, changed) = &*self.0;
-        let mut lines = lines.lock().expect("no reader panics");
+        let mut lines = lines.lock().expect("the log mutex must not be poisoned");
         while !lines.ended {
-            lines = changed.wait(lines).expect("no reader panics");
+            lines = changed
+                .wait(lines)
+                .expect("the log mutex must not be poisoned");
         }
         lines.text.concat()
     }
 
     /// The lines so far.
     pub fn so_far(&self) -> Vec<String> {
-        self.0.0.lock().expect("no reader panics").text.clone()
+        self.0
+            .0
+            .lock()
+            .expect("the log mutex must not be poisoned")
+            .text
+            .clone()
     }
 }
 
@@ -94,7 +101,7 @@ impl Log {
 pub struct Launch {
     program: PathBuf,
     data_dir: PathBuf,
-    /// Removed when the last launch or server that uses it is dropped.
+    /// The temporary directory, which is removed when the last `Launch` or `Server` that uses it is dropped.
     _temporary: Arc<TempDir>,
     client_port: u16,
     peer_port: u16,
@@ -161,7 +168,7 @@ impl Launch {
         self
     }
 
-    /// Gives every second member of a cluster the thread pool for disk I/O, unless `REEVE_IO` is set.
+    /// Makes every second member of a cluster use the thread pool for disk I/O, unless `REEVE_IO` is set.
     pub fn io_of_member(self, member: usize) -> Launch {
         match programs::io_backend() {
             None if member % 2 == 1 => self.io("epoll"),
@@ -169,7 +176,7 @@ impl Launch {
         }
     }
 
-    /// The effective value of `--io`: this launch's, or else `REEVE_IO`. `None` for servers that lack the flag.
+    /// The effective value of `--io`: the one set on this `Launch`, or else `REEVE_IO`. `None` for servers that lack the flag.
     fn io_backend(&self) -> Option<String> {
         let io_backend = self.io.clone().or_else(programs::io_backend);
         io_backend
@@ -200,8 +207,8 @@ impl Launch {
         self
     }
 
-    /// Makes Reeve start a checkpoint after 1 MiB of dirty pages, so one is running most of the time and dirty pages use little
-    /// memory. Ignored for other servers.
+    /// Makes Reeve start a checkpoint after 1 MiB of dirty pages, so that a checkpoint is running most of the time and dirty pages
+    /// use little memory. Ignored for other servers.
     pub fn small_checkpoints(self) -> Launch {
         if programs::under_test_is_reeve() {
             self.argument("--checkpoint-bytes=1048576")
@@ -472,7 +479,7 @@ impl Server {
     pub fn start_again(&mut self) {
         assert!(
             !self.is_running(),
-            "only a server that has ended starts again"
+            "a server must have exited before it is restarted"
         );
         *self = self.launch.clone().start();
     }

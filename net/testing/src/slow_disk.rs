@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::notice;
 
-/// A cgroup for one process. On drop, the process moves to the root cgroup and this one is removed.
+/// A cgroup for one process. On drop, the process moves to the root cgroup and this cgroup is removed.
 pub struct SlowDisk {
     group: PathBuf,
     /// The cgroup file that holds the limit.
@@ -88,13 +88,13 @@ impl SlowDisk {
     /// Limits the process's write IOPS.
     pub fn limit(&self, writes_per_second: u64) {
         let limited = self.try_limit(Some(writes_per_second));
-        limited.expect("a limit that was accepted before");
+        limited.expect("the device supports throttling, so setting the limit must succeed");
     }
 
     /// Removes the limit.
     pub fn release(&self) {
         self.try_limit(None)
-            .expect("a limit that was accepted before");
+            .expect("the device supports throttling, so setting the limit must succeed");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Locations in Cargo's target directory.
 //!
 //! Cargo sets `CARGO_BIN_EXE_*` and `CARGO_TARGET_TMPDIR` only when it compiles an integration test, not a library. This module
-//! derives the same paths from that of the running test, which is `target/PROFILE/deps/NAME-HASH`.
+//! derives the same paths from the path of the running test, which is `target/PROFILE/deps/NAME-HASH`.
 
 use std::path::PathBuf;
 

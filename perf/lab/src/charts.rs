@@ -1,4 +1,4 @@
-//! Bar charts of the results, with one bar for etcd and one for Reeve per figure.
+//! Bar charts of the results. Each figure (measured value) has one bar for etcd and one for Reeve.
 
 use plotters::prelude::*;
 use plotters::style::text_anchor::{HPos, Pos, VPos};
@@ -112,7 +112,7 @@ mod tests {
     fn every_known_value_has_a_bar() {
         let all = [pair(Some(20.0), Some(5.0)), pair(Some(7.0), None)];
         let svg = bars("CPU", &all).unwrap_or_default();
-        // The background, three bars and two legend swatches.
+        // The rectangles are the background, three bars and two legend swatches.
         assert_eq!(svg.matches("<rect").count(), 6, "{svg}");
         for value in ["20.0", "5.00 (x 0.25)", "7.00"] {
             assert!(svg.contains(&format!("\n{value}\n")), "{value} in {svg}");

@@ -58,7 +58,8 @@ fn settles(mut flush: impl FnMut() -> io::Result<Duration>) -> io::Result<bool> 
 mod tests {
     use super::*;
 
-    /// Simulates a stall in every 200th fsync up to number `last`. Returns whether the disk settled, and the number of fsyncs.
+    /// Simulates a stall in every 200th fsync, up to fsync number `last`. Returns whether the disk settled, and the number of
+    /// fsyncs.
     fn slow_until(last: u32) -> (bool, u32) {
         let mut flushes = 0;
         let flush = || {

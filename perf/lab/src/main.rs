@@ -1,8 +1,8 @@
-//! The benchmark harness: compares etcd and Reeve on this host.
+//! The benchmark harness: compares etcd and Reeve on this machine.
 //!
-//! `table` runs every row and `row N` selected rows. Each row is measured in rounds that alternate between the servers, always on a
-//! fresh server with default durability. Medians, ratios and their ranges go to stdout and to `perf/results/`. `profile` draws a
-//! flame graph.
+//! Each benchmark is a *row* of the results table. `table` runs every row, and `row N` runs the selected rows. Each row is measured
+//! in rounds that alternate between the servers, always on a fresh server with default durability. Medians, ratios and their ranges
+//! go to stdout and to `perf/results/`. `profile` draws a flame graph.
 
 mod build;
 mod cgroup;

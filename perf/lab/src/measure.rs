@@ -1,4 +1,4 @@
-//! Measures a row in rounds, alternating between the servers and starting from empty data each time.
+//! Measures a row (one benchmark) in rounds, alternating between the servers and starting from empty data each time.
 
 use std::cell::OnceCell;
 use std::fs;
@@ -38,9 +38,9 @@ pub(crate) struct Scale {
     pub(crate) large_bytes: u64,
     /// Memory limit for that store, in bytes.
     pub(crate) memory_limit: u64,
-    /// Age of the revision for historical reads, in writes.
+    /// How many writes before the current revision the historical reads are made.
     pub(crate) old_writes: u64,
-    /// Divisor for the key counts of rows 11 to 14.
+    /// The key counts of rows 11 to 14 are divided by this.
     pub(crate) store_divisor: u64,
     /// Number of compactions during the mixed workload of rows 11 to 14.
     pub(crate) compactions: u64,
@@ -83,7 +83,8 @@ impl Scale {
 pub(crate) struct Row {
     /// Description of what it measures.
     pub(crate) title: &'static str,
-    /// Upper limit on the default number of rounds. Long rows vary less and cost more.
+    /// Upper limit on the default number of rounds. Long-running rows get fewer rounds, because their results vary less and they
+    /// take more time.
     pub(crate) max_rounds: usize,
     /// Estimated duration of one round on one server, in seconds.
     pub(crate) seconds: fn(&Scale) -> u64,

@@ -15,7 +15,7 @@ use crate::generator::Generator;
 use crate::print_line;
 use crate::server::{Kind, Server, Setup};
 
-/// Samples per second: not a divisor of common timer rates.
+/// Samples per second, chosen not to be in lockstep with common timer rates.
 const FREQUENCY: &str = "499";
 
 /// The unwinding method for perf. Go keeps frame pointers, whereas optimized Rust needs DWARF.
@@ -30,7 +30,7 @@ fn call_graph(kind: Kind) -> &'static str {
 fn check_perf(perf: &str) -> LabResult<()> {
     let problem = match Command::new(perf).arg("--version").output() {
         Ok(output) if output.status.success() => return Ok(()),
-        // Some distributions install a script that looks for the perf of the running kernel.
+        // Some distributions install `perf` as a wrapper script, which fails if there is no build for the running kernel.
         Ok(output) => {
             let errors = String::from_utf8_lossy(&output.stderr);
             format!("{perf} does not run: {}", errors.trim())
@@ -79,7 +79,7 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
         .arg(&data)
         .args(["--", "sleep", &seconds.to_string()]))?;
     let result = load.finish()?;
-    // perf takes minutes to resolve inlined functions.
+    // Use `--no-inline`, because perf takes minutes to resolve inlined functions.
     let script = ["script", "--no-inline", "-i"];
     let script = run(Command::new("perf").args(script).arg(&data))?;
     let mut folded = Vec::new();

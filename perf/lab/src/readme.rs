@@ -1,6 +1,6 @@
-//! Publishes one benchmark run: its headline figures in the README, and all of them on the performance page.
+//! Publishes one benchmark run: its headline figures in the README, and all of its figures on the performance page.
 //!
-//! Only the text between the two markers is replaced, so both files keep their other sections.
+//! In each file, only the text between the two markers is replaced, so the other sections are kept.
 
 use std::fmt::Write;
 use std::fs;
@@ -26,7 +26,7 @@ const PAGE: &str = "docs/performance.md";
 /// An optional file in a run's directory with caveats that apply to that run only. The page includes it.
 const NOTES: &str = "notes.md";
 
-/// The README's figures: the chart and label of each, and its description in the README.
+/// The figures shown in the README, each as: chart file name, label in that chart, description in the README.
 #[rustfmt::skip]
 const HEADLINES: [(&str, &str, &str); 5] = [
     ("rate", "durable puts, 1,000 clients", "Durable puts per second, 256-byte values, 1,000 clients"),
@@ -147,7 +147,8 @@ fn introduction(table: &Table, link: &str) -> String {
     text + "\n"
 }
 
-/// One chart and table per group of figures. The charts are written to `directory`, which the page reaches as `link`.
+/// One chart and table per group of figures. The charts are written to `directory`; `link` is the path of that directory relative
+/// to the performance page.
 fn figures(table: &Table, directory: &Path, link: &str) -> LabResult<String> {
     let mut text = String::new();
     for picture in &PICTURES {

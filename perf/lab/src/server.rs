@@ -332,8 +332,8 @@ impl Server {
         allocated(&self.directory)
     }
 
-    /// Loads the server's files into the page cache. Some hosts evict pages after a few seconds without use, regardless of free
-    /// memory, so a store that fits in memory would be measured as if it did not.
+    /// Loads the server's files into the page cache. Some machines evict pages after a few seconds without use, regardless of free
+    /// memory, so a store that fits in memory would otherwise be measured as if it did not fit.
     pub(crate) fn read_files(&self) {
         read_through(&self.directory);
     }

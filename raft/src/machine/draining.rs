@@ -1,4 +1,4 @@
-//! Collects the output for the host.
+//! Collects the output for the application.
 
 use super::{Apply, Raft};
 use crate::entry::Entry;
@@ -38,16 +38,17 @@ impl Raft {
         self.evict();
     }
 
-    /// Evicts entries from memory. A leader keeps those that it has not handed over, because they count towards its proposal limit
-    /// (`waiting_bytes`). A follower has no such back-pressure, so it evicts committed entries and reads them back to apply them.
+    /// Evicts entries from memory. A leader keeps the entries that it has not handed to the application, because they count towards
+    /// its proposal backlog (`waiting_bytes`). A follower has no such back-pressure, so it evicts committed entries and reads them
+    /// back to apply them.
     fn evict(&mut self) {
-        let settled = match self.role {
+        let evictable = match self.role {
             Role::Leader => self.apply.handed,
             Role::Follower | Role::PreCandidate | Role::Candidate => self.hard.commit,
         };
         let durable = self.writes.durable_index();
         self.log
-            .evict(durable.min(settled), self.config.memory_bytes);
+            .evict(durable.min(evictable), self.config.memory_bytes);
     }
 
     /// The current term, leader and role.
@@ -94,7 +95,7 @@ impl Raft {
             return;
         }
         if first < self.log.memory_first() {
-            // Avoid small disk reads: wait until the host has applied half of its window.
+            // Avoid small disk reads: wait until at least half of the apply window (`apply_bytes`) is free.
             if capacity < self.config.apply_bytes.div_ceil(2) {
                 return;
             }
@@ -120,7 +121,7 @@ impl Raft {
 }
 
 impl Apply {
-    /// Bytes that may be handed over now; `None` if the host's window is full.
+    /// Bytes that may be handed to the application now; `None` if its unapplied entries have reached `limit`.
     fn capacity(&self, limit: u64) -> Option<u64> {
         limit
             .checked_sub(self.window_bytes)

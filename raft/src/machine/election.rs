@@ -41,8 +41,8 @@ pub(super) enum Campaign {
 }
 
 impl Raft {
-    /// Advances the timers by one tick. If the process was paused, the host should drop the missed ticks instead of delivering them
-    /// late.
+    /// Advances the timers by one tick. If the process was paused, the application should drop the missed ticks instead of
+    /// delivering them late.
     pub fn tick(&mut self) {
         self.election.quiet = self.election.quiet.saturating_sub(1);
         self.election.elapsed = self.election.elapsed.saturating_add(1);
@@ -61,8 +61,8 @@ impl Raft {
                 .elapsed
                 .is_multiple_of(self.config.heartbeat_ticks)
         {
-            // A voter may have refused only because it heard from the old leader more recently. Waiting for the next timeout could
-            // cost two timeouts if no other member's log can win.
+            // Repeat the pre-vote request: a voter may have refused only because it heard from the old leader more recently than
+            // this member. If only this member's log can win, waiting for the next timeout could double the failover time.
             self.ask_for_votes();
         }
     }
@@ -98,7 +98,7 @@ impl Raft {
         }
     }
 
-    /// The host has evidence that a peer's process is gone: its connections closed and a new one was
+    /// The application has evidence that a peer's process is gone: its connections closed and a new one was
     /// refused. If that peer is the leader, this member stops following it and starts a pre-vote
     /// without waiting for the election timeout.
     ///
@@ -128,7 +128,7 @@ impl Raft {
         });
     }
 
-    /// The only voter campaigns without waiting for a timeout.
+    /// Starts an election immediately if this member is the only voter.
     pub(super) fn campaign_if_alone(&mut self) {
         if self.is_alone() && matches!(self.role, Role::Follower | Role::PreCandidate) {
             self.start_campaign(Campaign::Real);
@@ -140,14 +140,14 @@ impl Raft {
         self.configuration.voters() == [self.config.id]
     }
 
-    /// A member may campaign unless its configuration may be out of date by more than one change. As in etcd, a configuration takes
-    /// effect when it is applied.
+    /// Whether this member may campaign. It must not if its configuration could be out of date by more than one change, which is
+    /// possible because, as in etcd, a configuration takes effect only when it is applied.
     fn may_campaign(&self) -> bool {
         let unapplied = self
             .apply
             .first_configuration()
             .is_some_and(|at| at <= self.hard.commit);
-        // Peers would reject a higher term, and so would this member at its next startup.
+        // Peers would reject a term above `MAX_PLAUSIBLE`, and so would this member at its next startup.
         let has_next_term = self.hard.term < MAX_PLAUSIBLE;
         self.configuration.is_voter(self.config.id)
             && !unapplied
@@ -211,14 +211,15 @@ impl Raft {
         );
         match (tally, self.role) {
             (Tally::Open, _) => {}
-            // A voter may hear from the leader again after its pre-vote. The new term deposes that leader anyway, and if
-            // the voter ignored the request, the cluster would be without one for a whole election timeout.
+            // A voter may hear from the old leader again after granting the pre-vote, and would then ignore a normal vote request.
+            // The new term deposes that leader anyway, so the cluster would have no leader for a whole election timeout. Voters do
+            // not ignore a transfer campaign.
             (Tally::Won, Role::PreCandidate) if self.election.early => {
                 self.start_campaign(Campaign::Transfer);
             }
             (Tally::Won, Role::PreCandidate) => self.start_campaign(Campaign::Real),
             (Tally::Won, _) => self.become_leader(),
-            // A lost pre-vote disturbs no one, so keep asking until the timeout.
+            // A lost pre-vote does not disrupt the cluster, so keep repeating the request until the timeout.
             (Tally::Lost, Role::PreCandidate) => {}
             (Tally::Lost, _) => {
                 self.become_follower(self.hard.term, None);
@@ -230,8 +231,8 @@ impl Raft {
         }
     }
 
-    /// Schedules the next campaign soon, at a new random time, because this one is likely to fail by a split vote. This needs
-    /// pre-vote, so that no term is raised needlessly.
+    /// Schedules the next campaign soon, at a new random time, because the current one is likely to end in a split vote. This is
+    /// done only with pre-vote, which keeps the extra campaigns from raising the term needlessly.
     fn shorten_election_timeout(&mut self) {
         if self.config.pre_vote {
             let soon = 1 + self
@@ -321,15 +322,15 @@ impl Raft {
         let own = self.log.last();
         let mut granted =
             campaign_term > self.hard.term && last.is_up_to_date_with(own) && !self.in_lease();
-        // All followers learn of a crash at the same moment, so no random timeout separates their
-        // campaigns. To avoid a split vote, the longer log goes first, then the lower id.
+        // All followers learn of a leader's crash at the same moment, so no random timeout separates their campaigns. To avoid a
+        // split vote, the member with the more up-to-date log takes priority, and with equal logs the one with the lower ID.
         if self.role == Role::PreCandidate && self.election.early && term == self.hard.term {
             granted &= last != own || from < self.config.id;
             if granted {
                 self.role = Role::Follower;
                 self.election.votes.clear();
             } else if self.election.votes.get(&from) != Some(&true) {
-                // The rival may have rejected this member before it lost the leader itself.
+                // The other pre-candidate may have rejected this member's request before it noticed that the leader is down.
                 self.ask_rival(from);
             }
         }
@@ -342,8 +343,8 @@ impl Raft {
         );
     }
 
-    /// Repeats the pre-vote request to a member that this one outranks. Rank is a total order, so the
-    /// rival grants it and never replies with a request of its own.
+    /// Repeats the pre-vote request to a pre-candidate of lower priority. Priority is a total order, so that member grants the
+    /// request and never replies with a request of its own.
     fn ask_rival(&mut self, rival: MemberId) {
         if self.configuration.is_voter(rival) {
             let last = self.log.last();

@@ -51,7 +51,7 @@ impl Raft {
         }
         self.take_entries(from, append.entries)?;
         if self.following.matched == 0 {
-            // Do not acknowledge entries that were already durable separately from the new ones.
+            // Avoid a separate acknowledgement for entries that were already durable; the one for the new entries covers them.
             self.following.acknowledged = self.writes.durable_index().min(append.end());
         }
         self.following.matched = self.following.matched.max(append.end());
@@ -60,7 +60,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Skips the entries that are already committed here, unless all of them are.
+    /// Skips the entries of the message that are already committed on this member. A message that ends below the commit index is
+    /// returned unchanged.
     fn skip_committed<'a>(&self, append: Appended<'a>) -> Appended<'a> {
         let known = self.hard.commit.saturating_sub(append.previous.index) as usize;
         match known
@@ -97,7 +98,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Sends the durable match index to the leader, if it has advanced or the leader waits for it.
+    /// Sends the durable match index to the leader, if that index has advanced or the leader is waiting for an acknowledgement.
     pub(super) fn acknowledge(&mut self) {
         let (Role::Follower, Some(leader)) = (self.role, self.leader) else {
             return;

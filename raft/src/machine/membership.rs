@@ -14,8 +14,9 @@ use crate::progress::Progress;
 use crate::quorum;
 
 impl Raft {
-    /// Appends a configuration change on the leader. It takes effect on each member when that member applies it; if it is invalid
-    /// then, it has no effect on any. Validating at that point lets a proposer on any member learn the reason.
+    /// Appends a configuration change on the leader. Each member validates the change when it applies it, and the change then takes
+    /// effect; an invalid change has no effect on any member. Validating at apply time lets a proposer on any member learn why its
+    /// change was rejected.
     ///
     /// # Errors
     /// [`ProposeError`]; in particular while an earlier change is unapplied here, and before an entry of the leader's own term is
@@ -45,9 +46,9 @@ impl Raft {
         self.propose_configuration(&change)
     }
 
-    /// Resolves the configuration entry that the host is applying. Call it once per entry, in order, before
-    /// [`applied`](Self::applied) includes the entry. Pass `None` if the host rejects the change, which it must do identically on
-    /// all members. Returns the new configuration.
+    /// Resolves the configuration entry that the application is applying. Call it once per entry, in order, before
+    /// [`applied`](Self::applied) includes the entry. Pass `None` if the application rejects the change, which it must do
+    /// identically on all members. Returns the new configuration.
     pub fn apply_configuration(
         &mut self,
         change: Option<&ConfigurationChange>,
@@ -96,17 +97,17 @@ impl Raft {
         self.confirm_rounds();
     }
 
-    /// Whether this leader's own removal is in its log or applied. It then appends nothing more, so any member with the removal
-    /// entry has its whole log and can get its vote. Otherwise the rest of an even-sized cluster might need that vote and never get
-    /// it.
+    /// Whether this leader's own removal is in its log or applied. From then on it appends nothing, so any member that has the
+    /// removal entry has the leader's whole log and can win its vote. Otherwise the remaining members of an even-sized cluster
+    /// might need that vote and never get it.
     pub(super) fn is_leaving(&self) -> bool {
         let own = Some(self.config.id);
         let mut pending = self.apply.configurations.iter();
         self.leading.leaving.is_some() || pending.any(|change| change.removes == own)
     }
 
-    /// A removed leader steps down once a majority of the others knows that the removal is committed. The thesis (section 4.2.2)
-    /// does not wait for that, but here a configuration takes effect only when it is applied.
+    /// A removed leader steps down once a majority of the remaining voters knows that the removal is committed. The thesis (section
+    /// 4.2.2) does not wait for that, but in this implementation a configuration takes effect only when it is applied.
     pub(super) fn finish_leaving(&mut self) {
         let Some(index) = self.leading.leaving else {
             return;
@@ -116,7 +117,7 @@ impl Raft {
         let voters = self.configuration.voters().iter();
         scratch.clear();
         scratch.extend(voters.map(|voter| progress.get(voter).map_or(0, |peer| peer.known_commit)));
-        if quorum::agreed(scratch) < index {
+        if quorum::quorum_value(scratch) < index {
             return;
         }
         let successor = self.best_successor();
@@ -126,7 +127,7 @@ impl Raft {
         self.become_follower(self.hard.term, None);
     }
 
-    /// Transfers leadership to a voter. Proposals are rejected while the target catches up, and then it starts an election. The
+    /// Transfers leadership to a voter. Proposals are rejected while the target catches up; the target then starts an election. The
     /// transfer is abandoned after one election timeout.
     ///
     /// # Errors

@@ -28,8 +28,9 @@ use crate::reads::Reads;
 use crate::writes::Writes;
 use crate::{MemberId, ProposalId};
 
-/// The Raft state machine of one member. Feed it ticks, messages, proposals and reports of finished work. After each turn, call
-/// [`drain`](Raft::drain) and execute the [`Output`](crate::Output). The [crate documentation](crate) lists the host's obligations.
+/// The Raft state machine of one member. Feed it ticks, messages, proposals and reports of finished work. After each batch of
+/// inputs, call [`drain`](Raft::drain) and execute the [`Output`](crate::Output). The [crate documentation](crate) lists the
+/// application's obligations.
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
@@ -47,7 +48,7 @@ pub struct Raft {
     lease: Lease,
     /// Messages that are ready to be sent.
     outbox: Vec<Message>,
-    /// Messages that wait until the write with this number is durable, in order.
+    /// Held-back messages in sending order, each with the number of the write that must be durable before it is sent.
     held: VecDeque<(u64, Message)>,
     requests: Requests,
     reported: Option<Leadership>,
@@ -69,22 +70,22 @@ struct Election {
     votes: BTreeMap<MemberId, bool>,
     /// The current campaign was requested by the leader, or follows an early pre-vote.
     transfer: bool,
-    /// The current pre-vote began early, because the host reported the leader down.
+    /// The current pre-vote began early, because the application reported the leader down.
     early: bool,
 }
 
-/// Tracks committed entries from hand-over to the host until they are applied.
+/// Tracks committed entries from hand-over to the application until they are applied.
 #[derive(Debug)]
 struct Apply {
     applied: u64,
-    /// Last index handed to the host.
+    /// Last index handed to the application.
     handed: u64,
     /// The last index recovered at startup.
     recovered: u64,
     /// Batches handed over and not yet applied: the last index and the bytes of each.
     window: VecDeque<(u64, u64)>,
     window_bytes: u64,
-    /// Entries are being read back.
+    /// A log read for entries to apply is outstanding.
     reading: bool,
     /// Entries that were read back and wait to be handed over.
     arrived: Vec<Entry>,
@@ -92,7 +93,7 @@ struct Apply {
     configurations: VecDeque<PendingChange>,
     /// Entries up to this index were not loaded at startup and may include configuration entries.
     unknown_up_to: u64,
-    /// How many configuration entries above `applied` the host has resolved.
+    /// How many configuration entries above `applied` the application has resolved.
     resolved: usize,
     /// The index of a snapshot that is being installed. No entries are handed over until it is applied.
     installing: Option<u64>,
@@ -124,7 +125,8 @@ struct Leading {
     /// The index of the first entry of this term.
     term_start: u64,
     transfer: Option<Transfer>,
-    /// The index at which this member was removed. It remains leader only until the others know that this is committed.
+    /// The commit index when this leader applied its own removal. It remains leader only until a majority of the remaining voters
+    /// has reached that commit index.
     leaving: Option<u64>,
     /// A `TimeoutNow` was sent in this term, so another member may be elected at any time.
     may_be_deposed: bool,
@@ -143,9 +145,9 @@ struct Transfer {
 #[derive(Debug, Default)]
 struct Lease {
     now: u64,
-    /// The start time of the latest confirmed round.
+    /// The start time of the latest heartbeat round that a quorum has confirmed.
     confirmed: Option<u64>,
-    /// Rounds up to this number do not extend the lease.
+    /// Heartbeat rounds up to this number do not extend the lease.
     invalid_up_to: u64,
 }
 
@@ -159,7 +161,7 @@ struct Requests {
 }
 
 impl Raft {
-    /// Starts a member from its recovered state. The only voter starts its election immediately.
+    /// Starts a member from its recovered state. If it is the only voter, it starts an election immediately.
     ///
     /// # Errors
     /// [`StartError`] if the settings or the recovered state are invalid.
@@ -340,8 +342,8 @@ impl Apply {
         self.configurations.front().map(|change| change.index)
     }
 
-    /// An index that is certainly committed. A leader proposes a configuration entry only after applying the previous one, so all
-    /// but the last one in a log are committed.
+    /// An index that is certainly committed. A leader proposes a configuration entry only after applying the previous one, so every
+    /// configuration entry in a log except the last is committed.
     fn proven_commit(&self) -> u64 {
         let mut from_the_end = self.configurations.iter().rev();
         from_the_end.nth(1).map_or(0, |change| change.index)

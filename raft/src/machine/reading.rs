@@ -11,8 +11,8 @@ use crate::{MemberId, ReadId};
 
 impl Raft {
     /// Requests the read index for a linearizable read, on any member. It appears in [`Output::reads`](crate::Output::reads) once a
-    /// leader is reachable. The host chooses the IDs. A read cannot be cancelled; the host ignores a result that it no longer
-    /// needs.
+    /// leader is reachable. The application chooses the IDs. A read cannot be cancelled; the application ignores a result that it
+    /// no longer needs.
     ///
     /// # Errors
     /// [`ReadError::TooMany`].
@@ -26,7 +26,7 @@ impl Raft {
     }
 
     /// Whether the state machine may serve linearizable reads without a read index. That holds if this member is the only voter and
-    /// has applied an entry of its term, because it then contains every acknowledged write.
+    /// has applied an entry of its term, because its state machine then contains every acknowledged write.
     #[must_use]
     pub fn local_reads_valid(&self) -> bool {
         self.is_alone()
@@ -35,7 +35,8 @@ impl Raft {
     }
 
     /// Sets the time, in nanoseconds of a monotonic clock that keeps running during suspend. With lease reads, call it before
-    /// [`tick`](Self::tick) and [`drain`](Self::drain): a round's lease counts from the last time set before the round.
+    /// [`tick`](Self::tick) and [`drain`](Self::drain): the lease that a heartbeat round grants starts at the last time set before
+    /// that round.
     pub fn observe_time(&mut self, now: u64) {
         self.lease.now = self.lease.now.max(now);
     }
@@ -45,8 +46,8 @@ impl Raft {
     pub fn lease_read(&mut self, now: u64) -> Option<u64> {
         self.observe_time(now);
         let lease = self.config.lease_nanoseconds?;
-        // The target of a transfer does not wait for the lease to expire, nor does a member that a configuration change makes the
-        // only voter.
+        // Two kinds of member can become leader before the lease expires: the target of a transfer, and a member that a
+        // configuration change makes the only voter.
         let may_be_deposed = self.leading.may_be_deposed
             || self.is_leaving()
             || self.apply.first_configuration().is_some();
@@ -61,7 +62,7 @@ impl Raft {
         (self.lease.now < end).then_some(self.hard.commit)
     }
 
-    /// Starts one heartbeat round for all waiting reads, if another round is allowed.
+    /// Starts one heartbeat round for all waiting reads, unless the maximum number of rounds is already in flight.
     pub(super) fn serve_reads(&mut self) {
         if !self.reads.has_waiting() || !self.is_term_committed() {
             return;
@@ -98,7 +99,7 @@ impl Raft {
                     None => 0,
                 }),
         );
-        let confirmed = quorum::agreed(scratch);
+        let confirmed = quorum::quorum_value(scratch);
         while let Some(round) = self.reads.finish(confirmed) {
             if round.number > self.lease.invalid_up_to {
                 self.lease.confirmed = self.lease.confirmed.max(Some(round.began));

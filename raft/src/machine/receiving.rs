@@ -64,7 +64,8 @@ impl Raft {
         let keeps_timer = lacks_entries && self.role == Role::Follower;
         self.become_follower(term, None);
         if keeps_timer {
-            // Otherwise candidates with stale logs and faster clocks could forever keep those that can win from campaigning.
+            // Keep the election timer running. Otherwise candidates with stale logs and faster clocks could keep resetting it, and
+            // the members that can win would never campaign.
             (self.election.elapsed, self.election.timeout) = waited;
         }
         true
@@ -78,7 +79,8 @@ impl Raft {
             }
             Body::Vote { .. } => self.send(from, Body::VoteResponse { granted: false }),
             Body::Snapshot { point } => {
-                // A snapshot holds only committed entries, so it is as valid as one from the current leader.
+                // A snapshot holds only committed entries, so a snapshot from a former leader is as valid as one from the current
+                // leader.
                 self.handle_snapshot(point);
                 self.send(from, Body::NewerTerm);
             }
@@ -125,7 +127,7 @@ impl Raft {
             }
             Body::Vote { last, .. } => self.handle_vote(from, last),
             Body::VoteResponse { granted } => {
-                // No vote request is sent before the term is durable, so an earlier response is spurious.
+                // No vote request is sent before the term is durable, so a response that arrives before then is spurious.
                 if self.role == Role::Candidate && self.writes.is_term_durable() {
                     self.count_vote(from, granted);
                 }

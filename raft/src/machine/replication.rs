@@ -18,7 +18,7 @@ use crate::{MemberId, ProposalId};
 
 impl Raft {
     /// Appends a command on the leader and returns its index and term. If an entry of another term is committed at that index, the
-    /// command is lost. If the leader changes before either is committed, the outcome is unknown.
+    /// command is lost. If the leader changes before any entry is committed at that index, the outcome is unknown.
     ///
     /// # Errors
     /// [`ProposeError`]; nothing was appended.
@@ -28,7 +28,7 @@ impl Raft {
     }
 
     /// Forwards proposals to the leader, without a delivery guarantee. A rejection appears as `id` in
-    /// [`Output::refused`](crate::Output::refused); the host learns of success when it applies the entries.
+    /// [`Output::refused`](crate::Output::refused); the application learns of success when it applies the entries.
     ///
     /// # Errors
     /// [`ProposeError::NotLeader`] if this member is the leader (use [`propose`](Self::propose)) or knows no leader.
@@ -47,8 +47,8 @@ impl Raft {
         }
     }
 
-    /// Rejects the group `id` that a member has forwarded, for a reason of the host's own. The group must not be passed to
-    /// [`step`](Self::step).
+    /// Rejects the group of proposals `id` that a member has forwarded, when the application cannot accept it. The message must
+    /// then not be passed to [`step`](Self::step).
     pub fn refuse(&mut self, from: MemberId, id: ProposalId) {
         self.send(from, Body::ProposeRefused { id });
     }
@@ -106,11 +106,11 @@ impl Raft {
         Ok(())
     }
 
-    /// Bytes of entries that are uncommitted, not handed to the host, or not yet on this member's disk (a quorum can commit without
-    /// it). Entries that were evicted before this member became leader are not counted.
+    /// Bytes of entries that are uncommitted, not handed to the application, or not yet on this member's disk (a quorum can commit
+    /// without it). Entries that were evicted before this member became leader are not counted.
     fn waiting_bytes(&self) -> u64 {
-        let settled = self.apply.handed.min(self.writes.durable_index());
-        self.log.bytes(settled + 1, self.log.last_index())
+        let last_released = self.apply.handed.min(self.writes.durable_index());
+        self.log.bytes(last_released + 1, self.log.last_index())
     }
 
     /// Appends an entry of the current term.
@@ -149,7 +149,7 @@ impl Raft {
             });
         }
         // A removed leader is not a voter, so it does not count itself.
-        let agreed = quorum::agreed(scratch);
+        let agreed = quorum::quorum_value(scratch);
         let own_term = self.log.term(agreed) == Some(self.hard.term);
         if own_term || self.planted(PlantedBug::CommitOfOldTerm) {
             self.commit_to(agreed);
@@ -247,7 +247,7 @@ impl Raft {
         active == quorum::Tally::Won
     }
 
-    /// Sends each peer as much as its window allows.
+    /// Sends each peer as many entries as its in-flight limit allows.
     pub(super) fn replicate(&mut self) {
         assert!(
             self.writes.is_term_durable(),
@@ -267,11 +267,11 @@ impl Raft {
         }
     }
 
-    /// Accepts entries that the host read back from its log. There may be fewer than requested, but the first must be present.
-    /// Entries that are no longer needed are dropped.
+    /// Accepts entries that the application read back from its log. There may be fewer than requested, but the first must be
+    /// present. Entries that are no longer needed are dropped.
     ///
     /// # Errors
-    /// [`LogReadError`] if they do not match this log, which means that the host's log is corrupt.
+    /// [`LogReadError`] if they do not match this log, which means that the application's log is corrupt.
     pub fn entries_read(
         &mut self,
         purpose: LogReadPurpose,
@@ -280,8 +280,8 @@ impl Raft {
         let first = entries.first().map_or(0, |entry| entry.index);
         for (entry, index) in entries.iter().zip(first..) {
             let differs = self.log.term(index).is_some_and(|term| term != entry.term);
-            // Entries to apply were committed when they were requested, so they must match. Entries for a peer may have been
-            // superseded since, even by committed ones.
+            // Entries that were read for applying were committed when they were requested, so they must match. Entries that were
+            // read for a peer may have been overwritten since, even by entries that are now committed.
             let is_certain = purpose == LogReadPurpose::Apply && index <= self.hard.commit;
             if entry.index != index || differs && is_certain {
                 return Err(LogReadError { index });
@@ -345,7 +345,7 @@ impl Raft {
         );
     }
 
-    /// Reports that the host cannot read the entries back. A peer that needs them gets a snapshot.
+    /// Reports that the application cannot read the entries back. A peer that needs them gets a snapshot.
     pub fn entries_unavailable(&mut self, purpose: LogReadPurpose) {
         match purpose {
             LogReadPurpose::Apply => self.apply.reading = false,
@@ -377,7 +377,7 @@ impl Sender<'_> {
     fn replicate_to(&mut self, peer: MemberId, progress: &mut Progress) {
         let last = self.log.last_index();
         if progress.next <= self.log.start().index {
-            // This applies even if the window is full, because the point before the next entry is compacted too.
+            // The peer needs a snapshot even if its in-flight window is full, because the next entry for it has been compacted.
             if progress.is_reachable() {
                 progress.need_snapshot();
                 self.requests.snapshots_needed.push(peer);

@@ -27,8 +27,8 @@ impl Raft {
             && self.log.term(point.point.index) != Some(point.point.term)
     }
 
-    /// Sends the snapshot message with `point` to a peer that needs a snapshot. The host sends the data separately. Returns `false`
-    /// if the peer no longer needs one, or if the log no longer continues from this snapshot.
+    /// Sends the snapshot message with `point` to a peer that needs a snapshot. The application sends the data separately. Returns
+    /// `false` if the peer no longer needs one, or if the log no longer continues from this snapshot.
     pub fn send_snapshot(&mut self, peer: MemberId, point: SnapshotPoint) -> bool {
         let index = point.point.index;
         let known = self.log.term(index) == Some(point.point.term) && index <= self.hard.commit;
@@ -57,8 +57,8 @@ impl Raft {
         }
     }
 
-    /// Reports that the peer has stepped the snapshot message; call it only on the peer's confirmation. The peer's Raft
-    /// acknowledgement has the same effect, so this matters only if that is lost.
+    /// Reports that the peer has passed the snapshot message to its `step`; call this only after the peer has confirmed that. The
+    /// peer's append response has the same effect, so this call matters only if that response is lost.
     pub fn snapshot_finished(&mut self, peer: MemberId) {
         if let Some(progress) = self.leading.progress.get_mut(&peer)
             && let PeerPhase::Snapshot { index: Some(index) } = progress.phase()

@@ -62,7 +62,7 @@ impl Raft {
         self.hard.commit
     }
 
-    /// Last index that the host reported as applied.
+    /// Last index that the application reported as applied.
     #[must_use]
     pub fn applied_index(&self) -> u64 {
         self.apply.applied
@@ -87,7 +87,7 @@ impl Raft {
         self.log.start()
     }
 
-    /// The term of the entry at `index`, from the start point to the end of the log.
+    /// The term of the entry at `index`; `None` if the index is before the start point or after the end of the log.
     #[must_use]
     pub fn term_at(&self, index: u64) -> Option<u64> {
         self.log.term(index)
@@ -99,8 +99,8 @@ impl Raft {
         self.log.memory_first()
     }
 
-    /// Bytes of the entries in memory, as counted by [`Entry::size`](crate::Entry::size). Except on a leader, this is within
-    /// [`Config::memory_bytes`] unless the oldest of them is not yet durable or committed.
+    /// Bytes of the entries in memory, as counted by [`Entry::size`](crate::Entry::size). On a follower or candidate, this exceeds
+    /// [`Config::memory_bytes`] only while the oldest entry in memory is not yet both durable and committed.
     #[must_use]
     pub fn bytes_in_memory(&self) -> u64 {
         self.log

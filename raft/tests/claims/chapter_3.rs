@@ -21,7 +21,7 @@ fn election_timeouts_are_spread_between_one_and_two_timeouts() {
     }
     assert!(
         seen.iter().all(|&count| count > 50),
-        "each value occurs: {seen:?}"
+        "some timeout values are too rare: {seen:?}"
     );
 }
 
@@ -31,10 +31,10 @@ fn a_split_vote_ends_with_another_election() {
     let mut lab = Lab::with(&[1, 2, 3, 4], &[], &[], |config| config.pre_vote = false);
     for id in [1, 2] {
         lab.raft(id).campaign();
-        lab.settle(id);
+        lab.drain_output(id);
         lab.flush(id);
     }
-    // 3 hears 1 first, 4 hears 2.
+    // Member 3 receives only the vote request of member 1, and member 4 only that of member 2.
     lab.wire.retain(|message| {
         matches!(
             (message.from, message.to),
@@ -50,9 +50,9 @@ fn a_split_vote_ends_with_another_election() {
 
 /// 3.5, leader append-only: a leader never overwrites or deletes entries of its log.
 #[test]
-fn a_leader_refuses_to_be_appended_to() {
+fn a_leader_rejects_appends_in_its_own_term() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     let message = reeve_raft::Message {
         from: 2,
         to: 1,
@@ -61,14 +61,14 @@ fn a_leader_refuses_to_be_appended_to() {
     };
     assert!(
         lab.host(1).step(message, None).is_err(),
-        "two leaders in one term are impossible"
+        "an append from a second leader in the same term must be rejected"
     );
     assert_eq!(lab.log(1), [1]);
 }
 
-/// 3.5: missing and extraneous entries, over several terms (figure 3.6).
+/// 3.5: the leader repairs logs that have missing or extraneous entries from several terms (figure 3.6).
 #[test]
-fn the_leader_brings_all_logs_of_figure_3_6_to_its_own() {
+fn the_leader_repairs_all_follower_logs_of_figure_3_6() {
     let leader = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     let followers: [&[u64]; 6] = [
         &[1, 1, 1, 4, 4, 5, 5, 6, 6],
@@ -81,11 +81,11 @@ fn the_leader_brings_all_logs_of_figure_3_6_to_its_own() {
     let mut lab = Lab::with(&[1, 2, 3, 4, 5, 6, 7], &[], &[], |config| {
         config.pre_vote = false
     });
-    lab.disk(1, &leader, hard(7, None));
+    lab.restart_with_log(1, &leader, hard(7, None));
     for (id, log) in (2..).zip(followers) {
-        lab.disk(id, log, hard(*log.last().unwrap(), None));
+        lab.restart_with_log(id, log, hard(*log.last().unwrap(), None));
     }
-    lab.lead(1);
+    lab.elect(1);
     let mut expected = leader.to_vec();
     expected.push(8);
     for id in 1..=7 {
@@ -104,11 +104,11 @@ fn one_rejection_skips_a_whole_term() {
     let mut theirs = vec![1; 10];
     theirs.extend(vec![2; 200]);
     theirs.extend(vec![3; 200]);
-    lab.disk(1, &mine, hard(5, None));
-    lab.disk(2, &theirs, hard(3, None));
+    lab.restart_with_log(1, &mine, hard(5, None));
+    lab.restart_with_log(2, &theirs, hard(3, None));
     lab.cut.insert(3);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     let mut rejections = 0;
     for _ in 0..40 {
         rejections += lab
@@ -128,7 +128,7 @@ fn one_rejection_skips_a_whole_term() {
 #[test]
 fn only_a_candidate_with_all_committed_entries_can_win() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.cut.insert(3);
     lab.propose(1, "committed without 3");
     lab.run();
@@ -142,24 +142,24 @@ fn only_a_candidate_with_all_committed_entries_can_win() {
     assert_eq!(lab.role(2), Role::Leader);
 }
 
-/// 3.6.2, figure 3.7: an entry of an earlier term on a majority can still be superseded, so it is not committed. The full message
-/// trace is in scripts/old_term.txt.
+/// 3.6.2, figure 3.7: an entry of an earlier term can be overwritten even if a majority stores it, so counting replicas does not
+/// commit it. The full message trace is in scripts/old_term.txt.
 #[test]
-fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
+fn an_entry_of_an_earlier_term_is_not_committed_by_counting_replicas() {
     let mut lab = Lab::with(&[1, 2, 3, 4, 5], &[], &[], |config| {
         config.pre_vote = false;
         config.max_append_bytes = 1;
     });
-    lab.disk(1, &[1, 2], hard(3, None));
-    lab.disk(2, &[1, 2], hard(3, None));
+    lab.restart_with_log(1, &[1, 2], hard(3, None));
+    lab.restart_with_log(2, &[1, 2], hard(3, None));
     for id in [3, 4] {
-        lab.disk(id, &[1], hard(3, None));
+        lab.restart_with_log(id, &[1], hard(3, None));
     }
-    lab.disk(5, &[1, 3], hard(3, None));
+    lab.restart_with_log(5, &[1, 3], hard(3, None));
     lab.cut = [4, 5].into();
     lab.raft(1).campaign();
-    lab.settle(1);
-    // Until member 3 has acknowledged the entry of term 2, and no further.
+    lab.drain_output(1);
+    // Run only until member 3 has acknowledged the entry of term 2.
     while !lab
         .wire
         .iter()
@@ -182,10 +182,10 @@ fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
     lab.wire.clear();
     lab.tick(3, 10);
     lab.raft(5).campaign();
-    lab.settle(5);
+    lab.drain_output(5);
     lab.run();
     lab.raft(5).campaign();
-    lab.settle(5);
+    lab.drain_output(5);
     lab.run();
     assert_eq!(lab.role(5), Role::Leader);
     assert_eq!(lab.log(3)[..2], [1, 3]);
@@ -195,7 +195,7 @@ fn an_entry_of_an_earlier_term_is_not_committed_by_counting() {
 #[test]
 fn repeated_messages_change_nothing() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.propose(1, "a");
     lab.propose(1, "b");
     let mut seen = Vec::new();
@@ -223,14 +223,14 @@ fn repeated_messages_change_nothing() {
 fn a_restarted_member_does_not_vote_twice_in_a_term() {
     let mut lab = Lab::of(&[1, 2, 3]);
     assert_eq!(
-        lab.ask(1, 2, 1, vote(at(0, 0))),
+        lab.inject_and_fsync(1, 2, 1, vote(at(0, 0))),
         [Body::VoteResponse { granted: true }]
     );
     lab.host(2).crash(0, 0);
     lab.host(2).restart(0);
-    lab.settle(2);
+    lab.drain_output(2);
     assert_eq!(
-        lab.ask(3, 2, 1, vote(at(0, 0))),
+        lab.inject_and_fsync(3, 2, 1, vote(at(0, 0))),
         [Body::VoteResponse { granted: false }]
     );
 }
@@ -240,42 +240,42 @@ fn a_restarted_member_does_not_vote_twice_in_a_term() {
 fn acknowledged_entries_survive_a_crash() {
     let mut lab = Lab::of(&[1, 2, 3]);
     assert_eq!(
-        lab.ask(1, 2, 1, append(at(0, 0), &[1, 1], 0)),
+        lab.inject_and_fsync(1, 2, 1, append(at(0, 0), &[1, 1], 0)),
         [Body::AppendResponse { index: 2 }]
     );
-    lab.give(1, 2, 1, append(at(2, 1), &[1], 0));
+    lab.inject(1, 2, 1, append(at(2, 1), &[1], 0));
     lab.host(2).crash(0, 0);
     lab.host(2).restart(0);
-    lab.settle(2);
+    lab.drain_output(2);
     assert_eq!(lab.log(2), [1, 1]);
 }
 
-/// 3.10: the leader stops taking requests, brings the target up to date, and asks it to start.
+/// 3.10: the leader stops accepting proposals, brings the target up to date, and tells it to start an election.
 #[test]
 fn a_transfer_first_brings_the_target_up_to_date() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.propose(1, "a");
     lab.wire.clear();
     lab.raft(1).transfer_leadership(2).unwrap();
-    lab.settle(1);
-    assert_eq!(lab.sent(1, 2), [], "it lacks an entry");
+    lab.drain_output(1);
+    assert_eq!(lab.sent(1, 2), [], "the target still lacks an entry");
     assert_eq!(
         lab.raft(1).propose(Bytes::new()),
         Err(ProposeError::Transferring { to: 2 })
     );
-    lab.give(2, 1, 1, Body::AppendResponse { index: 2 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 2 });
     let sent = lab.sent(1, 2);
     assert!(sent.contains(&Body::TimeoutNow), "{sent:?}");
 }
 
-/// 3.10: the target does not wait for a timeout, and members that hear the leader vote for it.
+/// 3.10: the target does not wait for a timeout, and members vote for it although they still hear from the leader.
 #[test]
 fn the_target_of_a_transfer_starts_an_election_at_once() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1).transfer_leadership(3).unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.run();
     assert_eq!((lab.role(3), lab.raft(3).term()), (Role::Leader, 2));
     assert_eq!(lab.role(1), Role::Follower);
@@ -285,10 +285,10 @@ fn the_target_of_a_transfer_starts_an_election_at_once() {
 #[test]
 fn a_transfer_is_given_up_after_an_election_timeout() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.cut.insert(3);
     lab.raft(1).transfer_leadership(3).unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     for _ in 0..10 {
         assert_eq!(lab.raft(1).transferring_to(), Some(3));
         lab.tick(1, 1);
@@ -301,9 +301,9 @@ fn a_transfer_is_given_up_after_an_election_timeout() {
 }
 
 #[test]
-fn a_transfer_goes_to_a_voter_that_does_not_lead() {
+fn only_the_leader_can_transfer_and_only_to_another_voter() {
     let mut lab = Lab::with(&[1, 2], &[3], &[], |_| {});
-    lab.lead(1);
+    lab.elect(1);
     assert_eq!(
         lab.raft(1).transfer_leadership(3),
         Err(TransferError::NotVoter { to: 3 })

@@ -5,11 +5,11 @@ use reeve_raft::{Body, ChangeKind, ProposeError, Role};
 
 use super::lab::{Lab, append, at, change, vote};
 
-fn changed(lab: &mut Lab, leader: u64, kind: ChangeKind, member: u64) {
+fn run_change(lab: &mut Lab, leader: u64, kind: ChangeKind, member: u64) {
     lab.raft(leader)
         .propose_configuration(&change(kind, member))
         .unwrap();
-    lab.settle(leader);
+    lab.drain_output(leader);
     lab.run();
 }
 
@@ -17,7 +17,7 @@ fn changed(lab: &mut Lab, leader: u64, kind: ChangeKind, member: u64) {
 #[test]
 fn one_change_at_a_time() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4, 5], |_| {});
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1)
         .propose_configuration(&change(ChangeKind::AddVoter, 4))
         .unwrap();
@@ -26,9 +26,9 @@ fn one_change_at_a_time() {
     assert_eq!(
         lab.raft(1).propose_configuration(&second),
         pending,
-        "appended"
+        "the first change is only appended"
     );
-    lab.settle(1);
+    lab.drain_output(1);
     lab.deliver_all();
     (1..=3).for_each(|id| drop(lab.flush(id)));
     lab.deliver_all();
@@ -36,12 +36,12 @@ fn one_change_at_a_time() {
     assert_eq!(
         lab.raft(1).propose_configuration(&second),
         pending,
-        "committed"
+        "the first change is committed but not applied"
     );
     lab.apply(1);
     assert!(
         lab.raft(1).propose_configuration(&second).is_ok(),
-        "applied"
+        "a second change must be accepted once the first is applied"
     );
 }
 
@@ -50,9 +50,9 @@ fn one_change_at_a_time() {
 fn no_change_before_an_entry_of_the_leaders_term_is_committed() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4], |config| config.pre_vote = false);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
-    lab.give(2, 1, 1, Body::VoteResponse { granted: true });
+    lab.inject(2, 1, 1, Body::VoteResponse { granted: true });
     assert_eq!(lab.role(1), Role::Leader);
     assert_eq!(
         lab.raft(1)
@@ -63,13 +63,13 @@ fn no_change_before_an_entry_of_the_leaders_term_is_committed() {
 
 /// Unlike in the thesis, the old configuration stays in effect until the new one is applied.
 #[test]
-fn a_configuration_counts_from_when_it_is_applied() {
+fn a_configuration_takes_effect_when_it_is_applied() {
     let mut lab = Lab::with(&[1], &[], &[2], |_| {});
     lab.run();
     lab.raft(1)
         .propose_configuration(&change(ChangeKind::AddVoter, 2))
         .unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
     assert_eq!(lab.raft(1).commit_index(), 2, "the old majority commits it");
     assert_eq!(lab.raft(1).configuration().voters(), [1]);
@@ -82,15 +82,16 @@ fn a_configuration_counts_from_when_it_is_applied() {
     assert_eq!(lab.raft(1).commit_index(), 3);
 }
 
-/// As a consequence, a member does not campaign with a configuration that it knows to be superseded.
+/// Because a configuration takes effect only when it is applied, a member does not campaign while it has a committed change to
+/// apply.
 #[test]
 fn no_campaign_while_a_committed_change_is_not_applied() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4], |_| {});
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1)
         .propose_configuration(&change(ChangeKind::AddVoter, 4))
         .unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.deliver_all();
     (1..=3).for_each(|id| drop(lab.flush(id)));
     lab.deliver_all();
@@ -111,9 +112,9 @@ fn no_campaign_while_a_committed_change_is_not_applied() {
 #[test]
 fn two_changes_in_a_log_prove_the_first_committed() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4, 5], |_| {});
-    lab.lead(1);
-    changed(&mut lab, 1, ChangeKind::AddLearner, 4);
-    changed(&mut lab, 1, ChangeKind::AddLearner, 5);
+    lab.elect(1);
+    run_change(&mut lab, 1, ChangeKind::AddLearner, 4);
+    run_change(&mut lab, 1, ChangeKind::AddLearner, 5);
     let host = lab.host(2);
     host.crash(0, 0);
     host.disk.hard_state.commit = 0;
@@ -125,11 +126,15 @@ fn two_changes_in_a_log_prove_the_first_committed() {
 #[test]
 fn a_learner_counts_neither_for_votes_nor_for_commitment() {
     let mut lab = Lab::with(&[1, 2], &[3], &[], |_| {});
-    lab.lead(1);
+    lab.elect(1);
     lab.cut.insert(2);
     lab.propose(1, "a");
     lab.run();
-    assert_eq!(lab.raft(3).last_point(), at(2, 1), "it has the entry");
+    assert_eq!(
+        lab.raft(3).last_point(),
+        at(2, 1),
+        "the learner must have the entry"
+    );
     assert_eq!(lab.raft(1).commit_index(), 1);
     lab.tick(3, 50);
     lab.raft(3).campaign();
@@ -140,18 +145,18 @@ fn a_learner_counts_neither_for_votes_nor_for_commitment() {
     assert!(!asked.contains(&3), "a learner is not asked to vote");
 }
 
-/// 4.2.1: its log is brought up to date and it can be promoted.
+/// 4.2.1: a learner catches up with the leader's log and can then be promoted.
 #[test]
 fn a_learner_catches_up_and_is_promoted() {
     let mut lab = Lab::with(&[1, 2], &[], &[3], |config| config.max_append_bytes = 100);
-    lab.lead(1);
+    lab.elect(1);
     for _ in 0..20 {
         lab.propose(1, "history");
     }
     lab.run();
-    changed(&mut lab, 1, ChangeKind::AddLearner, 3);
+    run_change(&mut lab, 1, ChangeKind::AddLearner, 3);
     assert_eq!(lab.log(3), lab.log(1));
-    changed(&mut lab, 1, ChangeKind::AddVoter, 3);
+    run_change(&mut lab, 1, ChangeKind::AddVoter, 3);
     assert_eq!(lab.raft(3).configuration().voters(), [1, 2, 3]);
     lab.cut.insert(2);
     lab.propose(1, "with the new one");
@@ -162,9 +167,9 @@ fn a_learner_catches_up_and_is_promoted() {
 /// 4.2.2: a leader that is removed steps down once the change is committed; until then it leads
 /// without counting itself.
 #[test]
-fn a_removed_leader_manages_a_cluster_without_itself() {
+fn a_removed_leader_steps_down_once_the_others_know_of_the_commit() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1)
         .propose_configuration(&change(ChangeKind::Remove, 1))
         .unwrap();
@@ -172,7 +177,7 @@ fn a_removed_leader_manages_a_cluster_without_itself() {
         lab.raft(1).propose(bytes::Bytes::new()),
         Err(ProposeError::Leaving)
     );
-    lab.settle(1);
+    lab.drain_output(1);
     lab.run();
     assert_eq!(
         lab.role(1),
@@ -186,7 +191,7 @@ fn a_removed_leader_manages_a_cluster_without_itself() {
     assert_eq!(
         lab.role(2),
         Role::Leader,
-        "one of them was asked to take over"
+        "the removed leader must transfer leadership to a remaining voter"
     );
 }
 
@@ -194,12 +199,12 @@ fn a_removed_leader_manages_a_cluster_without_itself() {
 #[test]
 fn a_removed_member_votes_and_does_not_campaign() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
-    changed(&mut lab, 1, ChangeKind::Remove, 3);
+    lab.elect(1);
+    run_change(&mut lab, 1, ChangeKind::Remove, 3);
     lab.tick(3, 50);
     assert_eq!(lab.role(3), Role::Follower);
     assert_eq!(
-        lab.ask(2, 3, 5, vote(at(9, 4))),
+        lab.inject_and_fsync(2, 3, 5, vote(at(9, 4))),
         [Body::VoteResponse { granted: true }]
     );
 }
@@ -207,27 +212,27 @@ fn a_removed_member_votes_and_does_not_campaign() {
 /// 4.1: a member accepts entries from a leader that is not in its configuration, and votes for such a candidate. Otherwise no
 /// member could join.
 #[test]
-fn a_member_obeys_leaders_it_does_not_know() {
+fn a_member_accepts_leaders_and_candidates_outside_its_configuration() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[4], |_| {});
     assert_eq!(
-        lab.ask(9, 4, 1, append(at(0, 0), &[1], 1)),
+        lab.inject_and_fsync(9, 4, 1, append(at(0, 0), &[1], 1)),
         [Body::AppendResponse { index: 1 }]
     );
     lab.tick(4, 20);
     assert_eq!(
-        lab.ask(8, 4, 2, vote(at(1, 1))),
+        lab.inject_and_fsync(8, 4, 2, vote(at(1, 1))),
         [Body::VoteResponse { granted: true }]
     );
 }
 
 /// 4.2.3: a member that was removed and does not know it cannot depose the leader.
 #[test]
-fn a_removed_member_does_not_disturb() {
+fn a_removed_member_cannot_depose_the_leader() {
     for pre_vote in [true, false] {
         let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = pre_vote);
-        lab.lead(1);
+        lab.elect(1);
         lab.cut.insert(3);
-        changed(&mut lab, 1, ChangeKind::Remove, 3);
+        run_change(&mut lab, 1, ChangeKind::Remove, 3);
         lab.cut.clear();
         for _ in 0..5 {
             lab.tick(3, 20);
@@ -247,15 +252,19 @@ fn a_removed_member_does_not_disturb() {
 #[test]
 fn a_member_that_hears_the_leader_withholds_its_vote() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
-    assert_eq!(lab.ask(3, 2, 7, vote(at(9, 9))), [], "not even an answer");
+    lab.elect(1);
+    assert_eq!(
+        lab.inject_and_fsync(3, 2, 7, vote(at(9, 9))),
+        [],
+        "the request must be ignored"
+    );
     assert_eq!(lab.raft(2).term(), 1);
-    let asked_for = Body::Vote {
+    let transfer_vote = Body::Vote {
         last: at(9, 9),
         transfer: true,
     };
     assert_eq!(
-        lab.ask(3, 2, 7, asked_for),
+        lab.inject_and_fsync(3, 2, 7, transfer_vote),
         [Body::VoteResponse { granted: true }]
     );
 }
@@ -264,7 +273,7 @@ fn a_member_that_hears_the_leader_withholds_its_vote() {
 #[test]
 fn an_invalid_change_has_no_effect() {
     let mut lab = Lab::of(&[1, 2]);
-    lab.lead(1);
+    lab.elect(1);
     let before = lab.raft(1).configuration().clone();
     for (kind, member) in [
         (ChangeKind::AddVoter, 2),
@@ -272,13 +281,13 @@ fn an_invalid_change_has_no_effect() {
         (ChangeKind::Remove, 7),
         (ChangeKind::Update, 7),
     ] {
-        changed(&mut lab, 1, kind, member);
+        run_change(&mut lab, 1, kind, member);
         for id in [1, 2] {
             assert_eq!(*lab.raft(id).configuration(), before, "{kind:?} {member}");
         }
     }
-    let nobody = change(ChangeKind::AddVoter, 0);
-    let result = lab.raft(1).propose_configuration(&nobody);
+    let zero_id = change(ChangeKind::AddVoter, 0);
+    let result = lab.raft(1).propose_configuration(&zero_id);
     assert!(matches!(result, Err(ProposeError::Configuration(_))));
 }
 
@@ -286,15 +295,15 @@ fn an_invalid_change_has_no_effect() {
 #[test]
 fn a_snapshot_carries_the_configuration() {
     let mut lab = Lab::with(&[1, 2], &[], &[3], |_| {});
-    lab.lead(1);
-    changed(&mut lab, 1, ChangeKind::AddLearner, 3);
+    lab.elect(1);
+    run_change(&mut lab, 1, ChangeKind::AddLearner, 3);
     let leader = lab.host(1);
     let checkpoint = leader.snapshot();
     let point = reeve_raft::SnapshotPoint {
         point: checkpoint.machine.applied,
         configuration: checkpoint.configuration,
     };
-    // A member with a different initial configuration receives it.
+    // A member with a different initial configuration receives the snapshot.
     let mut other = Lab::with(&[1, 2], &[], &[3], |_| {});
     let message = reeve_raft::Message {
         from: 1,
@@ -306,8 +315,8 @@ fn a_snapshot_carries_the_configuration() {
         .host(3)
         .step(message, Some(checkpoint.machine))
         .unwrap();
-    other.settle(3);
-    assert_eq!(other.sent(3, 1), [], "not durable yet");
+    other.drain_output(3);
+    assert_eq!(other.sent(3, 1), [], "the snapshot is not durable yet");
     other.flush(3);
     assert_eq!(other.sent(3, 1), [Body::AppendResponse { index: 2 }]);
     assert!(other.raft(3).configuration().is_learner(3));

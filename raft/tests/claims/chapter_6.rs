@@ -9,35 +9,35 @@ use super::lab::Lab;
 #[test]
 fn a_follower_names_the_leader_and_forwards() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     assert_eq!(
         lab.raft(2).propose(Bytes::new()),
         Err(ProposeError::NotLeader { leader: Some(1) })
     );
     let data = vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")];
     lab.raft(2).forward(7, EntryKind::Command, data).unwrap();
-    lab.settle(2);
+    lab.drain_output(2);
     lab.run();
     assert_eq!(lab.raft(2).applied_index(), 3);
 }
 
 /// 6.2: the follower learns if the leader rejected a forwarded proposal.
 #[test]
-fn a_forwarded_proposal_that_is_refused_comes_back() {
+fn the_rejection_of_a_forwarded_proposal_reaches_the_follower() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     let body = Body::Propose {
         id: 5,
         kind: EntryKind::Command,
         data: vec![Bytes::new()],
     };
-    assert_eq!(lab.give(3, 2, 1, body), [Body::ProposeRefused { id: 5 }]);
+    assert_eq!(lab.inject(3, 2, 1, body), [Body::ProposeRefused { id: 5 }]);
     let wrong = Body::Propose {
         id: 6,
         kind: EntryKind::Configuration,
         data: vec![Bytes::new()],
     };
-    assert_eq!(lab.give(3, 1, 1, wrong), [Body::ProposeRefused { id: 6 }]);
+    assert_eq!(lab.inject(3, 1, 1, wrong), [Body::ProposeRefused { id: 6 }]);
     lab.host(3)
         .step(
             reeve_raft::Message {
@@ -49,20 +49,24 @@ fn a_forwarded_proposal_that_is_refused_comes_back() {
             None,
         )
         .unwrap();
-    assert_eq!(lab.settle(3).refused, [6]);
+    assert_eq!(lab.drain_output(3).refused, [6]);
 }
 
-/// 6.2: a leader steps down if an election timeout passes without a majority.
+/// 6.2: a leader steps down if a majority does not respond within an election timeout.
 #[test]
 fn a_leader_without_a_majority_steps_down() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.cut.insert(3);
     for _ in 0..30 {
         lab.tick(1, 1);
         lab.run();
     }
-    assert_eq!(lab.role(1), Role::Leader, "with one of two it goes on");
+    assert_eq!(
+        lab.role(1),
+        Role::Leader,
+        "one follower is enough for a quorum"
+    );
     lab.cut.insert(2);
     lab.tick(1, 20);
     assert_eq!((lab.role(1), lab.raft(1).leader()), (Role::Follower, None));
@@ -73,12 +77,12 @@ fn a_leader_without_a_majority_steps_down() {
 fn a_new_leader_does_not_read_before_it_has_committed() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
-    lab.give(2, 1, 1, Body::VoteResponse { granted: true });
+    lab.inject(2, 1, 1, Body::VoteResponse { granted: true });
     lab.raft(1).read_index(1).unwrap();
-    lab.settle(1);
-    lab.give(
+    lab.drain_output(1);
+    lab.inject(
         2,
         1,
         1,
@@ -90,10 +94,10 @@ fn a_new_leader_does_not_read_before_it_has_committed() {
     );
     assert!(!lab.sent(1, 2).contains(&Body::Heartbeat { round: 1 }));
     lab.flush(1);
-    lab.give(2, 1, 1, Body::AppendResponse { index: 1 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 1 });
     assert!(
         lab.sent(1, 2).contains(&Body::Heartbeat { round: 1 }),
-        "now it asks"
+        "the heartbeat round must start after the first commit"
     );
 }
 
@@ -101,9 +105,9 @@ fn a_new_leader_does_not_read_before_it_has_committed() {
 #[test]
 fn a_read_waits_for_a_round_of_heartbeats_with_a_majority() {
     let mut lab = Lab::of(&[1, 2, 3, 4, 5]);
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1).read_index(9).unwrap();
-    assert!(lab.settle(1).reads.is_empty());
+    assert!(lab.drain_output(1).reads.is_empty());
     for (peer, done) in [(2, false), (2, false), (3, true)] {
         let answer = Body::HeartbeatResponse {
             round: 1,
@@ -117,7 +121,7 @@ fn a_read_waits_for_a_round_of_heartbeats_with_a_majority() {
             body: answer,
         };
         lab.host(1).step(message, None).unwrap();
-        let reads = lab.settle(1).reads;
+        let reads = lab.drain_output(1).reads;
         assert_eq!(reads.len(), usize::from(done));
         if done {
             assert_eq!((reads[0].id, reads[0].index), (9, 1));
@@ -127,15 +131,15 @@ fn a_read_waits_for_a_round_of_heartbeats_with_a_majority() {
 
 /// 6.4: one round serves all reads that wait, and a read joins only a round sent after it arrived.
 #[test]
-fn reads_share_a_round_and_never_an_earlier_one() {
+fn reads_share_a_round_but_never_join_one_that_was_already_sent() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1).read_index(1).unwrap();
     lab.raft(1).read_index(2).unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     assert_eq!(lab.sent(1, 2), [Body::Heartbeat { round: 1 }]);
     lab.raft(1).read_index(3).unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     assert_eq!(lab.sent(1, 2), [Body::Heartbeat { round: 2 }]);
     let first = Body::HeartbeatResponse {
         round: 1,
@@ -153,17 +157,22 @@ fn reads_share_a_round_and_never_an_earlier_one() {
             None,
         )
         .unwrap();
-    let ids: Vec<_> = lab.settle(1).reads.iter().map(|read| read.id).collect();
-    assert_eq!(ids, [1, 2], "the third needs the second round");
+    let ids: Vec<_> = lab
+        .drain_output(1)
+        .reads
+        .iter()
+        .map(|read| read.id)
+        .collect();
+    assert_eq!(ids, [1, 2], "read 3 must wait for the second round");
 }
 
 /// 6.4: responses from learners do not confirm leadership.
 #[test]
 fn a_round_counts_voters_only() {
     let mut lab = Lab::with(&[1, 2, 3], &[4, 5], &[], |_| {});
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(1).read_index(1).unwrap();
-    lab.settle(1);
+    lab.drain_output(1);
     for learner in [4, 5] {
         let answer = Body::HeartbeatResponse {
             round: 1,
@@ -181,15 +190,15 @@ fn a_round_counts_voters_only() {
                 None,
             )
             .unwrap();
-        assert!(lab.settle(1).reads.is_empty());
+        assert!(lab.drain_output(1).reads.is_empty());
     }
 }
 
 /// 6.4: a leader cut off from the majority serves no reads.
 #[test]
-fn a_deposed_leader_reads_nothing_stale() {
+fn a_deposed_leader_serves_no_stale_read() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.cut.insert(1);
     lab.tick(2, 10);
     lab.tick(3, 20);
@@ -198,9 +207,13 @@ fn a_deposed_leader_reads_nothing_stale() {
     assert_eq!(lab.role(new), Role::Leader);
     lab.propose(new, "news");
     lab.run();
-    assert_eq!(lab.role(1), Role::Leader, "it has not noticed");
+    assert_eq!(
+        lab.role(1),
+        Role::Leader,
+        "the old leader must not know yet that it is deposed"
+    );
     lab.raft(1).read_index(1).unwrap();
-    assert!(lab.settle(1).reads.is_empty());
+    assert!(lab.drain_output(1).reads.is_empty());
     // The partition heals. The new leader answers the read, with an index that includes what was committed meanwhile.
     lab.cut.clear();
     lab.tick(new, 1);
@@ -212,7 +225,7 @@ fn a_deposed_leader_reads_nothing_stale() {
         let to = message.to;
         lab.host(to).step(message, None).unwrap();
         for id in [to, 1] {
-            read.extend(lab.settle(id).reads);
+            read.extend(lab.drain_output(id).reads);
             lab.flush(id);
             lab.apply(id);
         }
@@ -225,16 +238,16 @@ fn a_deposed_leader_reads_nothing_stale() {
 #[test]
 fn a_follower_reads_through_the_leader() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(2).read_index(4).unwrap();
-    lab.settle(2);
+    lab.drain_output(2);
     let context = ReadContext {
         incarnation: 1,
         number: 1,
     };
     assert_eq!(lab.sent(2, 1), [Body::ReadIndex { context }]);
-    lab.give(2, 1, 1, Body::ReadIndex { context });
-    lab.give(
+    lab.inject(2, 1, 1, Body::ReadIndex { context });
+    lab.inject(
         3,
         1,
         1,
@@ -260,7 +273,7 @@ fn a_follower_reads_through_the_leader() {
             None,
         )
         .unwrap();
-    let reads = lab.settle(2).reads;
+    let reads = lab.drain_output(2).reads;
     assert_eq!((reads[0].id, reads[0].index), (4, 1));
 }
 
@@ -268,15 +281,15 @@ fn a_follower_reads_through_the_leader() {
 #[test]
 fn a_late_response_does_not_complete_a_later_read() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.raft(2).read_index(4).unwrap();
-    lab.settle(2);
+    lab.drain_output(2);
     let [Body::ReadIndex { context: first }] = lab.sent(2, 1)[..] else {
         panic!()
     };
     // Without a response, the reads are forwarded again under a new number.
     for _ in 0..10 {
-        lab.give(1, 2, 1, Body::Heartbeat { round: 0 });
+        lab.inject(1, 2, 1, Body::Heartbeat { round: 0 });
         lab.tick(2, 1);
     }
     let again: Vec<_> = lab
@@ -288,7 +301,7 @@ fn a_late_response_does_not_complete_a_later_read() {
         panic!("{again:?}")
     };
     assert_ne!(first, second);
-    lab.give(
+    lab.inject(
         1,
         2,
         1,
@@ -297,14 +310,14 @@ fn a_late_response_does_not_complete_a_later_read() {
             index: 1,
         },
     );
-    assert!(lab.settle(2).reads.is_empty());
+    assert!(lab.drain_output(2).reads.is_empty());
     // A response to a request from before the restart does not count either.
     lab.host(2).crash(0, 0);
     lab.host(2).restart(0);
-    lab.give(1, 2, 1, Body::Heartbeat { round: 0 });
+    lab.inject(1, 2, 1, Body::Heartbeat { round: 0 });
     lab.raft(2).read_index(5).unwrap();
-    lab.settle(2);
-    lab.give(
+    lab.drain_output(2);
+    lab.inject(
         1,
         2,
         1,
@@ -313,12 +326,12 @@ fn a_late_response_does_not_complete_a_later_read() {
             index: 1,
         },
     );
-    assert!(lab.settle(2).reads.is_empty());
+    assert!(lab.drain_output(2).reads.is_empty());
 }
 
 /// 6.4.1: a lease starts when the round is sent and ends after the configured time.
 #[test]
-fn a_lease_counts_from_before_the_round_left() {
+fn a_lease_starts_when_the_heartbeat_round_is_sent() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| {
         config.lease_nanoseconds = Some(100)
     });
@@ -331,31 +344,39 @@ fn a_lease_counts_from_before_the_round_left() {
     }
     lab.run();
     assert_eq!(lab.role(1), Role::Leader);
-    assert_eq!(lab.raft(1).lease_read(1000), None, "no round yet");
+    assert_eq!(
+        lab.raft(1).lease_read(1000),
+        None,
+        "no heartbeat round is confirmed yet"
+    );
     lab.raft(1).observe_time(1010);
     lab.tick(1, 1);
     lab.raft(1).observe_time(1050);
     lab.run();
     assert_eq!(lab.raft(1).lease_read(1109), Some(1));
     assert_eq!(lab.raft(1).lease_read(1110), None);
-    assert_eq!(lab.raft(2).lease_read(1060), None, "only the leader");
+    assert_eq!(
+        lab.raft(2).lease_read(1060),
+        None,
+        "only the leader has a lease"
+    );
 }
 
 /// A single voter's state machine contains every acknowledged write.
 #[test]
-fn a_single_voter_reads_without_asking() {
+fn a_single_voter_reads_without_a_heartbeat_round() {
     let mut lab = Lab::of(&[1]);
     assert!(!lab.raft(1).local_reads_valid());
     lab.flush(1);
     lab.flush(1);
     assert!(
         !lab.raft(1).local_reads_valid(),
-        "its first entry is not applied yet"
+        "the leader's first entry is not applied yet"
     );
     lab.apply(1);
     assert!(lab.raft(1).local_reads_valid());
     lab.raft(1).read_index(3).unwrap();
-    assert_eq!(lab.settle(1).reads.len(), 1);
+    assert_eq!(lab.drain_output(1).reads.len(), 1);
 }
 
 #[test]

@@ -5,15 +5,15 @@ use reeve_raft::{Body, PeerPhase, Role};
 
 use super::lab::{Lab, append, at, hard};
 
-/// 9.6: a pre-vote changes no term and no vote, on either side.
+/// 9.6: a pre-vote changes neither the term nor the vote, on the candidate or on the voter.
 #[test]
 fn a_pre_vote_changes_nothing_durable() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.disk(2, &[1], hard(3, Some(1)));
+    lab.restart_with_log(2, &[1], hard(3, Some(1)));
     let before = lab.raft(2).hard_state();
-    let answers = lab.give(1, 2, 5, Body::PreVote { last: at(4, 4) });
+    let responses = lab.inject(1, 2, 5, Body::PreVote { last: at(4, 4) });
     assert_eq!(
-        answers,
+        responses,
         [Body::PreVoteResponse {
             campaign_term: 6,
             granted: true
@@ -21,7 +21,7 @@ fn a_pre_vote_changes_nothing_durable() {
     );
     assert_eq!(lab.raft(2).hard_state(), before);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     assert_eq!((lab.role(1), lab.raft(1).term()), (Role::PreCandidate, 0));
 }
 
@@ -29,7 +29,7 @@ fn a_pre_vote_changes_nothing_durable() {
 #[test]
 fn a_member_that_was_cut_off_comes_back_in_the_same_term() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.cut.insert(3);
     lab.tick(3, 200);
     lab.cut.clear();
@@ -43,7 +43,7 @@ fn a_member_that_was_cut_off_comes_back_in_the_same_term() {
 #[test]
 fn a_pre_vote_is_refused_where_a_vote_would_be() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.disk(2, &[1, 2], hard(3, None));
+    lab.restart_with_log(2, &[1, 2], hard(3, None));
     for (term, last, granted) in [
         (3, at(2, 2), true),
         (2, at(2, 2), false),
@@ -51,10 +51,10 @@ fn a_pre_vote_is_refused_where_a_vote_would_be() {
         (3, at(9, 1), false),
         (9, at(0, 0), false),
     ] {
-        let answers = lab.give(1, 2, term, Body::PreVote { last });
+        let responses = lab.inject(1, 2, term, Body::PreVote { last });
         let campaign_term = term + 1;
         assert_eq!(
-            answers,
+            responses,
             [Body::PreVoteResponse {
                 campaign_term,
                 granted
@@ -62,10 +62,10 @@ fn a_pre_vote_is_refused_where_a_vote_would_be() {
             "{term} {last:?}"
         );
     }
-    lab.give(3, 2, 3, Body::Heartbeat { round: 0 });
-    let answers = lab.give(1, 2, 3, Body::PreVote { last: at(2, 2) });
+    lab.inject(3, 2, 3, Body::Heartbeat { round: 0 });
+    let responses = lab.inject(1, 2, 3, Body::PreVote { last: at(2, 2) });
     assert_eq!(
-        answers,
+        responses,
         [Body::PreVoteResponse {
             campaign_term: 4,
             granted: false
@@ -77,10 +77,10 @@ fn a_pre_vote_is_refused_where_a_vote_would_be() {
 #[test]
 fn a_pre_vote_from_an_earlier_term_counts() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.disk(1, &[1], hard(8, None));
+    lab.restart_with_log(1, &[1], hard(8, None));
     lab.raft(1).campaign();
-    lab.settle(1);
-    lab.give(
+    lab.drain_output(1);
+    lab.inject(
         2,
         1,
         3,
@@ -96,10 +96,10 @@ fn a_pre_vote_from_an_earlier_term_counts() {
 #[test]
 fn a_pre_vote_for_another_term_does_not_count() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.disk(1, &[1], hard(8, None));
+    lab.restart_with_log(1, &[1], hard(8, None));
     lab.raft(1).campaign();
-    lab.settle(1);
-    lab.give(
+    lab.drain_output(1);
+    lab.inject(
         2,
         1,
         3,
@@ -115,18 +115,18 @@ fn a_pre_vote_for_another_term_does_not_count() {
 #[test]
 fn a_quorum_commits_without_the_leaders_disk() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.propose(1, "a");
     assert_eq!(lab.raft(1).durable_index(), 1);
-    lab.give(2, 1, 1, Body::AppendResponse { index: 2 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 2 });
     assert_eq!(lab.raft(1).commit_index(), 1);
-    lab.give(3, 1, 1, Body::AppendResponse { index: 2 });
+    lab.inject(3, 1, 1, Body::AppendResponse { index: 2 });
     assert_eq!(
         (lab.raft(1).commit_index(), lab.raft(1).durable_index()),
         (2, 1)
     );
     lab.propose(1, "b");
-    lab.give(2, 1, 1, Body::AppendResponse { index: 3 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 3 });
     assert_eq!(lab.raft(1).commit_index(), 2);
     lab.flush(1);
     assert_eq!(lab.raft(1).commit_index(), 3);
@@ -139,14 +139,15 @@ fn appends_are_batched_and_pipelined_within_a_window() {
         config.max_append_bytes = 120;
         config.inflight_bytes = 300;
     });
-    lab.lead(1);
+    lab.elect(1);
     for _ in 0..20 {
         lab.raft(1)
             .propose(Bytes::from_static(b"12345678"))
             .unwrap();
     }
-    lab.settle(1);
-    // 40 bytes each with the overhead: batches of 3, and sending stops at or above 300.
+    lab.drain_output(1);
+    // Each entry counts as 40 bytes with the overhead, so a batch has 3 entries. Sending stops once 300 bytes or more are in
+    // flight.
     let sizes = |bodies: Vec<Body>| -> Vec<usize> {
         let size = |body: &Body| match body {
             Body::Append { entries, .. } => Some(entries.len()),
@@ -155,13 +156,13 @@ fn appends_are_batched_and_pipelined_within_a_window() {
         bodies.iter().filter_map(size).collect()
     };
     assert_eq!(sizes(lab.sent(1, 2)), [3, 3, 3]);
-    lab.give(2, 1, 1, Body::AppendResponse { index: 4 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 4 });
     assert_eq!(
         sizes(lab.sent(1, 2)),
         [3],
-        "an acknowledgement frees as many bytes of the window"
+        "acknowledging one batch must free the window for one more"
     );
-    lab.give(2, 1, 1, Body::AppendResponse { index: 13 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 13 });
     assert_eq!(sizes(lab.sent(1, 2)), [3, 3, 2]);
 }
 
@@ -169,7 +170,7 @@ fn appends_are_batched_and_pipelined_within_a_window() {
 #[test]
 fn followers_share_the_entries_of_a_batch() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.propose(1, "a");
     let (two, three) = (lab.sent(1, 2), lab.sent(1, 3));
     let (Body::Append { entries: a, .. }, Body::Append { entries: b, .. }) = (&two[0], &three[0])
@@ -179,24 +180,24 @@ fn followers_share_the_entries_of_a_batch() {
     assert!(std::sync::Arc::ptr_eq(a, b));
 }
 
-/// 10.2.2: the next message reveals a lost one.
+/// 10.2.2: a lost append is detected when the follower rejects the next one.
 #[test]
 fn a_gap_in_the_pipeline_leads_back_to_probing() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.propose(1, "lost");
     lab.sent(1, 2);
     lab.propose(1, "next");
     let next = lab.sent(1, 2).pop().unwrap();
-    let answers = lab.ask(1, 2, 1, next);
+    let responses = lab.inject_and_fsync(1, 2, 1, next);
     assert_eq!(
-        answers,
+        responses,
         [Body::AppendRejected {
             previous: 2,
             hint: at(1, 1)
         }]
     );
-    lab.give(2, 1, 1, answers[0].clone());
+    lab.inject(2, 1, 1, responses[0].clone());
     let peer = lab.raft(1).peers().next().unwrap();
     assert_eq!(
         (peer.member, peer.phase, peer.next),
@@ -210,11 +211,11 @@ fn a_gap_in_the_pipeline_leads_back_to_probing() {
 #[test]
 fn a_follower_acknowledges_what_is_durable_and_no_more() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.ask(1, 2, 1, append(at(0, 0), &[1], 0));
-    lab.give(1, 2, 1, append(at(1, 1), &[1, 1], 0));
-    lab.give(1, 2, 1, append(at(3, 1), &[1], 0));
+    lab.inject_and_fsync(1, 2, 1, append(at(0, 0), &[1], 0));
+    lab.inject(1, 2, 1, append(at(1, 1), &[1, 1], 0));
+    lab.inject(1, 2, 1, append(at(3, 1), &[1], 0));
     lab.host(2).flush(1);
-    lab.settle(2);
+    lab.drain_output(2);
     assert_eq!(
         lab.sent(2, 1).pop(),
         Some(Body::AppendResponse { index: 3 })
@@ -227,18 +228,21 @@ fn a_follower_acknowledges_what_is_durable_and_no_more() {
 #[test]
 fn the_fsync_of_a_superseded_entry_does_not_count() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.ask(1, 2, 1, append(at(0, 0), &[1], 0));
-    lab.give(1, 2, 1, append(at(1, 1), &[1, 1, 1], 0));
-    lab.give(3, 2, 2, append(at(2, 1), &[2], 0));
+    lab.inject_and_fsync(1, 2, 1, append(at(0, 0), &[1], 0));
+    lab.inject(1, 2, 1, append(at(1, 1), &[1, 1, 1], 0));
+    lab.inject(3, 2, 2, append(at(2, 1), &[2], 0));
     assert_eq!(lab.log(2), [1, 1, 2]);
     lab.host(2).flush(1);
-    lab.settle(2);
+    lab.drain_output(2);
     assert_eq!(
         lab.raft(2).durable_index(),
         2,
         "the entries from 3 on were superseded"
     );
-    assert!(lab.sent(2, 3).is_empty(), "and the new term is not durable");
+    assert!(
+        lab.sent(2, 3).is_empty(),
+        "nothing may be sent before the new term is durable"
+    );
     lab.flush(2);
     assert_eq!(
         lab.sent(2, 3).pop(),
@@ -250,7 +254,7 @@ fn the_fsync_of_a_superseded_entry_does_not_count() {
 #[test]
 fn a_snapshot_that_is_not_needed_moves_only_the_commit_index() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.ask(1, 2, 1, append(at(0, 0), &[1, 1, 1], 1));
+    lab.inject_and_fsync(1, 2, 1, append(at(0, 0), &[1, 1, 1], 1));
     let configuration = crate::support::configuration(&[1, 2, 3], &[]);
     for (index, commit) in [(1, 1), (2, 2)] {
         let point = reeve_raft::SnapshotPoint {
@@ -258,8 +262,8 @@ fn a_snapshot_that_is_not_needed_moves_only_the_commit_index() {
             configuration: configuration.clone(),
         };
         assert!(!lab.raft(2).wants_snapshot(&point));
-        let answers = lab.give(1, 2, 1, Body::Snapshot { point });
-        assert_eq!(answers, [Body::AppendResponse { index: 3 }]);
+        let responses = lab.inject(1, 2, 1, Body::Snapshot { point });
+        assert_eq!(responses, [Body::AppendResponse { index: 3 }]);
         assert_eq!(lab.raft(2).commit_index(), commit);
         assert_eq!(lab.log(2), [1, 1, 1]);
     }
@@ -272,14 +276,14 @@ fn followers_of_a_crashed_leader_do_not_split_the_vote() {
         for order in [[2, 3], [3, 2]] {
             for is_simultaneous in [true, false] {
                 let mut lab = Lab::of(&[1, 2, 3]);
-                lab.lead(1);
+                lab.elect(1);
                 lab.cut.extend(behind);
                 lab.propose(1, "entry");
                 lab.run();
                 lab.cut = [1].into();
                 for id in order {
                     lab.raft(id).peer_down(1);
-                    lab.settle(id);
+                    lab.drain_output(id);
                     if !is_simultaneous {
                         lab.run();
                     }
@@ -294,7 +298,8 @@ fn followers_of_a_crashed_leader_do_not_split_the_vote() {
     }
 }
 
-/// Without pre-vote a wrong report would depose the leader, and with lease reads it would break the follower's promise.
+/// Without pre-vote, a wrong `peer_down` report would depose the leader. With lease reads, it would break the follower's promise
+/// not to vote during the lease.
 #[test]
 fn a_peer_reported_down_is_ignored_where_an_early_election_is_unsafe() {
     let adjustments: [fn(&mut reeve_raft::Config); 2] = [

@@ -8,7 +8,7 @@ use crate::support::configuration;
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "a row for each message")]
-fn a_newer_term_in_any_request_or_answer_makes_a_follower() {
+fn any_message_with_a_newer_term_converts_the_recipient_to_follower() {
     let context = ReadContext {
         incarnation: 1,
         number: 1,
@@ -52,7 +52,7 @@ fn a_newer_term_in_any_request_or_answer_makes_a_follower() {
         for role in [Role::Follower, Role::Candidate, Role::Leader] {
             let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
             match role {
-                Role::Leader => lab.lead(1),
+                Role::Leader => lab.elect(1),
                 Role::Candidate => lab.raft(1).campaign(),
                 _ => {}
             }
@@ -87,12 +87,12 @@ fn a_newer_term_in_any_request_or_answer_makes_a_follower() {
 #[test]
 fn commit_index_above_last_applied_is_applied_in_order() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     for number in 0..5 {
         lab.propose(1, &number.to_string());
     }
     lab.run();
-    // The test's host asserts the order; all members have gone through the same states.
+    // `Machine::apply` asserts the order. Equal hashes show that all members have applied the same entries.
     assert_eq!(lab.host(1).machine.applied, at(6, 1));
     let machine = lab.host(1).machine.clone();
     assert_eq!(lab.host(2).machine, machine);
@@ -103,15 +103,23 @@ fn commit_index_above_last_applied_is_applied_in_order() {
 fn a_follower_that_hears_neither_leader_nor_candidate_becomes_candidate() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.tick(1, 9);
-    assert_eq!(lab.role(1), Role::Follower, "not before one timeout");
+    assert_eq!(
+        lab.role(1),
+        Role::Follower,
+        "campaigned before one election timeout"
+    );
     lab.tick(1, 11);
-    assert_eq!(lab.role(1), Role::Candidate, "not after two");
+    assert_eq!(
+        lab.role(1),
+        Role::Candidate,
+        "no campaign within two election timeouts"
+    );
     // A leader's message and a granted vote reset the timer. A refused vote need not.
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.tick(2, 9);
-    lab.ask(1, 2, 1, vote(at(0, 0)));
+    lab.inject_and_fsync(1, 2, 1, vote(at(0, 0)));
     lab.tick(2, 9);
-    lab.give(1, 2, 1, Body::Heartbeat { round: 0 });
+    lab.inject(1, 2, 1, Body::Heartbeat { round: 0 });
     lab.tick(2, 9);
     assert_eq!(lab.role(2), Role::Follower);
 }
@@ -119,27 +127,27 @@ fn a_follower_that_hears_neither_leader_nor_candidate_becomes_candidate() {
 #[test]
 fn candidates_that_cannot_win_do_not_reset_election_timers() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
-    lab.disk(2, &[1, 2], hard(2, None));
+    lab.restart_with_log(2, &[1, 2], hard(2, None));
     // The candidate with the faster clock lacks an entry.
     let mut term = 2;
     while lab.role(2) == Role::Follower {
         term += 1;
-        assert!(term < 8, "after two timeouts it still waits");
-        lab.ask(1, 2, term, vote(at(1, 1)));
+        assert!(term < 8, "no campaign within two election timeouts");
+        lab.inject_and_fsync(1, 2, term, vote(at(1, 1)));
         lab.tick(2, 4);
     }
 }
 
 #[test]
-fn a_candidate_takes_a_new_term_votes_for_itself_and_asks_all() {
+fn a_candidate_increments_its_term_votes_for_itself_and_requests_votes() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
-    lab.disk(1, &[1, 2], hard(4, Some(3)));
+    lab.restart_with_log(1, &[1, 2], hard(4, Some(3)));
     lab.tick(1, 20);
     assert_eq!(lab.role(1), Role::Candidate);
     assert_eq!(lab.raft(1).hard_state(), hard(5, Some(1)));
     assert!(
         lab.wire.is_empty(),
-        "nothing leaves in a term that is not durable"
+        "no message may be sent before the term is durable"
     );
     lab.flush(1);
     assert_eq!(lab.sent(1, 2), [vote(at(2, 2))]);
@@ -152,7 +160,7 @@ fn votes_of_a_majority_make_a_leader() {
         let ids: Vec<_> = (1..=voters).collect();
         let mut lab = Lab::with(&ids, &[], &[], |config| config.pre_vote = false);
         lab.raft(1).campaign();
-        lab.settle(1);
+        lab.drain_output(1);
         lab.flush(1);
         let needed = voters / 2 + 1;
         for voter in 2..=voters {
@@ -161,7 +169,7 @@ fn votes_of_a_majority_make_a_leader() {
                 voter > needed,
                 "{voter} of {voters}"
             );
-            lab.give(voter, 1, 1, Body::VoteResponse { granted: true });
+            lab.inject(voter, 1, 1, Body::VoteResponse { granted: true });
         }
         assert_eq!(lab.role(1), Role::Leader);
     }
@@ -171,12 +179,12 @@ fn votes_of_a_majority_make_a_leader() {
 fn a_voter_counts_once() {
     let mut lab = Lab::with(&[1, 2, 3, 4, 5], &[], &[], |config| config.pre_vote = false);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
     for _ in 0..3 {
-        lab.give(2, 1, 1, Body::VoteResponse { granted: true });
+        lab.inject(2, 1, 1, Body::VoteResponse { granted: true });
     }
-    lab.give(9, 1, 1, Body::VoteResponse { granted: true });
+    lab.inject(9, 1, 1, Body::VoteResponse { granted: true });
     assert_eq!(lab.role(1), Role::Candidate);
 }
 
@@ -184,9 +192,9 @@ fn a_voter_counts_once() {
 fn a_candidate_follows_the_leader_of_its_term() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
-    lab.ask(2, 1, 1, append(at(0, 0), &[1], 0));
+    lab.inject_and_fsync(2, 1, 1, append(at(0, 0), &[1], 0));
     assert_eq!(
         (lab.role(1), lab.raft(1).leader()),
         (Role::Follower, Some(2))
@@ -209,7 +217,7 @@ fn a_leader_sends_an_append_at_once_and_then_heartbeats() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.heartbeat_ticks = 2);
     lab.cut.insert(3);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.deliver_all();
     lab.deliver_all();
     lab.flush(1);
@@ -230,9 +238,9 @@ fn a_leader_sends_an_append_at_once_and_then_heartbeats() {
 #[test]
 fn next_index_begins_after_the_log_and_match_index_at_zero() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.disk(1, &[1, 1, 1], hard(1, None));
+    lab.restart_with_log(1, &[1, 1, 1], hard(1, None));
     lab.cut.insert(3);
-    lab.lead(1);
+    lab.elect(1);
     let silent = lab.raft(1).peers().find(|peer| peer.member == 3).unwrap();
     assert_eq!(
         (silent.matched, silent.next, silent.phase),
@@ -241,9 +249,9 @@ fn next_index_begins_after_the_log_and_match_index_at_zero() {
 }
 
 #[test]
-fn a_leader_sends_what_a_follower_lacks_and_notes_what_it_has() {
+fn a_leader_sends_missing_entries_and_updates_the_match_index() {
     let mut lab = Lab::of(&[1, 2, 3]);
-    lab.lead(1);
+    lab.elect(1);
     lab.propose(1, "a");
     let sent = lab.sent(1, 2);
     let [
@@ -257,7 +265,7 @@ fn a_leader_sends_what_a_follower_lacks_and_notes_what_it_has() {
         panic!("{sent:?}")
     };
     assert_eq!((*previous, entries.len(), *commit), (at(1, 1), 1, 1));
-    lab.give(2, 1, 1, Body::AppendResponse { index: 2 });
+    lab.inject(2, 1, 1, Body::AppendResponse { index: 2 });
     let peer = lab.raft(1).peers().next().unwrap();
     assert_eq!((peer.member, peer.matched, peer.next), (2, 2, 3));
 }
@@ -265,12 +273,12 @@ fn a_leader_sends_what_a_follower_lacks_and_notes_what_it_has() {
 #[test]
 fn after_a_rejection_the_leader_goes_back_and_tries_again() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
-    lab.disk(1, &[1, 1, 2, 2], hard(3, None));
+    lab.restart_with_log(1, &[1, 1, 2, 2], hard(3, None));
     lab.cut.insert(3);
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
-    lab.give(2, 1, 4, Body::VoteResponse { granted: true });
+    lab.inject(2, 1, 4, Body::VoteResponse { granted: true });
     lab.wire.clear();
     lab.host(1)
         .step(
@@ -286,7 +294,7 @@ fn after_a_rejection_the_leader_goes_back_and_tries_again() {
             None,
         )
         .unwrap();
-    let again = bodies(&lab.settle(1), 2);
+    let again = bodies(&lab.drain_output(1), 2);
     let [
         Body::Append {
             previous, entries, ..
@@ -300,29 +308,29 @@ fn after_a_rejection_the_leader_goes_back_and_tries_again() {
 
 #[test]
 fn a_majority_match_commits_only_an_entry_of_the_current_term() {
-    // Five members, log of terms [1, 2], and then the leader's own entry at 3.
+    // Five members. The leader's log has entries of terms 1 and 2, followed by its own entry at index 3.
     let mut lab = Lab::with(&[1, 2, 3, 4, 5], &[], &[], |config| config.pre_vote = false);
-    lab.disk(1, &[1, 2], hard(3, None));
+    lab.restart_with_log(1, &[1, 2], hard(3, None));
     lab.raft(1).campaign();
-    lab.settle(1);
+    lab.drain_output(1);
     lab.flush(1);
-    lab.give(2, 1, 4, Body::VoteResponse { granted: true });
-    lab.give(3, 1, 4, Body::VoteResponse { granted: true });
+    lab.inject(2, 1, 4, Body::VoteResponse { granted: true });
+    lab.inject(3, 1, 4, Body::VoteResponse { granted: true });
     lab.flush(1);
-    lab.give(2, 1, 4, Body::AppendResponse { index: 2 });
-    lab.give(3, 1, 4, Body::AppendResponse { index: 2 });
-    lab.give(4, 1, 4, Body::AppendResponse { index: 2 });
+    lab.inject(2, 1, 4, Body::AppendResponse { index: 2 });
+    lab.inject(3, 1, 4, Body::AppendResponse { index: 2 });
+    lab.inject(4, 1, 4, Body::AppendResponse { index: 2 });
     assert_eq!(
         lab.raft(1).commit_index(),
         0,
-        "entries of earlier terms wait (section 5.4.2)"
+        "a majority alone must not commit entries of earlier terms (section 5.4.2)"
     );
-    lab.give(2, 1, 4, Body::AppendResponse { index: 3 });
+    lab.inject(2, 1, 4, Body::AppendResponse { index: 3 });
     assert_eq!(lab.raft(1).commit_index(), 0);
-    lab.give(3, 1, 4, Body::AppendResponse { index: 3 });
+    lab.inject(3, 1, 4, Body::AppendResponse { index: 3 });
     assert_eq!(
         lab.raft(1).commit_index(),
         3,
-        "and are committed with the first of this one"
+        "earlier entries must be committed with the first entry of the current term"
     );
 }

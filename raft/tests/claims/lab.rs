@@ -37,19 +37,19 @@ impl Lab {
             let mut config = Config::new(id);
             adjust(&mut config);
             lab.hosts.insert(id, Host::new(config, initial.clone()));
-            lab.settle(id);
+            lab.drain_output(id);
         }
         lab
     }
 
-    /// Restarts a member with a durable log of these terms.
-    pub(crate) fn disk(&mut self, id: MemberId, terms: &[u64], hard_state: HardState) {
+    /// Restarts a member with a durable log whose entries have the given terms.
+    pub(crate) fn restart_with_log(&mut self, id: MemberId, terms: &[u64], hard_state: HardState) {
         let host = self.host(id);
         host.crash(0, 0);
         host.disk.hard_state = hard_state;
         host.disk.entries = entries(LogPoint::default(), terms);
         host.restart(0);
-        self.settle(id);
+        self.drain_output(id);
     }
 
     pub(crate) fn host(&mut self, id: MemberId) -> &mut Host {
@@ -72,8 +72,8 @@ impl Lab {
             .collect()
     }
 
-    /// Runs a member's turn and puts its messages on the wire.
-    pub(crate) fn settle(&mut self, id: MemberId) -> Turn {
+    /// Drains a member's output and puts its messages in flight (`wire`).
+    pub(crate) fn drain_output(&mut self, id: MemberId) -> Turn {
         let turn = self.host(id).turn();
         let reachable = |message: &&Message| {
             !self.cut.contains(&message.from) && !self.cut.contains(&message.to)
@@ -86,22 +86,22 @@ impl Lab {
     pub(crate) fn tick(&mut self, id: MemberId, count: u32) {
         for _ in 0..count {
             self.raft(id).tick();
-            self.settle(id);
+            self.drain_output(id);
         }
     }
 
     pub(crate) fn flush(&mut self, id: MemberId) -> Turn {
         self.host(id).flush(usize::MAX);
-        self.settle(id)
+        self.drain_output(id)
     }
 
     pub(crate) fn apply(&mut self, id: MemberId) -> Turn {
         self.host(id).apply(usize::MAX);
-        self.settle(id)
+        self.drain_output(id)
     }
 
     /// Delivers a message, and returns the responses that need no fsync.
-    pub(crate) fn give(
+    pub(crate) fn inject(
         &mut self,
         from: MemberId,
         to: MemberId,
@@ -119,14 +119,20 @@ impl Lab {
                 None,
             )
             .unwrap();
-        bodies(&self.settle(to), from)
+        bodies(&self.drain_output(to), from)
     }
 
-    /// Like `give`, followed by an fsync. Returns the responses from before and after it.
-    pub(crate) fn ask(&mut self, from: MemberId, to: MemberId, term: u64, body: Body) -> Vec<Body> {
-        let mut answers = self.give(from, to, term, body);
-        answers.extend(bodies(&self.flush(to), from));
-        answers
+    /// Like `inject`, followed by an fsync. Returns the responses from before and after the fsync.
+    pub(crate) fn inject_and_fsync(
+        &mut self,
+        from: MemberId,
+        to: MemberId,
+        term: u64,
+        body: Body,
+    ) -> Vec<Body> {
+        let mut responses = self.inject(from, to, term, body);
+        responses.extend(bodies(&self.flush(to), from));
+        responses
     }
 
     /// Removes and returns all messages on the wire from `from` to `to`.
@@ -143,7 +149,7 @@ impl Lab {
         let id = message.to;
         if self.hosts.get(&id).is_some_and(Host::is_up) {
             self.host(id).step(message, None).unwrap();
-            self.settle(id);
+            self.drain_output(id);
         }
     }
 
@@ -172,9 +178,9 @@ impl Lab {
     }
 
     /// Makes a member the leader of an idle cluster.
-    pub(crate) fn lead(&mut self, id: MemberId) {
+    pub(crate) fn elect(&mut self, id: MemberId) {
         self.raft(id).campaign();
-        self.settle(id);
+        self.drain_output(id);
         self.run();
         assert_eq!(self.role(id), Role::Leader);
     }
@@ -184,18 +190,18 @@ impl Lab {
             .raft(id)
             .propose(Bytes::copy_from_slice(text.as_bytes()))
             .unwrap();
-        self.settle(id);
+        self.drain_output(id);
         point
     }
 }
 
-/// The messages that a turn sends to one member.
+/// The messages to one member in a drained output.
 pub(crate) fn bodies(turn: &Turn, to: MemberId) -> Vec<Body> {
     let those = turn.messages.iter().filter(|message| message.to == to);
     those.map(|message| message.body.clone()).collect()
 }
 
-/// Entries of these terms after a point.
+/// Consecutive entries after `previous`, one for each of the given terms.
 pub(crate) fn entries(previous: LogPoint, terms: &[u64]) -> Vec<Entry> {
     let entry = |(&term, index)| Entry {
         term,
@@ -218,7 +224,7 @@ pub(crate) fn hard(term: u64, vote: Option<MemberId>) -> HardState {
     }
 }
 
-/// An append message with entries of these terms.
+/// An append message with one entry for each of the given terms.
 pub(crate) fn append(previous: LogPoint, terms: &[u64], commit: u64) -> Body {
     Body::Append {
         previous,

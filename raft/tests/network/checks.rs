@@ -11,7 +11,7 @@ use crate::support::{Disk, Machine};
 pub(crate) struct Checks {
     /// Leader of each term.
     leaders: BTreeMap<u64, MemberId>,
-    /// Each entry that ever was in any log: its data, and the term of the entry before it.
+    /// Every entry that any log has ever held, by index and term, with the term of the preceding entry.
     entries: BTreeMap<(u64, u64), (Entry, u64)>,
     /// Committed entries by index, with the lowest term in which a member saw each as committed.
     committed: BTreeMap<u64, (LogPoint, u64)>,
@@ -48,7 +48,7 @@ impl Checks {
         Ok(())
     }
 
-    /// Log matching: an entry is the same wherever it is, and so is everything before it.
+    /// Log matching: entries with the same index and term are identical in all logs, and so are all entries before them.
     pub(crate) fn appended(&mut self, raft: &Raft, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             let before = raft.term_at(entry.index - 1).unwrap_or(0);
@@ -67,7 +67,7 @@ impl Checks {
         Ok(())
     }
 
-    /// State machine safety: at each index one entry is committed.
+    /// State machine safety: all members commit the same entry at each index.
     pub(crate) fn committed(&mut self, raft: &Raft, entries: &[Entry]) -> Result<(), String> {
         for entry in entries {
             let known = self
@@ -78,7 +78,7 @@ impl Checks {
             if known.0 != entry.point() {
                 let id = raft.id();
                 return Err(format!(
-                    "{id} commits {:?}, but {:?} is",
+                    "{id} commits {:?}, but {:?} was committed before",
                     entry.point(),
                     known.0
                 ));
@@ -90,7 +90,7 @@ impl Checks {
                 .is_none_or(|(known, _)| known != entry)
             {
                 return Err(format!(
-                    "{:?} was committed, but never written so",
+                    "{:?} was committed, but no log ever held this entry",
                     entry.point()
                 ));
             }

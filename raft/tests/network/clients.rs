@@ -39,7 +39,7 @@ impl World {
                     .forward(counter, kind, vec![bytes.clone(), bytes]);
             }
         }
-        self.settle(id)
+        self.drain_output(id)
     }
 
     pub(crate) fn read(&mut self) -> Result<(), String> {
@@ -69,6 +69,6 @@ impl World {
         if node.host.raft().read_index(counter).is_ok() {
             node.reads.insert(counter, floor);
         }
-        self.settle(id)
+        self.drain_output(id)
     }
 }

@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// Removes a leader, by a crash or a partition.
+    /// Deposes a leader by crashing or partitioning it.
     pub(crate) fn topple(&mut self, id: MemberId) {
         if self.calm {
             return;
@@ -122,7 +122,8 @@ impl World {
         self.cut(&side, ways, length);
     }
 
-    /// Cuts the links from and to one side for a while.
+    /// Cuts the links between the members in `side` and all others for `length` microseconds: outgoing if `out`, incoming if
+    /// `back`.
     fn cut(&mut self, side: &[MemberId], (out, back): (bool, bool), length: u64) {
         self.summary.cuts += 1;
         for &one in side {
@@ -141,7 +142,7 @@ impl World {
         }
     }
 
-    /// A member that considers itself the leader, as an operator would find it.
+    /// A random running member that considers itself the leader. It may already have been deposed.
     pub(crate) fn some_leader(&mut self) -> Option<MemberId> {
         let leaders: Vec<_> = self
             .nodes
@@ -184,7 +185,7 @@ impl World {
                 .between(0, 4 * self.options.delay + self.options.flush);
             self.schedule(delay, Event::Cut(leader));
         }
-        self.settle(leader)
+        self.drain_output(leader)
     }
 
     fn transfer(&mut self, to: MemberId) -> Result<(), String> {
@@ -195,7 +196,7 @@ impl World {
         if raft.transfer_leadership(to).is_ok() {
             self.summary.transfers += 1;
         }
-        self.settle(leader)
+        self.drain_output(leader)
     }
 
     fn compact(&mut self, id: MemberId) -> Result<(), String> {
@@ -204,7 +205,7 @@ impl World {
         if node.host.is_up() && node.paused_until <= self.now && node.host.checkpoint() {
             node.host.compact(keep);
         }
-        self.settle(id)
+        self.drain_output(id)
     }
 
     /// Calls the core's reporting and control methods at arbitrary moments.
@@ -221,6 +222,6 @@ impl World {
             2 => node.host.raft().snapshot_finished(peer),
             _ => node.host.raft().campaign(),
         }
-        self.settle(id)
+        self.drain_output(id)
     }
 }

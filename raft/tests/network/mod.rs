@@ -85,7 +85,7 @@ fn a_seed_is_deterministic() {
 
 /// The first seed from `first` on that detects a planted bug, and the violation that it reports.
 fn seed_that_finds(bug: PlantedBug, first: u64) -> (u64, String) {
-    // Even seeds use the `stormy` options.
+    // Even seeds use the `stormy` options, in which leaders fail right after their election.
     for seed in (first..first + 2 * SEEDS_PER_BUG).step_by(2) {
         let options = Options {
             planted: Some(bug),
@@ -112,7 +112,7 @@ fn finds_a_vote_that_is_not_synced() {
 }
 
 #[test]
-fn finds_the_commit_of_an_old_term() {
+fn finds_an_old_term_entry_committed_by_counting_replicas() {
     check_planted(PlantedBug::CommitOfOldTerm, 58);
 }
 

@@ -21,9 +21,9 @@ pub(crate) struct Options {
     pub(crate) faulty: u64,
     pub(crate) loss_permille: u64,
     pub(crate) repeat_permille: u64,
-    /// Longest usual delay of a message.
+    /// The maximum message delay, except for late messages.
     pub(crate) delay: u64,
-    /// The share of messages that take up to a hundred times longer.
+    /// The share of late messages, whose delay is up to a hundred times longer.
     pub(crate) late_permille: u64,
     /// The maximum fsync latency.
     pub(crate) flush: u64,
@@ -57,7 +57,7 @@ impl Options {
         config.memory_bytes = r.pick(&[0, 200, 2000, 1 << 20]);
         config.max_uncommitted_bytes = r.pick(&[200, 5000, 1 << 20]);
         config.heartbeat_ticks = r.pick(&[1, 2, 3]);
-        // Clocks run up to 5 % fast or slow (`world`), so 80 % of the timeout is safe.
+        // Clocks run up to 5 % fast or slow (see `world`), so a lease of 80 % of the election timeout is safe.
         let lease = u64::from(config.election_ticks) * TICK * 1000 * 8 / 10;
         config.lease_nanoseconds = r.chance(400).then_some(lease);
         let every = |r: &mut Random, permille, average| {

@@ -40,7 +40,7 @@ pub(crate) enum Event {
     /// Partitions a member, in addition to the scheduled partitions.
     Cut(MemberId),
     Topple(MemberId),
-    /// Many proposals to one member.
+    /// Sends a burst of proposals to one member.
     Burst(MemberId),
     /// Crashes a member, unless it has restarted since.
     Die {
@@ -69,7 +69,7 @@ pub(crate) struct Node {
     pub(crate) paused_until: u64,
     flushing: bool,
     applying: bool,
-    /// Commit index whose durability was checked.
+    /// The commit index up to which durability on a majority has been checked.
     checked: u64,
     /// Pending reads, with the minimum index that each must see.
     pub(crate) reads: BTreeMap<u64, u64>,
@@ -85,7 +85,7 @@ pub(crate) struct World {
     pub(crate) cuts: BTreeSet<(MemberId, MemberId)>,
     pub(crate) checks: Checks,
     pub(crate) summary: Summary,
-    /// The phase without faults.
+    /// Whether the run is in its final phase, in which no faults are injected.
     pub(crate) calm: bool,
     /// Data of snapshots by sender, recipient and index.
     snapshots: BTreeMap<(MemberId, MemberId, u64), Machine>,
@@ -174,12 +174,12 @@ impl World {
 
     fn run_phases(&mut self) -> Result<(), String> {
         for id in self.options.all() {
-            self.settle(id)?;
+            self.drain_output(id)?;
         }
         let end = self.options.faulty;
         self.run_until(end)?;
         self.calm_down()?;
-        // Ten election timeouts to elect, and then time to catch up.
+        // Allow time for an election, and then for all members to catch up.
         self.run_until(end + 30 * SECOND)?;
         self.check_recovery()
     }
@@ -248,8 +248,8 @@ impl World {
         }
     }
 
-    /// Runs an action on a member and then its turn, unless the member has restarted. Actions on a paused member are deferred until
-    /// it resumes.
+    /// Runs an action on a member and then drains its output, unless the member has restarted. The output of a paused member is
+    /// drained only after it resumes.
     fn with_live(
         &mut self,
         id: MemberId,
@@ -261,11 +261,11 @@ impl World {
             return Ok(());
         }
         act(node);
-        self.settle(id)
+        self.drain_output(id)
     }
 
     pub(crate) fn clock(&self, id: MemberId) -> u64 {
-        // Nanoseconds.
+        // The result is in nanoseconds.
         self.now * self.nodes[&id].rate + 7_000_000 * id
     }
 
@@ -278,7 +278,11 @@ impl World {
             node.host.raft().tick();
         }
         self.schedule(wait.max(TICK * 1000 / rate), Event::Tick(id));
-        if wait == 0 { self.settle(id) } else { Ok(()) }
+        if wait == 0 {
+            self.drain_output(id)
+        } else {
+            Ok(())
+        }
     }
 
     fn deliver(&mut self, message: Message, data: Option<Machine>) -> Result<(), String> {
@@ -297,11 +301,11 @@ impl World {
         node.host
             .step(message, data)
             .map_err(|error| format!("{error} for {text}"))?;
-        self.settle(id)
+        self.drain_output(id)
     }
 
-    /// Runs a member's turn and checks its output.
-    pub(crate) fn settle(&mut self, id: MemberId) -> Result<(), String> {
+    /// Drains a member's output, checks it, and schedules the resulting events.
+    pub(crate) fn drain_output(&mut self, id: MemberId) -> Result<(), String> {
         let clock = self.clock(id);
         let node = self.nodes.get_mut(&id).unwrap();
         if !node.host.is_up() || node.paused_until > self.now {
@@ -404,7 +408,10 @@ impl World {
                 .snapshots
                 .get(&(message.from, message.to, point.point.index))
                 .cloned();
-            assert!(data.is_some(), "a snapshot's message travels with its data");
+            assert!(
+                data.is_some(),
+                "a snapshot message was sent without snapshot data"
+            );
         }
         let cut = self.cuts.contains(&(message.from, message.to));
         if cut || !self.calm && self.random.chance(self.options.loss_permille) {
@@ -447,13 +454,13 @@ impl World {
             made = node.host.supply_snapshot(peer);
         }
         let Some(machine) = made else {
-            return self.settle(id);
+            return self.drain_output(id);
         };
         self.snapshots
             .insert((id, peer, machine.applied.index), machine);
         // The transport eventually notices that the transfer failed.
         self.schedule(SECOND, Event::MakeSnapshot { id, life, peer });
-        self.settle(id)
+        self.drain_output(id)
     }
 
     pub(crate) fn restart(&mut self, id: MemberId) -> Result<(), String> {
@@ -468,7 +475,7 @@ impl World {
             self.random.between(0, last)
         };
         node.host.restart(tail);
-        self.settle(id)
+        self.drain_output(id)
     }
 
     /// Crashes a member. Some of its unsynced writes may have reached the disk.
@@ -489,7 +496,7 @@ impl World {
         self.summary.crashes += 1;
     }
 
-    /// The faults end.
+    /// Ends all faults and restarts the crashed members.
     fn calm_down(&mut self) -> Result<(), String> {
         self.calm = true;
         self.options.propose = self.options.propose.max(100 * MILLISECOND);
@@ -512,7 +519,7 @@ impl World {
             .filter(|raft| raft.is_leader())
             .max_by_key(|raft| raft.term())
         else {
-            return Err("recovery: no leader although all is well".to_owned());
+            return Err("recovery: no leader after the faults have ended".to_owned());
         };
         let committed = self.checks.committed_index();
         self.summary.committed = committed;

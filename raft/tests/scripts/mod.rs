@@ -17,7 +17,7 @@
 //! | `disk M term .. [term=T] [vote=V] [commit=C]` | starts a member with a log of these terms |
 //! | `crash M [n]`, `restart M` | crashes a member after n writes reached the disk; restarts it |
 //! | `checkpoint M`, `compact M keep` | saves the state machine; drops old entries |
-//! | `snapshot M X`, `snapshot-failed M X`, `snapshot-finished M X`, `unreachable M X` | reports from the host |
+//! | `snapshot M X`, `snapshot-failed M X`, `snapshot-finished M X`, `unreachable M X` | reports from the application |
 //! | `status [M]` | prints a member's state |
 //! | `memory M` | prints the entries that a member has in memory |
 
@@ -72,7 +72,7 @@ fn scripts() -> Vec<PathBuf> {
 }
 
 #[test]
-fn scripts_go_as_recorded() {
+fn scripts_produce_their_recorded_output() {
     let update = std::env::var_os("UPDATE").is_some();
     let mut differing = Vec::new();
     for path in scripts() {

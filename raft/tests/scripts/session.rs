@@ -47,8 +47,8 @@ impl Session {
         let command = words.word();
         match command {
             "cluster" => self.cluster(line),
-            "deliver" => self.carry(words.0.next(), true),
-            "drop" => self.carry(words.0.next(), false),
+            "deliver" => self.deliver_or_drop(words.0.next(), true),
+            "drop" => self.deliver_or_drop(words.0.next(), false),
             "run" => {
                 let before = self.out.len();
                 self.run();
@@ -77,11 +77,11 @@ impl Session {
         std::mem::take(&mut self.out)
     }
 
-    fn say(&mut self, text: &str) {
+    fn print_line(&mut self, text: &str) {
         writeln!(self.out, "{text}").unwrap();
     }
 
-    /// `cluster 1 2 3 learners 4 spares 5 election_ticks=5`
+    /// Starts a cluster from a line such as `cluster 1 2 3 learners 4 spares 5 election_ticks=5`.
     fn cluster(&mut self, line: &str) {
         let (mut voters, mut learners, mut spares) = (Vec::new(), Vec::new(), Vec::new());
         let mut list = &mut voters;
@@ -103,7 +103,7 @@ impl Session {
                 set_option(&mut config, name, value);
             }
             self.hosts.insert(id, Host::new(config, initial.clone()));
-            self.settle(id);
+            self.drain_output(id);
         }
     }
 
@@ -151,7 +151,7 @@ impl Session {
             "memory" => {
                 let raft = host.raft();
                 let (first, bytes) = (raft.first_in_memory(), raft.bytes_in_memory());
-                self.say(&format!("{id}: {bytes} bytes in memory, from {first} on"));
+                self.print_line(&format!("{id}: {bytes} bytes in memory, from {first} on"));
                 return;
             }
             "time" => host.raft().observe_time(words.number()),
@@ -160,7 +160,7 @@ impl Session {
                     Some(index) => format!("{id}: lease read at {index}"),
                     None => format!("{id}: no lease"),
                 };
-                self.say(&answer);
+                self.print_line(&answer);
             }
             "crash" => {
                 host.crash(words.number_or(0) as usize, 0);
@@ -169,7 +169,7 @@ impl Session {
                 return;
             }
             "restart" => host.restart(words.number_or(0)),
-            "checkpoint" => assert!(host.checkpoint(), "the log holds all that is applied"),
+            "checkpoint" => assert!(host.checkpoint(), "applied entries are not durable yet"),
             "compact" => host.compact(words.number()),
             "snapshot" => self.snapshot(id, words.number()),
             "snapshot-failed" => host.raft().snapshot_failed(words.number()),
@@ -178,9 +178,9 @@ impl Session {
             _ => panic!("unknown command {command}"),
         }
         if let Some(refusal) = refused {
-            self.say(&format!("{id}: refused: {refusal}"));
+            self.print_line(&format!("{id}: refused: {refusal}"));
         }
-        self.settle(id);
+        self.drain_output(id);
     }
 
     /// Runs ticks, and prints repeated output only once.
@@ -191,7 +191,7 @@ impl Session {
         for tick in 0..=count {
             if tick < count {
                 self.hosts.get_mut(&id).unwrap().raft().tick();
-                self.settle(id);
+                self.drain_output(id);
             }
             let now = std::mem::take(&mut self.out);
             if tick < count && now == last {
@@ -214,7 +214,7 @@ impl Session {
                 self.snapshots
                     .insert((id, peer, machine.applied.index), machine);
             }
-            None => self.say(&format!("{id}: no snapshot for {peer}")),
+            None => self.print_line(&format!("{id}: no snapshot for {peer}")),
         }
     }
 
@@ -229,17 +229,17 @@ impl Session {
         }
     }
 
-    /// Runs a member's turn and prints its output.
-    fn settle(&mut self, id: MemberId) {
+    /// Drains a member's output and prints it.
+    fn drain_output(&mut self, id: MemberId) {
         let host = self.hosts.get_mut(&id).unwrap();
         if !host.is_up() {
             return;
         }
         let turn = host.turn();
-        self.tell(id, &turn);
+        self.print_output(id, &turn);
         for message in turn.messages {
             let lost = self.cut.contains(&message.from) || self.cut.contains(&message.to);
-            self.say(&format!(
+            self.print_line(&format!(
                 "{}{}",
                 text::message(&message),
                 if lost { " (cut)" } else { "" }
@@ -254,42 +254,42 @@ impl Session {
             .extend(turn.snapshots_needed.into_iter().map(|peer| (id, peer)));
     }
 
-    fn tell(&mut self, id: MemberId, turn: &Turn) {
+    fn print_output(&mut self, id: MemberId, turn: &Turn) {
         if let Some(now) = turn.leadership {
             let leader = now
                 .leader
                 .map_or_else(String::new, |leader| format!(", leader {leader}"));
-            self.say(&format!("{id}: {} in term {}{leader}", now.role, now.term));
+            self.print_line(&format!("{id}: {} in term {}{leader}", now.role, now.term));
         }
         if let Some(write) = &turn.wrote {
-            self.say(&format!("{id}: {}", text::write(write)));
+            self.print_line(&format!("{id}: {}", text::write(write)));
         }
         if !turn.committed.is_empty() {
-            self.say(&format!(
+            self.print_line(&format!(
                 "{id}: to apply {}",
                 text::entries(&turn.committed)
             ));
         }
         for ready in &turn.reads {
-            self.say(&format!("{id}: read {} at {}", ready.id, ready.index));
+            self.print_line(&format!("{id}: read {} at {}", ready.id, ready.index));
         }
         for refused in &turn.refused {
-            self.say(&format!("{id}: proposal {refused} was refused"));
+            self.print_line(&format!("{id}: proposal {refused} was refused"));
         }
         for read in &turn.log_reads {
             let purpose = text::purpose(read.purpose);
-            self.say(&format!(
+            self.print_line(&format!(
                 "{id}: wants entries {}..={} {purpose}",
                 read.first, read.last
             ));
         }
         for peer in &turn.snapshots_needed {
-            self.say(&format!("{id}: wants a snapshot for {peer}"));
+            self.print_line(&format!("{id}: wants a snapshot for {peer}"));
         }
     }
 
     /// Delivers or drops the messages in flight, optionally on one link only.
-    fn carry(&mut self, link: Option<&str>, arrives: bool) {
+    fn deliver_or_drop(&mut self, link: Option<&str>, arrives: bool) {
         let link = link.map(|link| {
             let (from, to) = link.split_once("->").unwrap();
             (from.parse::<u64>().unwrap(), to.parse::<u64>().unwrap())
@@ -318,9 +318,9 @@ impl Session {
                 .cloned();
         }
         if let Err(error) = host.step(message, data) {
-            self.say(&format!("{id}: error: {error}"));
+            self.print_line(&format!("{id}: error: {error}"));
         }
-        self.settle(id);
+        self.drain_output(id);
     }
 
     /// Runs until the cluster is idle.
@@ -330,10 +330,10 @@ impl Session {
                 self.deliver(message);
             } else if let Some((id, read)) = self.log_reads.pop_front() {
                 self.hosts.get_mut(&id).unwrap().read_log(read);
-                self.settle(id);
+                self.drain_output(id);
             } else if let Some((id, peer)) = self.snapshots_needed.pop_front() {
                 self.snapshot(id, peer);
-                self.settle(id);
+                self.drain_output(id);
             } else if !self.work() {
                 return;
             }
@@ -352,7 +352,7 @@ impl Session {
             } else {
                 continue;
             }
-            self.settle(id);
+            self.drain_output(id);
             return true;
         }
         false
@@ -361,7 +361,7 @@ impl Session {
     fn status(&mut self, id: MemberId) {
         let host = &self.hosts[&id];
         let Some(raft) = &host.raft else {
-            self.say(&format!("{id}: down"));
+            self.print_line(&format!("{id}: down"));
             return;
         };
         let now = raft.leadership();
@@ -382,7 +382,7 @@ impl Session {
         for peer in raft.peers() {
             write!(text, "\n   {}", text::peer(&peer)).unwrap();
         }
-        self.say(&text);
+        self.print_line(&text);
     }
 }
 
@@ -421,7 +421,7 @@ fn change(words: &mut Words<'_>) -> ConfigurationChange {
     }
 }
 
-/// `disk 1 1 1 2 term=3 vote=2 commit=2`: a log of these terms, all of it durable.
+/// Replaces a member's durable log with entries of the given terms, as in `disk 1 1 1 2 term=3 vote=2 commit=2`.
 fn replace_disk(host: &mut Host, words: &mut Words<'_>) {
     host.crash(0, 0);
     let disk = &mut host.disk;

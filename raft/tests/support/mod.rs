@@ -1,4 +1,5 @@
-//! A test host that follows the contract in the crate documentation exactly. Its disk loses unsynced writes in a crash.
+//! A test application (`Host`) that follows the contract in the crate documentation exactly. Its disk loses unsynced writes in a
+//! crash.
 
 #![allow(clippy::unwrap_used, reason = "a test's failure is a panic")]
 
@@ -86,7 +87,7 @@ impl Disk {
         if let Some((point, machine)) = &write.install {
             assert_eq!(
                 machine.applied, point.point,
-                "the data belongs to the point"
+                "the snapshot's data does not match its metadata"
             );
             self.start = point.point;
             self.entries.clear();
@@ -107,7 +108,7 @@ impl Disk {
         }
     }
 
-    /// The state recovered at startup. Only the entries from `tail` on are loaded; for earlier ones, only the terms are.
+    /// The state recovered at startup. Only the entries from `tail` on are loaded; of earlier entries, only the terms are loaded.
     fn recovered(&self, tail: u64) -> Recovered {
         let mut terms: Vec<LogPoint> = Vec::new();
         let (older, newer): (Vec<_>, Vec<_>) = self
@@ -140,7 +141,7 @@ pub(crate) struct PendingWrite {
     pub(crate) entries: Vec<Entry>,
 }
 
-/// The output of a turn, except for what the host handles itself.
+/// The output of one drain, which the test inspects and acts on.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     pub(crate) wrote: Option<PendingWrite>,
@@ -156,7 +157,7 @@ pub(crate) struct Turn {
 /// One member with its disk.
 pub(crate) struct Host {
     pub(crate) config: Config,
-    /// `None` while it is down.
+    /// The Raft core; `None` while the member is down.
     pub(crate) raft: Option<Raft>,
     pub(crate) disk: Disk,
     pub(crate) pending: VecDeque<PendingWrite>,
@@ -206,8 +207,8 @@ impl Host {
         self.raft = Some(Raft::new(self.config.clone(), self.disk.recovered(tail)).unwrap());
     }
 
-    /// Crashes the member. The first `keep` writes survive, and the first `parts` parts of the next one: hard state, snapshot, then
-    /// each entry.
+    /// Crashes the member. The first `keep` pending writes survive, and so do the first `parts` parts of the next write, counted in
+    /// this order: hard state, snapshot, each entry.
     pub(crate) fn crash(&mut self, keep: usize, parts: usize) {
         for _ in 0..keep.min(self.pending.len()) {
             let write = self.pending.pop_front().unwrap();
@@ -240,7 +241,7 @@ impl Host {
         self.raft().step(message)
     }
 
-    /// Drains the core and handles the host's part of the output.
+    /// Drains the core, and queues the write and the entries to apply.
     pub(crate) fn turn(&mut self) -> Turn {
         let mut output = std::mem::take(&mut self.output);
         self.raft().drain(&mut output);
@@ -371,7 +372,10 @@ impl Host {
         if entries.is_empty() {
             let outdated = read.first <= self.disk.start.index;
             let apply = read.purpose == LogReadPurpose::Apply;
-            assert!(outdated || !apply, "the log holds what is not applied");
+            assert!(
+                outdated || !apply,
+                "unapplied entries are missing from the log"
+            );
             self.raft().entries_unavailable(read.purpose);
         } else {
             self.raft().entries_read(read.purpose, entries).unwrap();

@@ -132,7 +132,7 @@ impl<'a> Causes<'a> {
         Ok(())
     }
 
-    /// No response reports a lease as expired too early, or with the wrong TTL.
+    /// Checks that no response reports a lease as expired too early, or with the wrong TTL.
     fn check_keepalives(&self) -> Checked {
         for request in self.requests {
             let (Some(ended), Kind::KeepAlive { lease } | Kind::TimeToLive { lease }) =

@@ -73,7 +73,8 @@ impl Checks {
         Ok(())
     }
 
-    /// State machine safety: only one entry is ever committed at each index. This member has already been checked up to `checked`.
+    /// State machine safety: only one entry is ever committed at each index. This member's entries up to index `checked` were
+    /// checked earlier.
     pub(crate) fn committed(&mut self, raft: &Raft, checked: u64) -> Checked {
         let first = checked.max(raft.start_point().index) + 1;
         for index in first..=raft.commit_index() {

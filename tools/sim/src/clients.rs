@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a client waits for a response.
 const REQUEST_TIMEOUT: u64 = 4 * SECOND;
-/// A member that lags by this many entries is catching up. Client traffic alone never causes such a lag.
+/// A member that lags by more than this many entries counts as catching up. Client traffic alone never causes such a lag.
 const FAR_BEHIND: u64 = 100;
 
 /// The state of all clients.
@@ -98,7 +98,7 @@ impl World {
         let Some(running) = member.and_then(|member| member.running.as_mut()) else {
             return Ok(false);
         };
-        let question = match kind {
+        let lease_request = match kind {
             Kind::Read { .. } => return Ok(running.node.read(number).is_ok()),
             Kind::KeepAlive { lease } => LeaseRequest::KeepAlive(*lease),
             Kind::TimeToLive { lease } => LeaseRequest::TimeToLive(*lease),
@@ -128,7 +128,10 @@ impl World {
                 return Ok(running.node.propose(command).is_ok());
             }
         };
-        Ok(running.node.submit_lease_request(number, question).is_ok())
+        Ok(running
+            .node
+            .submit_lease_request(number, lease_request)
+            .is_ok())
     }
 
     fn choose(&mut self) -> Kind {
@@ -177,8 +180,8 @@ impl World {
         }
     }
 
-    /// Parks a command that a leader rejected. As in the server, it waits at the member that received it until there is a new
-    /// leader.
+    /// Sets aside (parks) a command that a leader rejected. As in the server, the command waits on the member that received it
+    /// until there is a new leader.
     pub(crate) fn park(&mut self, id: MemberId, number: u64) {
         let incarnation = self.members[&id].incarnation;
         let asked = self.clients.open.get(&number);
@@ -253,7 +256,7 @@ impl World {
         self.schedule(pause, Event::NextRequest(client));
     }
 
-    /// Serves a linearizable read from the member's published root.
+    /// Serves a linearizable read from the state that the member has published to readers.
     pub(crate) fn answer_read(&mut self, id: MemberId, number: u64) -> Checked {
         let Some((_, asked, incarnation)) = self.clients.open.get(&number).copied() else {
             return Ok(());

@@ -53,8 +53,8 @@ impl World {
         }
     }
 
-    /// Flips bits on a member's disk, or makes it lose a write. Only one member is affected at a time, because a cluster cannot
-    /// survive more.
+    /// Flips bits on a member's disk, or makes the disk lose a write. Only one member is affected at a time, because a cluster
+    /// cannot survive more.
     fn corrupt_disk(&mut self, id: MemberId) {
         let now = self.configuration();
         let is_bad = |id: &MemberId| {
@@ -64,7 +64,7 @@ impl World {
                 || disk_faults.is_corrupt.get()
                 || disk_faults.lost_write_countdown.get() > 0
         };
-        // A member that has not applied the latest membership cannot be relied on either.
+        // Corrupt a disk only if all members have applied the latest membership; otherwise the quorum may not survive.
         let is_settled = |id: &MemberId| {
             let running = self.members[id].running.as_ref();
             running.is_some_and(|running| *running.node.members() == now)
@@ -121,8 +121,8 @@ impl World {
         files.iter().any(|path| path == pages).then(|| pages.into())
     }
 
-    /// Handles a member that stopped by itself or failed to start. That is acceptable only after a disk fault, and a full disk
-    /// alone must not stop a running member.
+    /// Handles a member that stopped by itself or failed to start. That is acceptable only after a disk fault. A full disk may
+    /// prevent a start, but must not stop a running member.
     pub(crate) fn stopped(&mut self, id: MemberId, why: &str) -> Checked {
         let (is_corrupt, is_full, has_failed) = {
             let disk_faults = &self.members[&id].disk_faults;
@@ -165,7 +165,7 @@ impl World {
             member.is_lost = true;
         }
         self.disconnect(id);
-        // An operator replaces it after a delay.
+        // An operator replaces the member after a delay.
         let delay = self.random.between(100 * MILLISECOND, 2 * SECOND);
         self.schedule(delay, Event::Replace);
     }

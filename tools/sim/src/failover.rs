@@ -1,7 +1,7 @@
 //! Tests fast failover, in which members are notified, correctly or not, that a peer is down.
 //!
-//! The server reports a peer as down only if a new connection is also refused. The simulator is harsher and reports every
-//! connection reset, which tests how Raft handles false reports.
+//! The server reports a peer as down only if its connections have closed and a new connection is refused. The simulator is harsher
+//! and reports every connection reset, which tests how Raft handles false reports.
 
 use super::options::{MILLISECOND, Options, SECOND};
 use super::world::{Event, World};
@@ -13,16 +13,16 @@ const INCIDENTS: u64 = 10;
 /// Time between two incidents.
 const INTERVAL: u64 = 4 * SECOND;
 
-/// What happens to the leader of a healthy cluster.
+/// A fault that is injected into the leader of a healthy cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
-    /// Its process is killed, which closes its connections.
+    /// The leader's process is killed, which closes its connections.
     Kill,
-    /// It loses power, so its peers get no notification.
+    /// The leader loses power, so its peers get no notification.
     PowerLoss,
-    /// Its connections to one follower are reset.
+    /// The leader's connections to one follower are reset.
     ResetOne,
-    /// Its connections to all followers are reset.
+    /// The leader's connections to all followers are reset.
     ResetAll,
 }
 

@@ -185,7 +185,8 @@ impl World {
         self.cut(&side, ways, length);
     }
 
-    /// Partitions the cluster into two sides that only `middle` can reach, so neither side sees the other's leader.
+    /// Partitions the cluster into two sides that cannot reach each other, while `middle` can reach both. Neither side sees the
+    /// other's leader.
     fn bridge(&mut self, middle: MemberId) {
         self.summary.count("bridged partitions");
         let length = self.random.between(100 * MILLISECOND, 4 * SECOND);
@@ -226,7 +227,7 @@ impl World {
             return;
         }
         if self.random.chance(400) {
-            // Isolate it immediately, so that the first entry of its term is not replicated.
+            // Isolate the leader immediately, so that the first entry of its term is not replicated.
             self.summary.count("leaders isolated on election");
             let length = self.random.between(300 * MILLISECOND, 2 * SECOND);
             self.cut(&[id], (true, true), length);
@@ -237,7 +238,7 @@ impl World {
         }
     }
 
-    /// Sometimes fails a new leader just as its first append responses arrive.
+    /// Sometimes crashes or isolates a new leader just as its first append responses arrive.
     pub(crate) fn maybe_fail_early(&mut self, id: MemberId) {
         let span = 4 * (self.options.network.delay + self.options.flush);
         let is_new = self.elected.get(&id).is_some_and(|at| self.now < at + span);
@@ -248,7 +249,7 @@ impl World {
             self.elected.remove(&id);
             self.summary.count("leaders that failed early");
             if self.random.chance(500) {
-                // Isolate it, so that no other member learns the effect of the response.
+                // Isolate the leader, so that no other member learns what the response has committed.
                 let length = self.random.between(500 * MILLISECOND, 2 * SECOND);
                 self.cut(&[id], (true, true), length);
                 return;
@@ -260,8 +261,8 @@ impl World {
         }
     }
 
-    /// Sometimes isolates a leader together with the newest members, just after it has applied a membership change and before the
-    /// others have.
+    /// Sometimes isolates a leader together with the newest members, just after the leader has applied a membership change and
+    /// before the other members have applied it.
     pub(crate) fn maybe_split(&mut self, id: MemberId) {
         let leads = self.members[&id]
             .running

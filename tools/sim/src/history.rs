@@ -2,7 +2,8 @@
 //!
 //! Every write has a revision, revisions are totally ordered, and every read reports its revision. No search for an order is
 //! therefore needed (unlike in Wing and Gong, "Testing and Verifying Concurrent Objects", 1993). The history is linearizable if
-//! each response is correct at its own revision, and no revision is older than one returned before the request was sent.
+//! each response is correct at its own revision, and no response has an older revision than a response that was returned before its
+//! request was sent.
 
 use super::log::{Change, History};
 use super::member::Found;
@@ -37,7 +38,7 @@ pub(crate) enum Kind {
         expected: i64,
         lease: i64,
     },
-    /// Writes the guarded key if the lock was acquired at revision `lock`, and otherwise reads the lock.
+    /// Writes the guarded key if the lock is still the one acquired at revision `lock`, and otherwise reads the lock.
     Fenced {
         lock: i64,
     },
@@ -74,7 +75,7 @@ impl Kind {
     }
 }
 
-/// The values that a request writes. One request in eight has large ones, of which half are compressible.
+/// The two values that a request may write. One request in eight has large values, and half of those are compressible.
 pub(crate) fn values_of(number: u64) -> [Vec<u8>; 2] {
     let mut random = SplitMix64::new(number);
     [number.to_string(), format!("{number} too")].map(|text| {
@@ -156,20 +157,20 @@ pub(crate) fn check(requests: &[Request], log: &History) -> Checked {
     Ok(())
 }
 
-/// No response has a revision older than one that was returned before its request was sent.
+/// Checks that no response has an older revision than a response that was returned before its request was sent.
 fn check_order(requests: &[Request], log: &History) -> Checked {
     let written = written_values(log)?;
-    let mut moments: Vec<(u64, u8, usize)> = Vec::new();
+    let mut timeline: Vec<(u64, u8, usize)> = Vec::new();
     for (position, request) in requests.iter().enumerate() {
         // A request that ends at the same instant as another starts is concurrent with it.
-        moments.push((request.called, 0, position));
+        timeline.push((request.called, 0, position));
         if let (Some(ended), Some(_)) = (request.ended, request.revision()) {
-            moments.push((ended, 1, position));
+            timeline.push((ended, 1, position));
         }
     }
-    moments.sort_unstable();
+    timeline.sort_unstable();
     let (mut floor, mut witness) = (0, 0);
-    for (_, is_end, position) in moments {
+    for (_, is_end, position) in timeline {
         let request = &requests[position];
         if is_end == 1 {
             let revision = request.revision().unwrap_or(0);
@@ -264,17 +265,17 @@ fn check_response(request: &Request, log: &History) -> Checked {
             | Kind::Swap { key, .. },
             Response::Saw { revision, found },
         ) => {
-            let there = present(log, key, *revision).map(|(mod_revision, value)| Found {
+            let stored = present(log, key, *revision).map(|(mod_revision, value)| Found {
                 value: value.to_vec(),
                 mod_revision,
             });
-            if there != *found {
+            if stored != *found {
                 return Err(finding!(
-                    "wrong response: {request:?}, but the store had {there:?}"
+                    "wrong response: {request:?}, but the store had {stored:?}"
                 ));
             }
             if let Kind::Swap { expected, .. } = &request.kind
-                && there.is_none_or(|there| there.mod_revision == *expected)
+                && stored.is_none_or(|stored| stored.mod_revision == *expected)
                 && (*expected == 0) == found.is_none()
             {
                 return Err(finding!("{request:?} should have succeeded"));

@@ -4,7 +4,7 @@ use super::history::{Kind, Response};
 use super::options::{MILLISECOND, SECOND};
 use super::random::Random;
 
-/// Clients from this number on are holders.
+/// Clients with this number or higher are lease holders.
 pub(crate) const FIRST_HOLDER: u64 = 1000;
 
 /// The state of one lease holder.
@@ -73,9 +73,9 @@ impl Holder {
                 soon
             }
             (Phase::Holding(0), _) => {
-                let forgotten = self.seconds * 2 * SECOND;
+                let until_expired = self.seconds * 2 * SECOND;
                 self.begin_again(random);
-                forgotten
+                until_expired
             }
             (Phase::Holding(left), _) => {
                 self.phase = Phase::Holding(left - 1);

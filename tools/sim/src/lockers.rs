@@ -10,7 +10,7 @@ use super::random::Random;
 use super::{Checked, finding};
 use std::collections::BTreeMap;
 
-/// Clients from this number on are lockers.
+/// Clients with this number or higher compete for the lock.
 pub(crate) const FIRST_LOCKER: u64 = 2000;
 
 /// The lock's key, and the key that it guards.
@@ -31,7 +31,7 @@ enum Phase {
     #[default]
     Granting,
     Waiting,
-    /// The lock was acquired at revision `lock`, and `left` requests remain.
+    /// The lock was acquired at revision `lock`. The client sends `left` more requests before it lets the lease expire.
     Holding {
         lock: i64,
         left: u64,

@@ -30,13 +30,13 @@ use std::time::Duration;
 pub(crate) const CORRUPT_PAGE: &str = "a page is corrupt";
 
 const PAGES: &str = "/pages";
-/// A short interval, so that corruption checks complete between faults.
+/// The interval between corruption checks. It is short, so that checks complete between faults.
 const CORRUPTION_CHECK_TICKS: u64 = 20;
 /// Upper limit on the latency of a disk operation.
 const MAX_LATENCY: u64 = 3 * SECOND;
 /// The errno value of EIO.
 const INPUT_OUTPUT_ERROR: i32 = 5;
-/// Small enough to make page faults frequent.
+/// The page cache size, small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
 /// Address space for the page file.
 const RANGE_BYTES: u64 = 64 << 20;
@@ -59,13 +59,13 @@ pub(crate) struct DiskFaults {
     pub(crate) slowdown: Cell<u64>,
     /// Number of writes and fsyncs until one fails; 0 means never.
     pub(crate) error_countdown: Cell<u64>,
-    /// A write or fsync has failed in this incarnation.
+    /// A write or fsync has failed since the member last started.
     pub(crate) has_failed: Cell<bool>,
     /// Number of page file writes until one is lost or misdirected; 0 means never.
     pub(crate) lost_write_countdown: Cell<u64>,
     /// The disk's contents differ from what was written.
     pub(crate) is_corrupt: Cell<bool>,
-    /// Until this time, an operation may fail because the disk is full or was full when the operation started.
+    /// Until this time, an operation may fail with ENOSPC, because the disk is full or was full when the operation started.
     pub(crate) full_until: Cell<u64>,
 }
 
@@ -114,7 +114,7 @@ impl DiskFaults {
             self.has_failed.set(true);
             return Some(Fault::Error(INPUT_OUTPUT_ERROR));
         }
-        // Spare the WAL, because a lost write at its end is indistinguishable from a torn tail.
+        // Never lose a WAL write, because a lost write at the end of the WAL is indistinguishable from a torn tail.
         let is_page = request.action == Action::Write && !request.path.starts_with("/wal");
         if is_page && count_down(&self.lost_write_countdown) {
             self.is_corrupt.set(true);
@@ -160,7 +160,7 @@ pub(crate) struct Running {
     pub(crate) space: Arc<PageSpace>,
     pub(crate) reader: Reader,
     pub(crate) turn: Turn,
-    /// The member part of the request IDs in this incarnation.
+    /// The member part of this process's request IDs.
     pub(crate) nonce: u64,
 }
 
@@ -170,7 +170,7 @@ pub(crate) struct Member {
     pub(crate) medium: SimulatedMedium,
     pub(crate) disk_faults: Rc<DiskFaults>,
     pub(crate) running: Option<Running>,
-    /// The number of starts, used to recognize events meant for an earlier incarnation.
+    /// The number of times that the member has started. It identifies events that were meant for an earlier process.
     pub(crate) incarnation: u64,
     pub(crate) paused_until: u64,
     /// This member's clock runs at `rate` / 1000 of the true speed.
@@ -181,7 +181,7 @@ pub(crate) struct Member {
     pub(crate) is_lost: bool,
     /// The member has left the cluster permanently.
     pub(crate) has_left: bool,
-    /// Commit index up to which terms were compared.
+    /// The commit index up to which this member's entry terms were compared with those of the other members.
     pub(crate) checked: u64,
     /// Applied index at which the store was last hashed.
     pub(crate) hashed: u64,
@@ -247,7 +247,7 @@ impl Member {
     /// Starts the member from its disk. It stays paused for the simulated duration of the recovery I/O.
     ///
     /// # Errors
-    /// The reason why it failed to start.
+    /// The reason why the member failed to start.
     pub(crate) fn start(&mut self, options: &Options, seed: u64, now: u64) -> Result<(), String> {
         self.medium.advance_to(now);
         self.incarnation += 1;
@@ -349,7 +349,8 @@ impl Member {
             request_nonce: nonce,
             seed,
             incarnation: nonce,
-            // Pacing and padding are disabled with a planted bug, because they would change the seeds known to find it.
+            // With a planted bug, throttling and the padding allowance are disabled, because they would change the runs of the
+            // seeds that are known to find the bug.
             checkpoints: CheckpointOptions {
                 pace: match options.planted_name {
                     None => [0, 20, 2000][(options.seed / 3 % 3) as usize],
@@ -417,7 +418,7 @@ impl Running {
         }
     }
 
-    /// Reads a key from the currently published root. Returns the root's revision and the key-value.
+    /// Reads a key from the state that the member has published to readers. Returns that state's revision and the key-value.
     pub(crate) fn read(&self, key: &[u8]) -> Checked<(i64, Option<Found>)> {
         let request = RangeRequest {
             key,
@@ -447,7 +448,7 @@ impl Running {
         self.space.with_pages(step).map_err(stopped)
     }
 
-    /// Hashes the replicated state in the currently published root.
+    /// Hashes the replicated state that the member has published to readers.
     pub(crate) fn hash(&self) -> Checked<u32> {
         let mut task = HashTask::new();
         let (hash, _) =

@@ -6,13 +6,13 @@ use super::{Checked, finding};
 use bytes::Bytes;
 use reeve_raft::{Body, MemberId, Message};
 
-/// A message or parcel in transit.
+/// A Raft message or another peer message (a parcel) in transit.
 #[derive(Clone)]
 pub(crate) struct Sent {
     from: MemberId,
     to: MemberId,
     content: Content,
-    /// If set, only this incarnation of the recipient receives it.
+    /// If set, the message is dropped unless the recipient is still in this incarnation, that is, has not restarted.
     incarnation: Option<u64>,
 }
 
@@ -65,8 +65,8 @@ impl World {
     /// Sends a Raft message, subject to random network faults.
     pub(crate) fn transmit(&mut self, message: Message) {
         self.maybe_die_voting(&message);
-        // A restarted leader does not remember the proposals that it received earlier. It relies on connections ending with the
-        // process.
+        // Never deliver a forwarded proposal to a restarted member. A restarted leader does not remember the proposals that it
+        // received earlier, so its deduplication relies on connections closing when the process exits.
         let is_proposal = matches!(message.body, Body::Propose { .. });
         let recipient = self.members.get(&message.to);
         let incarnation = recipient
@@ -106,11 +106,11 @@ impl World {
         self.schedule(delay, Event::Deliver(Box::new(sent)));
     }
 
-    /// Sometimes crashes a member right after it grants a vote, and may also cut the link from the candidate to it.
+    /// Sometimes crashes a member right after it grants a vote, and may also cut the link from the candidate to that member.
     fn maybe_die_voting(&mut self, message: &Message) {
         let votes = matches!(message.body, Body::VoteResponse { granted: true });
-        let often = self.options.faults.die_voting_permille;
-        if !votes || self.faults_stopped || !self.random.chance(often) {
+        let permille = self.options.faults.die_voting_permille;
+        if !votes || self.faults_stopped || !self.random.chance(permille) {
             return;
         }
         self.summary.count("crashes after a vote");

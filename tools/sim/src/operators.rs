@@ -27,7 +27,7 @@ impl World {
         )
     }
 
-    /// A random member that believes it is the leader. It may be stale.
+    /// A random member that believes it is the leader. It may already have been deposed.
     pub(crate) fn some_leader(&mut self) -> Option<MemberId> {
         let leads = |id: &MemberId| {
             let running = self.members[id].running.as_ref();
@@ -89,7 +89,7 @@ impl World {
         let lost = now.members().find(|id| self.members[id].is_gone());
         let learners = now.learners().to_vec();
         let voters = now.voters().to_vec();
-        // Remove a lost member before making any other change.
+        // Remove a permanently stopped member before making any other change.
         if let Some(lost) = lost {
             return Some((ChangeKind::Remove, lost));
         }

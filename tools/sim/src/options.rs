@@ -36,7 +36,7 @@ pub struct Options {
     pub(crate) faults: Faults,
     /// Maximum latency of a write or fsync.
     pub(crate) flush: u64,
-    /// Maximum downtimes of a crashed member; one is chosen per crash.
+    /// Upper bounds on the downtime of a crashed member; one of them is chosen per crash.
     pub(crate) down: [u64; 3],
     /// Whether the disk is fast while a member starts.
     pub(crate) is_quick_to_start: bool,
@@ -251,7 +251,7 @@ impl Options {
         }
     }
 
-    /// In many runs, retains few Raft entries so that lagging members need snapshots, and keeps few of them in memory.
+    /// For many seeds, retains few Raft entries so that lagging members need snapshots, and keeps few entries in memory.
     fn with_short_log(mut self, r: &mut Random) -> Self {
         self.checkpoints.keep_entries = r.pick(&[0, 0, 10, 100, 1 << 40]);
         self.apply_bytes = r.pick(&[1, 500, 5000, 64 << 20]);
@@ -270,7 +270,7 @@ impl Options {
         self
     }
 
-    /// In many runs, adds lock clients and defragmentation.
+    /// For many seeds, adds clients that compete for a lock, and defragmentation.
     fn with_locks(mut self, r: &mut Random) -> Self {
         self.traffic.lockers = r.pick(&[0, 2, 3]);
         self.faults.defragmentation = every(r, 500, 6 * SECOND);
@@ -300,7 +300,7 @@ impl Options {
             down: [MILLISECOND, 5 * MILLISECOND, 20 * MILLISECOND],
             is_quick_to_start: true,
             skew_permille: r.pick(&[20, 50]),
-            // With fewer ticks, clock skew alone would cause elections, and each election renews all leases.
+            // With a shorter election timeout, clock skew alone would cause elections, and each election renews all leases.
             election_ticks: r.pick(&[3, 4]),
             pre_vote: r.chance(300),
             append_bytes: r.pick(&[1 << 20, 100]),
@@ -308,7 +308,7 @@ impl Options {
         }
     }
 
-    /// Disables the other faults that would delay one leader from following the next.
+    /// Disables the faults that would slow down the succession of leaders.
     fn with_only_elections(self, r: &mut Random) -> Self {
         Self {
             network: Network {

@@ -1,4 +1,4 @@
-//! Runs one turn of a member, then checks and routes its output.
+//! Runs one turn (an iteration of the main loop) of a member, then checks and routes its output.
 
 use super::options::{MICROSECOND, MILLISECOND};
 use super::world::{Event, Fetch, World};
@@ -54,8 +54,8 @@ impl World {
         for parcel in turn.parcels.drain(..) {
             self.transmit_parcel(id, parcel);
         }
-        for is_for_snapshot in [false, true] {
-            self.fetch_pages(id, turn, is_for_snapshot);
+        for is_background in [false, true] {
+            self.fetch_pages(id, turn, is_background);
         }
         self.check_log_messages(id, turn)?;
         if turn.work_left {
@@ -78,7 +78,7 @@ impl World {
         Ok(())
     }
 
-    /// Counts a member's info messages and warnings. An unexpected warning is a finding.
+    /// Counts a member's info messages and warnings. An unexpected warning fails the run.
     fn check_log_messages(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
         for report in turn.reports.drain(..) {
             if report.contains(phrases::SNAPSHOT_INSTALLED) {
@@ -97,7 +97,7 @@ impl World {
             } else if notice.contains(phrases::SNAPSHOT_NOT_STORED) && has_disk_fault {
                 self.summary.count("snapshots that a disk refused");
             } else if notice.contains(phrases::AUTO_COMPACTION_FAILED) {
-                // The leader may be isolated or may have crashed.
+                // This is expected if the leader was isolated or has crashed.
                 self.summary.count("compactions tried again");
             } else {
                 return Err(finding!(
@@ -108,8 +108,8 @@ impl World {
         Ok(())
     }
 
-    fn fetch_pages(&mut self, id: MemberId, turn: &mut Turn, is_for_snapshot: bool) {
-        let faults = if is_for_snapshot {
+    fn fetch_pages(&mut self, id: MemberId, turn: &mut Turn, is_background: bool) {
+        let faults = if is_background {
             std::mem::take(&mut turn.background_faults)
         } else {
             std::mem::take(&mut turn.faults)
@@ -126,7 +126,7 @@ impl World {
             incarnation,
             space: Arc::clone(&running.space),
             faults,
-            is_for_snapshot,
+            is_background,
         };
         let delay = self.random.between(50 * MICROSECOND, 3 * MILLISECOND);
         self.schedule(delay, Event::Pages(fetch));

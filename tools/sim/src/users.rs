@@ -15,7 +15,7 @@ const TO: &[u8] = b"key 2";
 /// One in this many commands is sent as the guest.
 const GUEST_SHARE: u64 = 4;
 
-/// The commands that set up and enable authentication. They are repeated in this order until it is enabled.
+/// The commands that set up and enable authentication. They are repeated in this order until authentication is enabled.
 const SETUP: [AuthCommand<'static>; 7] = [
     AuthCommand::UserAdd {
         user: ROOT,
@@ -102,7 +102,7 @@ pub(crate) fn header(request: RequestId, kind: &Kind, state: &AuthState) -> Head
     let (user, auth_revision) = match kind {
         Kind::LogIn => (&b""[..], state.revision),
         _ if is_from_guest(kind, request.sequence) => (GUEST, state.revision),
-        // Never stale, so that changes to users do not disturb lease holders.
+        // Root's auth revision is never stale, so that changes to users do not cause lease holders' requests to be rejected.
         _ => (ROOT, u64::MAX),
     };
     Header {

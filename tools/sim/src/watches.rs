@@ -1,6 +1,7 @@
 //! Watchers that move between members and must receive every event exactly once and in order.
 //!
-//! As in the server, a watcher first catches up from the store in small steps, and then receives the events of each published root.
+//! As in the server, a watcher first catches up from the store in small steps, and then receives events as its member publishes
+//! them.
 
 use super::log::{Change, History};
 use super::options::{MILLISECOND, SECOND};
@@ -27,13 +28,13 @@ pub(crate) struct Watcher {
     /// `None` watches all keys.
     key: Option<Vec<u8>>,
     state: WatchState,
-    /// The first revision that it has not received.
+    /// The first revision that the watcher has not received.
     next: i64,
-    /// The events that it received, in order.
+    /// The events that the watcher has received, in order.
     received: Vec<(Revision, Change)>,
-    /// Its start revision.
+    /// The watcher's start revision.
     from: i64,
-    /// Half-open ranges of revisions that were compacted before it received them.
+    /// Half-open ranges of revisions that were compacted before the watcher received them.
     missed: Vec<(i64, i64)>,
 }
 
@@ -201,7 +202,7 @@ impl World {
         Ok(())
     }
 
-    /// Delivers the events of a published root to the member's synced watchers.
+    /// Delivers newly published events to the member's synced watchers.
     pub(crate) fn notify_watchers(&mut self, id: MemberId, published: &PublishedRoot) -> Checked {
         let incarnation = self.members[&id].incarnation;
         self.published.insert(id, published.revision);
@@ -220,7 +221,7 @@ impl World {
                     self.summary.count("events delivered live");
                 }
             }
-            // This member may lag behind the watcher's previous one.
+            // Never move backwards: this member may lag behind the one that the watcher used before.
             watcher.next = watcher.next.max(published.revision + 1);
         }
         Ok(())

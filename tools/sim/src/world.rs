@@ -26,8 +26,8 @@ pub(crate) struct Fetch {
     pub(crate) incarnation: u64,
     pub(crate) space: Arc<PageSpace>,
     pub(crate) faults: Vec<PageFault>,
-    /// Whether the pages are needed for sending a snapshot.
-    pub(crate) is_for_snapshot: bool,
+    /// Whether the pages are needed by background work or an outgoing snapshot, rather than for applying entries.
+    pub(crate) is_background: bool,
 }
 
 /// A scheduled event.
@@ -36,7 +36,7 @@ pub(crate) enum Event {
     Deliver(Box<Sent>),
     /// A member runs a turn because it has work left or its pause has ended.
     Work(MemberId),
-    /// A member runs a turn for deferred work.
+    /// A member runs a turn for throttled work that it had deferred.
     Later(MemberId),
     /// The pages that a member requested are loaded.
     Pages(Fetch),
@@ -58,7 +58,7 @@ pub(crate) enum Event {
     Watch(usize),
     NextRequest(u64),
     RequestTimeout(u64),
-    /// A member proposes the commands that a leader rejected again.
+    /// A member again proposes the commands that a leader rejected.
     ProposeParked(MemberId),
     Fault(Fault),
     Depose(MemberId),
@@ -356,7 +356,7 @@ impl World {
             {
                 return self.stopped(id, &format!("{CORRUPT_PAGE}: {damage}"));
             }
-            match (is_current, fetch.is_for_snapshot) {
+            match (is_current, fetch.is_background) {
                 (false, _) => {}
                 (true, false) => running.node.pages_arrived(),
                 (true, true) => running.node.background_pages_arrived(),
@@ -420,9 +420,9 @@ impl World {
                 "recovery: {leaders} leaders after the faults stopped"
             ));
         }
-        // A snapshot transfer whose recipient restarted is retried only after this timeout, and the recipient sends no responses
-        // for the entries that the snapshot covers. A learner may also need this long to catch up if messages are small and many
-        // are lost.
+        // Ignore requests sent within the snapshot timeout after the faults stopped. A snapshot transfer whose recipient restarted
+        // is retried only after this timeout, and the recipient sends no responses for the entries that the snapshot covers. A
+        // learner may also need this long to catch up if messages are small and many are lost.
         let timeout = self.options.snapshots.patience_ticks * TICK;
         let settled = self.options.fault_phase + 5 * SECOND + timeout;
         let late = |request: &&history::Request| request.called > settled && !request.was_behind;

@@ -165,7 +165,8 @@ fn runs_are_deterministic() {
     }
 }
 
-/// The outcomes of ten incidents each in clusters of three and five members, and their median failover time.
+/// Runs ten incidents in a three-member cluster and ten in a five-member cluster. Returns the outcomes and the median failover
+/// time.
 fn incidents(incident: Incident) -> (Vec<Failover>, Option<u64>) {
     let runs = [(1, 3), (2, 5)].into_iter();
     let runs = runs.flat_map(|(seed, voters)| run_incidents(seed, voters, incident).unwrap());
@@ -193,7 +194,7 @@ fn failover_after_a_silent_failure_waits_for_the_election_timeout() {
 }
 
 #[test]
-fn failover_does_not_follow_a_reset_of_one_link() {
+fn a_reset_of_one_link_causes_no_failover() {
     let (outcomes, _) = incidents(Incident::ResetOne);
     assert!(
         outcomes.iter().all(|one| one.elections == 0),
@@ -210,7 +211,8 @@ fn failover_after_a_reset_of_all_links_takes_one_election_at_most() {
     );
 }
 
-/// Checks that one of [`SEEDS_PER_BUG`] seeds finds a planted bug. Starting at `first` skips seeds known to find nothing.
+/// Checks that one of [`SEEDS_PER_BUG`] seeds finds a planted bug. The search starts at seed `first`, to skip seeds that are known
+/// to find nothing.
 fn check_planted(bug: &str, first: u64) {
     let first = number("REEVE_SIM_FIRST_SEED", first);
     for seed in first..first + SEEDS_PER_BUG {
@@ -227,8 +229,8 @@ fn check_planted(bug: &str, first: u64) {
     panic!("{bug} was not found in {SEEDS_PER_BUG} seeds");
 }
 
-/// Checks a bug that only one seed in dozens finds. These checks take minutes and test only the simulator, so they run only in a
-/// thorough run.
+/// Like `check_planted`, for a bug that only one seed in dozens finds. These checks take minutes and test only the simulator, so
+/// they run only in a thorough run.
 fn check_rare(bug: &str, first: u64) {
     if is_thorough() {
         check_planted(bug, first);

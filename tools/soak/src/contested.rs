@@ -1,7 +1,7 @@
-//! The keys that all workers write.
+//! The contested keys, which all workers write.
 //!
-//! Each response about them is recorded as an observation at a revision. It is verified once every write that was in flight at that
-//! time has been added to the model. All other writes have later revisions.
+//! Each response about these keys is recorded as an observation at a revision. The observation is verified once every write that
+//! was in flight when it was made has been added to the model. All other writes have later revisions.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
@@ -14,7 +14,7 @@ use reeve_bench::messages::requests::{self, Txn};
 use reeve_bench::messages::{responses, responses::bytes_of};
 use reeve_bench::method::Method;
 
-/// Few keys, so that the workers conflict.
+/// The number of contested keys. It is small, so that the workers conflict.
 const KEYS: usize = 100;
 
 /// The content of an observation.
@@ -35,7 +35,7 @@ enum Seen {
 struct Observation {
     revision: i64,
     seen: Seen,
-    /// The workers' write phases at the time of the observation.
+    /// The value of `Contested::write_phases` at the time of the observation.
     write_phases: Vec<u64>,
 }
 
@@ -43,8 +43,8 @@ struct Observation {
 pub(super) struct Contested {
     keys: Keyspace,
     observations: VecDeque<Observation>,
-    /// A counter per worker, incremented when a write starts and again when it is in the model. It is odd while a write is in
-    /// flight.
+    /// A counter per worker, incremented when a write starts and again when the write has been added to the model. The counter is
+    /// odd while a write is in flight.
     write_phases: Vec<u64>,
 }
 
@@ -164,7 +164,7 @@ impl Contender<'_, '_> {
         context.contested().verify(&context.pool)
     }
 
-    /// Runs a write. Observations that might include it are not verified until it is in the model.
+    /// Runs a write. Observations that might include the write are not verified until it has been added to the model.
     fn write(&mut self, write: impl FnOnce(&mut Self) -> Checked) -> Checked {
         self.caller.context.contested().write_phases[self.worker] += 1;
         let outcome = write(self);

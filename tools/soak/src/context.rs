@@ -25,7 +25,7 @@ pub(super) struct RunContext {
     pub(super) contested: Mutex<Contested>,
     /// The highest revision in any response so far.
     newest: AtomicI64,
-    /// Number of revisions that our writes have created.
+    /// Number of revisions that the workers' writes have created.
     writes: AtomicI64,
     /// The revisions of the latest compaction that was requested, and of the latest that was acknowledged.
     pub(super) compaction_begun: AtomicI64,

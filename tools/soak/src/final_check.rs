@@ -13,7 +13,7 @@ use reeve_bench::messages::{bytes, integer};
 use reeve_bench::method::Method;
 use reeve_bench::target::Target;
 
-/// Checks that the store has no key or revision that our writes did not create, and that HashKV returns what etcd would.
+/// Checks that the store has no key or revision that the workers did not create, and that HashKV returns the hash that etcd would.
 pub(super) fn check(context: &RunContext, target: &Target, workers: &mut [Worker<'_>]) -> Checked {
     let mut caller = Caller::connect(context, target)?;
     let mut contested = context.contested();

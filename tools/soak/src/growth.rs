@@ -3,8 +3,8 @@
 /// Fluctuation that does not count as growth.
 const SLACK_BYTES: u64 = 24 << 20;
 
-/// Reports growth if the minimum of the last quarter of `samples` is well above the maximum of the second quarter, and returns that
-/// maximum and minimum. The first quarter is ignored as warm-up.
+/// Detects growth: the minimum of the last quarter of `samples` is well above the maximum of the second quarter. If so, returns
+/// that maximum and that minimum. The first quarter is ignored as warm-up.
 pub(super) fn find(samples: &[u64]) -> Option<(u64, u64)> {
     let quarter = samples.len() / 4;
     let before = *samples.get(quarter..2 * quarter)?.iter().max()?;

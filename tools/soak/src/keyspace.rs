@@ -32,7 +32,7 @@ impl Live {
     }
 }
 
-/// A put, or a deletion if there is no value.
+/// A change to a key: a put, or a deletion if there is no value.
 #[derive(Clone, Copy, Debug)]
 struct Change {
     revision: i64,

@@ -12,10 +12,10 @@ use reeve_bench::target::Target;
 
 /// Time between two compactions.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(5);
-/// Time between two hashes that must be equal.
+/// Time between two HashKV requests for the same revision, whose results must be equal.
 const HASH_PAUSE: Duration = Duration::from_secs(1);
-/// Under write load, a physical compaction writes pages at a limited rate. In a large store it rewrites all of them, which takes
-/// minutes.
+/// Time limit for a compaction. Under write load, a physical compaction writes pages at a limited rate, and in a large store it
+/// rewrites all pages, which takes minutes.
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of revisions that a compaction retains.
 const MAX_RETAINED_REVISIONS: i64 = 20_000;

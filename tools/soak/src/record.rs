@@ -121,8 +121,8 @@ fn files_below(folder: &Path) -> Vec<(PathBuf, u64)> {
     files.collect()
 }
 
-/// Drops the pages that the server has not mapped from the page cache, as the kernel would if the host had only as much memory as
-/// the server's limit.
+/// Drops from the page cache the pages that the server has not mapped, as the kernel would if the machine had only as much memory
+/// as the server's limit.
 fn drop_cache(folder: &Path) {
     for (path, _) in files_below(folder) {
         if let Ok(file) = File::open(path) {

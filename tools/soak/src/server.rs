@@ -31,8 +31,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Starts `program` with its data in `folder` and waits until it is ready. The memory limit is passed as `RLIMIT_RSS`, which
-    /// the server reads and which requires no privileges.
+    /// Starts `program` with its data in `folder` and waits until it is ready. The memory limit is passed as `RLIMIT_RSS`, because
+    /// the server reads that limit and setting it requires no privileges.
     pub(super) fn start(
         program: &Path,
         folder: &Path,

@@ -19,10 +19,10 @@ use reeve_bench::target::Target;
 
 /// Number of puts per transaction while loading the store.
 const FILL_PUTS: usize = 24;
-/// Page size for reading all keys.
+/// Keys per request when reading all keys.
 const PAGE: usize = 500;
 
-/// Interval at which an idle watch checks whether to continue.
+/// Interval at which an idle watch checks whether it has received all expected events or has timed out.
 const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A worker with its keys.
@@ -117,7 +117,7 @@ impl<'a> Worker<'a> {
             }
             750..795 => self.delete(key),
             795..890 => self.transact(key),
-            890..895 => self.read_beyond(key),
+            890..895 => self.read_unavailable_revision(key),
             895..900 => self.watch(key),
             _ => {
                 let past = self.past();
@@ -284,7 +284,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reads at a compacted or a future revision, and checks that the server rejects the request.
-    fn read_beyond(&mut self, key: usize) -> Checked {
+    fn read_unavailable_revision(&mut self, key: usize) -> Checked {
         let compacted = self.caller.context.compaction_done.load(SeqCst);
         let (revision, refusal) = if self.random.bool() && compacted > 1 {
             (self.random.i64(1..compacted), "has been compacted")
@@ -308,7 +308,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Watches a range from a past revision, like a reconnecting client. The watch must deliver each past change exactly once and
-    /// in order, followed by a put made while it is open.
+    /// in order, followed by a put that is made while the watch is open.
     fn watch(&mut self, key: usize) -> Checked {
         let context = self.caller.context;
         let start = self.past() + 1;
@@ -370,7 +370,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Reads all of its keys page by page.
+    /// Reads all of this worker's keys, with pagination.
     pub(super) fn read_everything(&mut self) -> Checked {
         for key in (0..self.keys.len()).step_by(PAGE) {
             self.read(key..(key + PAGE).min(self.keys.len()), 0)?;

@@ -10,7 +10,7 @@ use reeve_raft::{ChangeKind, ConfigurationChange, Entry, EntryKind, MemberId, Re
 use std::collections::BTreeSet;
 
 /// Removes all other members by appending removal entries in a new term. These and all earlier entries are marked committed,
-/// because the earlier ones may have been acknowledged to a client. Does nothing if the member is already alone.
+/// because the earlier ones may have been acknowledged to a client. Does nothing if there is no other member.
 ///
 /// # Errors
 /// [`NodeError`].

@@ -91,8 +91,8 @@ impl MemberChange {
         }
     }
 
-    /// Decodes the output of [`to_configuration_change`](Self::to_configuration_change). A change with an empty context refers to a
-    /// member without a record; in that form, adding a learner as a voter promotes it.
+    /// Decodes the output of [`to_configuration_change`](Self::to_configuration_change). A change with an empty context carries no
+    /// member record; if it is an `AddVoter` for an existing learner, it promotes that learner.
     ///
     /// # Errors
     /// [`ConfigurationError::Malformed`] if the context is corrupt or from a later release.
@@ -147,7 +147,7 @@ impl MemberChange {
     }
 }
 
-/// Whether the data of a configuration entry can be decoded. Data that cannot must never enter the Raft log.
+/// Whether the data of a configuration entry can be decoded. Undecodable data must never enter the Raft log.
 pub(crate) fn is_readable(data: &Bytes) -> bool {
     ConfigurationChange::from_bytes(data)
         .and_then(|change| MemberChange::from_configuration_change(&change))
@@ -216,9 +216,9 @@ mod tests {
             }
             let data = entry.to_bytes();
             for bit in 0..data.len() * 8 {
-                let mut damaged = data.to_vec();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                let _ = is_readable(&Bytes::from(damaged));
+                let mut corrupt = data.to_vec();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                let _ = is_readable(&Bytes::from(corrupt));
             }
         }
     }

@@ -116,7 +116,7 @@ mod tests {
         }
     }
 
-    /// Voters 1 and 2, learner 3, and 9 that was removed.
+    /// A cluster with voters 1 and 2, learner 3, and removed member 9.
     fn state() -> (MemberTable, ConfigurationState) {
         let records = [record(1, false), record(2, false), record(3, true)];
         let table = MemberTable {

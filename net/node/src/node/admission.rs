@@ -1,28 +1,30 @@
 //! Admission control: the leader proposes a command, local or forwarded, only if its page file has space for it.
 //!
-//! A committed entry must be applied, so a member without space for one stalls until space is freed. The leader therefore checks
-//! that a command fits, together with everything that it has proposed and not yet applied. If it does not fit, the command waits
-//! while the file grows. If the disk is full, the command is rejected.
+//! A committed entry must be applied, so a member that has no space for an entry stalls until space is freed. The leader therefore
+//! checks that a command fits, together with everything that it has proposed and not yet applied. If the command does not fit, it
+//! waits while the file grows. If the disk is full, the command is rejected.
 //!
-//! Some pages are always kept free (the reserve: 4,096 pages or 32 MiB in the server). Each kind of command must leave part of it:
+//! Some pages are always kept free (the reserve: 4,096 pages or 32 MiB in the server). Each kind of command must leave part of the
+//! reserve free:
 //!
-//! | Command | Must leave |
+//! | Command | Must leave free |
 //! |---|---|
-//! | stores data | all of the reserve if the disk is full, otherwise half |
-//! | deletes keys, or adds to users and roles | a quarter |
+//! | stores data | the whole reserve if the disk is full, otherwise half of it |
+//! | deletes keys, or adds to users and roles | a quarter of the reserve |
 //! | anything else, such as compaction | nothing |
 //!
-//! The last quarter is for compaction, which alone frees the space of deleted keys, and for copy-on-write pages, which are freed
-//! two checkpoints later.
+//! The last quarter is for compaction, which is the only way to free the space of deleted keys, and for pages replaced by
+//! copy-on-write, which are freed two checkpoints later.
 //!
-//! Proposals of earlier leaders are not counted, so a new leader admits nothing until it has applied them. If the leader rejects a
-//! forwarded command for lack of space, it transfers leadership to the sender.
+//! Proposals of earlier leaders have no reservations, so a new leader admits nothing until it has applied them. If the leader
+//! rejects a forwarded command for lack of space, it transfers leadership to the sender.
 //!
-//! Followers are not consulted before a commit. A follower without space for an entry waits for its disk and keeps serving its
-//! published root.
+//! Followers are not consulted before a commit. A follower without space for an entry waits for disk space and keeps serving reads
+//! from the last state that it published.
 //!
-//! Copy-on-write pages are not counted, because they are freed again, though only between entries. So on every member an entry
-//! starts only when as many pages are free as it may need, or when neither file growth nor a checkpoint can provide more.
+//! No space is reserved for copy-on-write, because the replaced pages are freed again. However, they are freed only between
+//! entries. So on every member, an entry starts only when as many pages are free as it may need, or when neither file growth nor a
+//! checkpoint can provide more.
 
 use super::wal_space::Origin;
 use super::{Node, ProposalRefusal, Turn};
@@ -36,7 +38,7 @@ use std::collections::VecDeque;
 
 const PAGE: u64 = PAGE_BYTES as u64;
 
-/// Estimated overhead in bytes of a command whose exact demand was not computed.
+/// Estimated overhead in bytes of a command whose exact space requirement was not computed.
 const OVERHEAD: u64 = 256;
 
 /// Maximum number of forwarded groups that wait for space. Further ones are rejected immediately.
@@ -72,16 +74,17 @@ pub(super) struct Admission {
     term: u64,
     /// Pages that a waiting command lacks. The file is grown by this much at the end of the turn.
     requested_pages: u64,
-    /// A command waits until all earlier proposals are applied. Later commands wait too, so that it cannot starve.
+    /// A command is waiting until all earlier proposals are applied. Later commands wait too, so that it cannot starve.
     awaits_others: bool,
-    /// An admitted command relies on specific runs of free pages. Nothing else may allocate them until it is applied.
+    /// An admitted command relies on specific runs of contiguous free pages. Nothing else may allocate them until the command is
+    /// applied.
     has_reserved_runs: bool,
     /// Since the last tick, a command was deferred until a checkpoint frees pages.
     awaits_checkpoint: bool,
     /// Forwarded groups that wait for space.
     held: Vec<Message>,
-    /// The sender of a group that did not fit. A member with a full disk forwards nothing that grows the store, so the sender has
-    /// more space than this member.
+    /// The sender of a forwarded group that did not fit. A member with a full disk forwards no command that grows the store, so the
+    /// sender has more space than this member.
     transfer_target: Option<MemberId>,
     /// A warning about a rejected command, to be logged in the next turn.
     refused: Option<String>,
@@ -164,7 +167,7 @@ impl<D: Disk> Node<D> {
     }
 
     fn admit_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
-        self.await_inherited();
+        self.await_entries_of_earlier_terms();
         if self.admission.awaits_others {
             // If applying is stalled, the wait may be long. Reject the command so that another member can take over.
             return Err(if self.waits_for_room() {
@@ -175,36 +178,36 @@ impl<D: Disk> Node<D> {
         }
         let is_full = self.checkpoints.is_out_of_space();
         let reserve = self.store.reserve_pages();
-        let left_by_growth = if is_full { reserve } else { reserve / 2 };
-        let seen = quick_demand(commands);
-        if let Some(demand) = seen
-            && self.shortfall(demand, left_by_growth.max(demand.copies(&self.store))) == 0
+        let must_stay_free = if is_full { reserve } else { reserve / 2 };
+        let quick_estimate = quick_demand(commands);
+        if let Some(demand) = quick_estimate
+            && self.shortfall(demand, must_stay_free.max(demand.copies(&self.store))) == 0
         {
             return Ok(demand);
         }
-        let least = seen.unwrap_or_else(|| Demand {
+        let fallback_demand = quick_estimate.unwrap_or_else(|| Demand {
             bytes: commands
                 .iter()
                 .map(|command| command.len() as u64 + OVERHEAD)
                 .sum(),
             ..Demand::default()
         });
-        let room = match SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..]))
-        {
-            Ok(room) => room,
-            Err(Stop::NeedPages(faults)) if is_full || self.may_be_large(commands) => {
-                self.prefetcher.add(faults);
-                return Err(ProposalRefusal::AwaitsRoom);
-            }
-            // While the disk has space, admission does not wait for page faults. Corruption is reported when the page is used.
-            Err(_) => return Ok(least),
-        };
-        let left = match room.purpose {
-            SpacePurpose::Growth => left_by_growth,
+        let estimate =
+            match SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..])) {
+                Ok(estimate) => estimate,
+                Err(Stop::NeedPages(faults)) if is_full || self.may_be_large(commands) => {
+                    self.prefetcher.add(faults);
+                    return Err(ProposalRefusal::AwaitsRoom);
+                }
+                // While the disk has space, admission does not wait for page faults. Corruption is reported when the page is used.
+                Err(_) => return Ok(fallback_demand),
+            };
+        let left = match estimate.purpose {
+            SpacePurpose::Growth => must_stay_free,
             SpacePurpose::Deletion => reserve / 4,
-            SpacePurpose::Upkeep => return Ok(least),
+            SpacePurpose::Upkeep => return Ok(fallback_demand),
         };
-        let demand = Demand::from(&room);
+        let demand = Demand::from(&estimate);
         let left = left.max(demand.copies(&self.store));
         let shortfall = self.shortfall(demand, left);
         if shortfall == 0 {
@@ -214,11 +217,11 @@ impl<D: Disk> Node<D> {
             self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
             return Err(ProposalRefusal::AwaitsRoom);
         }
-        self.admit_from_reserve(&room, left)
+        self.admit_from_reserve(&estimate, left)
     }
 
     /// On a new leader, holds back all commands until the entries of earlier terms are applied.
-    fn await_inherited(&mut self) {
+    fn await_entries_of_earlier_terms(&mut self) {
         let term = self.raft.term();
         if !self.raft.is_leader() || std::mem::replace(&mut self.admission.term, term) == term {
             return;
@@ -249,7 +252,7 @@ impl<D: Disk> Node<D> {
             Body::Propose { id, data, .. } if leads => {
                 Some((*id, self.admit(data, Origin::Forwarded)))
             }
-            // Raft rejects it.
+            // This member is not the leader of the message's term, so Raft rejects the group.
             _ => None,
         };
         let from = message.from;
@@ -297,7 +300,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Free pages needed for `bytes` and all earlier reservations, leaving `left` pages.
+    /// The number of free pages needed for `bytes` and all earlier reservations, if `left` pages must remain free.
     fn wanted(&self, bytes: u64, left: u64) -> u64 {
         (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + left
     }
@@ -317,13 +320,13 @@ impl<D: Disk> Node<D> {
     /// Admits commands from the free pages of a file that cannot grow.
     fn admit_from_reserve(
         &mut self,
-        room: &SpaceEstimate,
+        estimate: &SpaceEstimate,
         left: u64,
     ) -> Result<Demand, ProposalRefusal> {
-        let demand = Demand::from(room);
+        let demand = Demand::from(estimate);
         let wanted = self.wanted(demand.bytes, left);
         if wanted <= self.store.free_pages() {
-            // Runs of free pages are guaranteed only if no earlier proposal can allocate them.
+            // Contiguous free pages can be guaranteed only if no earlier proposal can still allocate them.
             if !self.admission.open.is_empty() {
                 self.admission.awaits_others = true;
                 return Err(ProposalRefusal::AwaitsRoom);
@@ -331,14 +334,14 @@ impl<D: Disk> Node<D> {
             // Doubled for the same reason as in `shortfall`.
             if !self
                 .store
-                .has_runs(&[&room.runs[..], &room.runs[..]].concat())
+                .has_runs(&[&estimate.runs[..], &estimate.runs[..]].concat())
             {
                 return Err(ProposalRefusal::NoSpace);
             }
-            self.admission.has_reserved_runs = !room.runs.is_empty();
+            self.admission.has_reserved_runs = !estimate.runs.is_empty();
             return Ok(demand);
         }
-        if room.purpose != SpacePurpose::Deletion {
+        if estimate.purpose != SpacePurpose::Deletion {
             return Err(ProposalRefusal::NoSpace);
         }
         let used = self.store.used_bytes();
@@ -349,10 +352,10 @@ impl<D: Disk> Node<D> {
         }
         let megabytes = |pages: u64| (pages * PAGE).div_ceil(1 << 20);
         let (most, free) = (
-            megabytes(room.pages),
+            megabytes(estimate.pages),
             megabytes(self.store.free_pages().saturating_sub(left)),
         );
-        self.admission.refused = Some(match room.deleted {
+        self.admission.refused = Some(match estimate.deleted {
             0 => format!(
                 "{DISK_FULL}: a write needs up to {most} MiB, but only {free} MiB are free; run a compaction"
             ),
@@ -364,8 +367,8 @@ impl<D: Disk> Node<D> {
         Err(ProposalRefusal::NoSpace)
     }
 
-    /// Free pages above which an entry starts without a space estimate. If no allocation has ever failed, the file will grow in
-    /// time.
+    /// The number of free pages above which an entry starts without a space estimate. As long as no allocation has failed, the file
+    /// is assumed to grow in time; afterwards, every entry is estimated.
     pub(super) fn ample_pages(&self) -> u64 {
         if self.store.was_refused_space() {
             u64::MAX
@@ -406,7 +409,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether free pages are reserved for the next entries, so that background work must not allocate. If applying is stalled
-    /// anyway, background work may run, because only it can free space.
+    /// anyway, background work may run, because nothing else can free space.
     pub(super) fn has_reserved_runs(&self) -> bool {
         self.admission.has_reserved_runs && !self.admission.lacks_space
     }

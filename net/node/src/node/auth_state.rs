@@ -1,11 +1,13 @@
-//! Confirms that this member's users, roles and auth switch are current, even if it is behind in applying other entries.
+//! Confirms that this member's auth state (users, roles, and whether authentication is enabled) is current, even if the member is
+//! behind in applying other entries.
 //!
 //! A confirmation is a ReadIndex request. Normally it completes when that index is applied. If applying stalls (a full disk, a
 //! snapshot transfer), the member asks the leader for its applied index and auth state. When the leader is at or past the read
-//! index and has the same auth state, no entry in between changes any permission, so the confirmation completes early. A leader
-//! of an older release ignores the request, and the confirmation waits for the index.
+//! index and has the same auth state, no entry in between changes any permission, so the confirmation completes early. A leader of
+//! an older release ignores the request, and the confirmation waits for the index.
 //!
-//! The request has no body. The response is the applied index (u64), the auth revision (u64) and the switch (u8), little-endian.
+//! The request has no body. The response is the applied index (u64), the auth revision (u64) and the auth-enabled flag (u8),
+//! little-endian.
 
 use crate::node::{Node, Turn};
 use crate::parcel::{Parcel, ParcelError, encode_parcel};
@@ -28,11 +30,11 @@ pub(super) struct AuthConfirmations {
     requested: BTreeSet<ReadId>,
     /// Confirmations that have their read index.
     waiting: WaitingReads,
-    /// The lowest index that was waited for at the previous tick.
+    /// The lowest read index that a confirmation was waiting for at the previous tick.
     waited_for: Option<u64>,
-    /// Applying has not reached that index for a whole tick.
+    /// A confirmation has been waiting for `waited_for` to be applied for a whole tick.
     is_stalled: bool,
-    /// The auth state of the published root.
+    /// The auth state that readers currently see.
     published: AuthState,
     /// The highest applied index that a leader has reported, with its auth state.
     reported: Option<(u64, AuthState)>,
@@ -58,11 +60,11 @@ impl AuthConfirmations {
 }
 
 impl<D: Disk> Node<D> {
-    /// Like [`read`](Self::read), but the id comes back as soon as the published root is known to contain every change to
-    /// users, roles and the auth switch that was committed before this call. Keys and leases may still be stale.
+    /// Like [`read`](Self::read), but `id` is returned as soon as the published root is known to contain every change to users,
+    /// roles and the auth-enabled flag that was committed before this call. Keys and leases may still be stale.
     ///
     /// # Errors
-    /// Too many reads wait already.
+    /// Too many reads are already pending.
     pub fn confirm_auth_state(&mut self, id: ReadId) -> Result<(), ReadError> {
         self.raft.read_index(id)?;
         self.auth_confirmations.requested.insert(id);
@@ -107,7 +109,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The response states a fact about the committed log, so it needs no proof of leadership.
+    /// Queues a peer's request. The response states a fact about the committed log, so this member need not confirm that it is the
+    /// leader.
     pub(super) fn take_auth_state_request(&mut self, from: MemberId) {
         if self.raft.configuration().contains(from) {
             self.auth_confirmations.requesters.insert(from);

@@ -17,10 +17,10 @@ pub enum AutoCompaction {
     Revision(u64),
 }
 
-/// With a longer retention, compaction runs once per hour.
+/// The maximum interval between periodic compactions. It applies if the retention is longer than one hour.
 const MAX_INTERVAL_MS: u64 = 60 * 60 * 1000;
 
-/// How often the revision is sampled between two compactions.
+/// The number of times that the revision is sampled between two compactions.
 const SAMPLES_PER_INTERVAL: u64 = 10;
 
 /// The interval between compactions in revision mode.
@@ -28,12 +28,12 @@ const REVISION_INTERVAL_MS: u64 = 5 * 60 * 1000;
 
 #[derive(Debug)]
 pub(crate) struct CompactionSchedule {
-    what: AutoCompaction,
+    mode: AutoCompaction,
     /// `None` until the first sample.
     next_sample_ms: Option<u64>,
     /// The sampled revisions, oldest first.
-    seen: VecDeque<i64>,
-    /// The revision and time of the last compaction. Before the first one, the time of the first sample.
+    samples: VecDeque<i64>,
+    /// The revision and time of the last compaction. Before the first compaction, the time is that of the first sample.
     last: (i64, u64),
     has_compacted: bool,
     /// The revision and time of a proposed compaction that is not applied yet.
@@ -52,11 +52,11 @@ fn milliseconds(time: Duration) -> u64 {
 }
 
 impl CompactionSchedule {
-    pub(crate) fn new(what: AutoCompaction) -> Self {
+    pub(crate) fn new(mode: AutoCompaction) -> Self {
         CompactionSchedule {
-            what,
+            mode,
             next_sample_ms: None,
-            seen: VecDeque::new(),
+            samples: VecDeque::new(),
             last: (0, 0),
             has_compacted: false,
             proposed: None,
@@ -65,10 +65,10 @@ impl CompactionSchedule {
 
     /// The intervals between compactions and between samples, in milliseconds.
     fn intervals(&self) -> (u64, u64) {
-        match self.what {
+        match self.mode {
             AutoCompaction::Periodic(age) => {
-                let pause = milliseconds(age).clamp(SAMPLES_PER_INTERVAL, MAX_INTERVAL_MS);
-                (pause, pause / SAMPLES_PER_INTERVAL)
+                let interval_ms = milliseconds(age).clamp(SAMPLES_PER_INTERVAL, MAX_INTERVAL_MS);
+                (interval_ms, interval_ms / SAMPLES_PER_INTERVAL)
             }
             AutoCompaction::Revision(_) => (REVISION_INTERVAL_MS, REVISION_INTERVAL_MS),
         }
@@ -76,7 +76,7 @@ impl CompactionSchedule {
 
     /// Takes a sample if one is due, and returns the revision to compact now, if any.
     fn sample(&mut self, now_ms: u64, history: History, leads: bool) -> Option<i64> {
-        let (pause, sample_interval) = self.intervals();
+        let (interval_ms, sample_interval) = self.intervals();
         match self.next_sample_ms {
             Some(due) if now_ms < due => return None,
             Some(_) => {}
@@ -84,34 +84,34 @@ impl CompactionSchedule {
         }
         let is_first = self.next_sample_ms.is_none();
         self.next_sample_ms = Some(now_ms.saturating_add(sample_interval));
-        let wanted = match self.what {
+        let wanted = match self.mode {
             _ if is_first => None,
             AutoCompaction::Periodic(age) => {
-                // The full retention must pass once. After that, compaction runs at least hourly.
+                // The first compaction waits for the full retention period. After that, compaction runs at least hourly.
                 let wait = if self.has_compacted {
-                    pause
+                    interval_ms
                 } else {
                     milliseconds(age)
                 };
                 let is_time = now_ms.saturating_sub(self.last.1) >= wait;
-                self.seen.front().copied().filter(|_| is_time)
+                self.samples.front().copied().filter(|_| is_time)
             }
             AutoCompaction::Revision(kept) => {
                 let kept = i64::try_from(kept).unwrap_or(i64::MAX);
                 Some(history.revision.saturating_sub(kept))
             }
         };
-        if let AutoCompaction::Periodic(age) = self.what {
-            self.seen.push_back(history.revision);
+        if let AutoCompaction::Periodic(age) = self.mode {
+            self.samples.push_back(history.revision);
             let most = milliseconds(age) / sample_interval + 1;
-            if self.seen.len() as u64 > most {
-                self.seen.pop_front();
+            if self.samples.len() as u64 > most {
+                self.samples.pop_front();
             }
         }
         let wanted =
             wanted.filter(|revision| leads && *revision > 0 && *revision != self.last.0)?;
         if wanted <= history.compacted {
-            // A client or an earlier leader has already compacted it.
+            // A client or an earlier leader has already compacted this revision.
             self.done(wanted, now_ms);
             return None;
         }
@@ -136,7 +136,7 @@ impl<D: Disk> Node<D> {
             revision: state.revision,
             compacted: state.compacted,
         };
-        let how = match schedule.what {
+        let mode_name = match schedule.mode {
             AutoCompaction::Periodic(_) => "periodic",
             AutoCompaction::Revision(_) => "revision",
         };
@@ -146,7 +146,7 @@ impl<D: Disk> Node<D> {
             schedule.done(revision, now_ms);
             let took = now_ms.saturating_sub(begun_ms);
             turn.reports.push(format!(
-                "completed auto {how} compaction at revision {revision} after {took} ms"
+                "completed auto {mode_name} compaction at revision {revision} after {took} ms"
             ));
         }
         let leads = self.raft.is_leader();
@@ -158,11 +158,11 @@ impl<D: Disk> Node<D> {
         };
         if let Some((revision, _)) = schedule.proposed.take() {
             turn.notices.push(format!(
-                "{AUTO_COMPACTION_FAILED} {how} compaction at revision {revision}; trying again"
+                "{AUTO_COMPACTION_FAILED} {mode_name} compaction at revision {revision}; trying again"
             ));
         }
         turn.reports.push(format!(
-            "starting auto {how} compaction at revision {revision}"
+            "starting auto {mode_name} compaction at revision {revision}"
         ));
         let body = Body::Compact(Compact {
             revision,
@@ -184,9 +184,9 @@ mod tests {
     const MINUTE: u64 = 60 * 1000;
 
     /// Simulates one revision per minute, starting at 1. Returns the minute and revision of each compaction.
-    fn compactions(what: AutoCompaction, minutes: u64, leads: fn(u64) -> bool) -> Vec<(u64, i64)> {
+    fn compactions(mode: AutoCompaction, minutes: u64, leads: fn(u64) -> bool) -> Vec<(u64, i64)> {
         let (mut schedule, mut compacted, mut all) =
-            (CompactionSchedule::new(what), -1, Vec::new());
+            (CompactionSchedule::new(mode), -1, Vec::new());
         for second in 0..=minutes * 60 {
             let (minute, now_ms) = (second / 60, 7 + second * 1000);
             let history = History {
@@ -215,7 +215,7 @@ mod tests {
             compactions(periodic(10), 41, always),
             [(10, 1), (20, 10), (30, 20), (40, 30)]
         );
-        // With a retention above one hour: after the full retention, then hourly.
+        // With a retention above one hour, the first compaction runs after the full retention period, and later ones run hourly.
         assert_eq!(
             compactions(periodic(180), 310, always),
             [(180, 1), (240, 55), (300, 115)]

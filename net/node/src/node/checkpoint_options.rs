@@ -1,12 +1,13 @@
-//! The host's settings for checkpoints.
+//! Settings for checkpoints.
 
-/// The WAL interval of a small store. It is short because small stores often have small disks.
+/// The WAL growth between two checkpoints (the WAL interval) of a small store. It is short because small stores often have small
+/// disks.
 const LOG_BYTES: u64 = 32 << 20;
 
 /// The WAL interval of a large store. Replaying this much takes about two seconds.
 const LOG_LIMIT: u64 = 160 << 20;
 
-/// Maximum size of one early write-back.
+/// The upper bound on `settled_bytes`, and so on the size of one early write-back.
 const SETTLED_BYTES: u64 = 24 << 20;
 
 /// When and how dirty pages are written to the page file.
@@ -19,11 +20,12 @@ pub struct CheckpointOptions {
     pub log_bytes: u64,
     /// The maximum WAL interval, which bounds the replay at startup.
     pub log_limit: u64,
-    /// Bytes of block padding that do not count as WAL growth. A single client's WAL is mostly padding.
+    /// Up to this many bytes of block padding do not count as WAL growth. With a single client, the WAL is mostly padding.
     pub padding_bytes: u64,
     /// Applied entries that trigger a checkpoint once the member is idle.
     pub entries: u64,
-    /// Even under load, checkpoints start while the older one is this many entries behind. The WAL is truncated at the older one.
+    /// The page file keeps two checkpoints, and the WAL is truncated at the older one. If the older one is this many entries
+    /// behind, a checkpoint starts even under load.
     pub entries_limit: u64,
     /// Milliseconds without an append after which the member counts as idle.
     pub quiet_ms: u64,
@@ -31,14 +33,14 @@ pub struct CheckpointOptions {
     pub settled_bytes: u64,
     /// Bytes of dirty pages at which applying pauses. Must be well above `dirty_bytes`.
     pub dirty_limit: u64,
-    /// Approximate bytes written per turn. Slices are larger when many pages are dirty.
+    /// Approximate bytes of pages written per turn (one slice). Slices are larger when many pages are dirty.
     pub slice_bytes: u64,
-    /// Bytes between fsyncs of the page file, so that a WAL fsync never waits long behind one.
+    /// Bytes written between fsyncs of the page file, so that a WAL fsync never waits long behind a page file fsync.
     pub sync_bytes: u64,
-    /// Throttled write rate, in bytes per millisecond, while clients are writing. It is lower with few clients; 0 disables
-    /// throttling.
+    /// The rate limit for page writes while clients are writing, in bytes per millisecond; 0 disables throttling. A lower rate is
+    /// used when there are few clients.
     pub pace: u64,
-    /// Entries before the older checkpoint that are retained for lagging members.
+    /// The number of Raft log entries before the older checkpoint that are retained for lagging members.
     pub keep_entries: u64,
     /// WAL size above which `keep_entries` is ignored. A member that needs a truncated entry gets a snapshot.
     pub keep_bytes: u64,

@@ -1,7 +1,13 @@
 //! Writes dirty pages to the page file, grows and shrinks that file, and truncates the WAL behind checkpoints.
 //!
-//! A *write-out* is a checkpoint, an early write-back of settled pages, or a spill in the middle of a large entry. It runs in
-//! slices, one per turn, through the node's own disk, so the simulator can crash the node between any two slices.
+//! A *write-out* is a job that writes dirty pages. It is one of:
+//!
+//! - a checkpoint;
+//! - an early write-back of *settled* pages, which are dirty but unlikely to change again;
+//! - a *spill*, which frees memory when no checkpoint is possible, as in the middle of a large entry.
+//!
+//! A write-out runs in bounded steps (*slices*), one per turn. Its I/O goes through the node's `Disk`, so the simulator can crash
+//! the node between any two slices.
 
 mod policy;
 mod schedule;
@@ -23,7 +29,7 @@ const TOKEN_JOB: u64 = OWNER << 56 | 1;
 /// Allocation and truncation of the file.
 const TOKEN_RESIZE: u64 = OWNER << 56 | 2;
 
-/// Written pages that the store releases from a finished job per turn.
+/// The number of written pages whose memory the store releases per turn after a write-out has finished.
 const IMAGES_PER_TURN: usize = 1024;
 
 /// Delay before an operation is retried on a full disk.
@@ -36,11 +42,12 @@ pub(super) const SHRINK_STEP_BYTES: u64 = 8 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileSpace {
     Sufficient,
-    /// An allocation is in flight. The flag is set if the previous one failed.
+    /// An allocation is in flight. The flag is set if the previous allocation failed.
     Growing(SpaceRequest, bool),
     /// An allocation of this many pages for a waiting command is in flight. Its failure does not mark the disk as full.
     GrowingOnDemand(SpaceRequest, u64),
-    /// Space that a failed allocation may have kept is being released. Holds the retry time if the disk counts as full.
+    /// The file is being truncated to release whatever a failed allocation left behind. Holds the retry time if the disk counts as
+    /// full.
     Releasing(Option<u64>),
     /// The disk is full. Holds the retry time in milliseconds.
     Refused(u64),
@@ -50,7 +57,8 @@ enum FileSpace {
     ShrinkPending(u64, u64),
 }
 
-/// Whether a write-out can overwrite allocated pages. That fails only on file systems where overwrites allocate.
+/// Whether a write-out can overwrite pages that are already allocated. That can fail only on copy-on-write file systems, where an
+/// overwrite needs new space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OverwriteSpace {
     Sufficient,
@@ -68,20 +76,20 @@ pub(crate) struct Checkpoints {
     waits_for_disk: bool,
     overwrite_space: OverwriteSpace,
     file_space: FileSpace,
-    /// After a failed on-demand growth: until when (in milliseconds) it is not retried, and how many pages were denied.
+    /// After an on-demand growth has failed: the earliest retry time in milliseconds, and the number of pages that were denied.
     denied_growth: Option<(u64, u64)>,
     /// A resize has finished, so commands that wait for space may be retried.
     has_resize_finished: bool,
     /// When the WAL next retries allocating a segment.
     log_retry_ms: u64,
-    /// The last checkpoint to start is identical to the one before it, so another would free no pages.
+    /// The most recently started checkpoint is identical to its predecessor, so a further checkpoint would free no pages.
     is_repeated: bool,
     /// The WAL's statistics when the last checkpoint started.
     wal_at_last: Statistics,
-    /// Bytes replayed at startup, until a checkpoint that contains them starts. If they did not count as WAL growth, a member that
-    /// is killed repeatedly would have a longer replay each time.
+    /// Bytes replayed at startup; reset when a checkpoint that contains them starts. They count as WAL growth, because otherwise a
+    /// member that is killed repeatedly would have a longer replay each time.
     replayed_bytes: u64,
-    /// Since when a due checkpoint has been blocked because the applied index is ahead of this member's WAL.
+    /// The time since which a due checkpoint has been blocked because the applied index is ahead of this member's durable WAL.
     ahead_since_ms: Option<u64>,
     /// The last index of the WAL, and when it was appended.
     quiet_since: (u64, u64),
@@ -209,7 +217,7 @@ impl Checkpoints {
                 FileSpace::Sufficient
             }
             (FileSpace::Growing(..), Err(DiskError::NoSpace { .. })) => {
-                // The first request is large. A smaller one may still succeed.
+                // The first allocation attempt is large. A smaller one may still succeed.
                 let is_full = store.space_refused();
                 self.release_partial_allocation(store, disk);
                 FileSpace::Releasing(is_full.then_some(now_ms + RETRY_MS))
@@ -246,8 +254,8 @@ impl Checkpoints {
         }
     }
 
-    /// Grows the file if free pages run low, retrying on a full disk, or by `requested_pages` for waiting commands. If no growth is
-    /// needed, continues a pending truncation.
+    /// Grows the file if free pages run low, or by `requested_pages` if commands wait for space. On a full disk, the growth is
+    /// retried periodically. If no growth is needed, continues a pending truncation.
     fn resize_file(
         &mut self,
         store: &mut Store,
@@ -280,7 +288,7 @@ impl Checkpoints {
         if let (FileSpace::ShrinkPending(present, end), Some(request)) = (self.file_space, wanted)
             && request.offset + request.length <= present
         {
-            // The requested range has not been truncated yet.
+            // The requested range has not been truncated yet, so it needs no allocation.
             store.space_granted(request);
             self.file_space =
                 FileSpace::ShrinkPending(present, end.max(request.offset + request.length));
@@ -288,7 +296,7 @@ impl Checkpoints {
             return;
         }
         let Some(request) = wanted else {
-            // There is also no request when the file has reached its maximum size.
+            // The store also requests no growth when the file has reached its maximum size.
             if requested_pages > 0 {
                 self.deny_growth(requested_pages, now_ms);
                 self.has_resize_finished = true;
@@ -321,8 +329,8 @@ impl<D: Disk> Node<D> {
         self.store.dirty_bytes() >= self.options.checkpoints.dirty_limit
     }
 
-    /// Whether so many pages are dirty that background work must pause. This keeps it from pushing clients into
-    /// [`Node::is_over_dirty_limit`].
+    /// Whether so many pages are dirty that background work must pause. This limit is lower than that of
+    /// [`Node::is_over_dirty_limit`], so that background work does not stall client writes.
     pub(crate) fn is_over_background_dirty_limit(&self) -> bool {
         let options = &self.options.checkpoints;
         self.store.dirty_bytes() >= options.dirty_limit.midpoint(options.dirty_bytes)
@@ -334,8 +342,8 @@ impl<D: Disk> Node<D> {
         self.checkpoints.is_out_of_space() && self.store.is_short_of_space()
     }
 
-    /// Whether pages are short and the running checkpoint will free some. A checkpoint that is itself out of space does not count:
-    /// it may wait for long, and work that frees space must continue meanwhile.
+    /// Whether free pages are scarce and the running checkpoint will free some. A checkpoint that is itself out of space does not
+    /// count: it may be blocked for a long time, and work that frees space must continue meanwhile.
     pub(crate) fn is_regaining_pages(&self) -> bool {
         self.is_short_of_pages()
             && self.checkpoints.job.is_some()
@@ -355,8 +363,9 @@ impl<D: Disk> Node<D> {
 
     /// Whether a checkpoint can be written and may free pages.
     pub(crate) fn can_regain_pages(&self) -> bool {
-        let is_held_up = matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_));
-        !is_held_up && (self.checkpoints.job.is_some() || self.would_checkpoint_help())
+        let is_write_blocked =
+            matches!(self.checkpoints.overwrite_space, OverwriteSpace::Refused(_));
+        !is_write_blocked && (self.checkpoints.job.is_some() || self.would_checkpoint_help())
     }
 
     /// Starts or continues a write-out, and resizes the file.
@@ -372,7 +381,7 @@ impl<D: Disk> Node<D> {
         }
         let slice = self.slice(now_ms);
         self.continue_write_out(now_ms, slice, turn)?;
-        // Needed during an installation too: the snapshot's WAL record may be waiting for a segment.
+        // This is needed even during a snapshot installation, because the snapshot's WAL record may be waiting for a segment.
         self.checkpoints.retry_wal_allocation(&mut self.wal, now_ms);
         if is_installing {
             return Ok(());
@@ -446,7 +455,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The slice of an unthrottled turn. It grows with the backlog of dirty pages.
+    /// The amount to write in a turn without throttling. It grows with the backlog of dirty pages.
     pub(super) fn largest_slice(&self) -> Slice {
         let options = &self.options.checkpoints;
         let is_urgent = self.is_checkpoint_urgent();
@@ -462,27 +471,28 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Starts a checkpoint if the state is consistent. Otherwise spills dirty pages if they exceed the limit, as in the middle of a
-    /// very large entry. Returns whether a job started.
+    /// Starts a checkpoint if the state is consistent. If it is not, as in the middle of a very large entry, spills the dirty pages
+    /// once they exceed the limit. Returns whether a job started.
     fn begin_write_out(&mut self) -> bool {
         let options = &self.options.checkpoints;
         let plan = self.write_plan();
         let state = self.pipeline.applier().state();
-        // A checkpoint may hold only entries that this member's WAL has fsynced, because the replay continues from it.
-        let is_whole = !self.pipeline.is_inside_entry()
+        // A checkpoint may hold only entries that are durable in this member's WAL, because the replay after a restart continues
+        // from the checkpoint's index.
+        let is_consistent = !self.pipeline.is_inside_entry()
             && !self.pipeline.is_dirty()
             && (state.applied_index <= self.wal.durable_index()
                 || self.options.planted.checkpoints_ahead());
         let applied = (state.applied_index, state.applied_term);
         let is_repeated = !self.has_changed_since_checkpoint();
-        let job = if is_whole {
+        let job = if is_consistent {
             self.store.begin_checkpoint(applied, plan)
         } else if self.store.dirty_bytes() >= options.dirty_limit {
             self.store.begin_spill(plan)
         } else {
             None
         };
-        if is_whole && job.is_some() {
+        if is_consistent && job.is_some() {
             self.checkpoints.wal_at_last = self.wal.statistics();
             self.checkpoints.replayed_bytes -= self.replayed_bytes();
             self.checkpoints.is_repeated = is_repeated;
@@ -578,7 +588,8 @@ impl<D: Disk> Node<D> {
         self.floor_for_snapshots(floor)
     }
 
-    /// Writes a final checkpoint, unless the disk is too full, so that the next startup has nothing to replay. Blocks.
+    /// Writes a final checkpoint, unless the disk is too full, so that the next startup has nothing to replay. Blocks until the
+    /// checkpoint is written.
     pub(crate) fn checkpoint_and_wait(
         &mut self,
         now_ms: u64,

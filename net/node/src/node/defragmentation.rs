@@ -1,8 +1,9 @@
 //! Online defragmentation: moves pages towards the start of the page file and truncates its free end.
 //!
-//! It runs in slices between other work. Compacted history is swept first, so that it need not be moved. A pass then moves pages,
-//! two checkpoints free their old locations, and the file is truncated. Pages held by earlier checkpoints may have blocked some
-//! moves, so further passes can follow. After a crash at any point, the file is as the newest checkpoint describes it.
+//! It runs in small steps between other work. Compacted history is removed (swept) first, so that it need not be moved. A pass then
+//! moves pages, two checkpoints free their old locations, and the file is truncated. Pages that earlier checkpoints still
+//! referenced may have blocked some moves, so further passes can follow. After a crash at any point, the file is as the newest
+//! checkpoint describes it.
 
 use crate::NodeError;
 use crate::node::housekeeping::AwaitedSweep;
@@ -39,7 +40,7 @@ enum Stage {
 pub(crate) struct Defragmentation {
     stage: Stage,
     passes_left: u32,
-    /// Pages in multi-page runs that the last pass found.
+    /// The number of pages in multi-page allocations (runs) that the last pass found.
     in_runs: u64,
     /// Bytes of pages moved since the last checkpoint started.
     unwritten: u64,
@@ -138,7 +139,7 @@ impl<D: Disk> Node<D> {
                 if let Some(length) = self.store.cut_file() {
                     self.checkpoints.cut(present, length);
                 }
-                // Pages that blocked the first pass may be free now, even if that pass moved nothing.
+                // Always try a second pass, even if the first moved nothing: the pages that blocked it may be free now.
                 let is_first = self.defragmentation.passes_left == PASSES - 1;
                 let is_worth_it = (has_moved || is_first) && self.store.is_scattered();
                 if is_worth_it && self.defragmentation.passes_left > 0 {

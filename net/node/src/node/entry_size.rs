@@ -1,7 +1,7 @@
 //! The entry size limit, which applies to local proposals and to messages from peers.
 //!
-//! An entry must fit in one WAL segment. An oversized entry that reached the WAL would stop this member, and then each later leader
-//! when the client retried.
+//! An entry must fit in one WAL segment. An oversized entry that reached the WAL would be a fatal error for this member, and for
+//! each later leader when the client retried the request.
 
 use crate::node::Node;
 use reeve_engine::disk::Disk;

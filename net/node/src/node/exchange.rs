@@ -20,8 +20,8 @@ impl<D: Disk> Node<D> {
                 self.wal_space.note_appended(&self.wal);
                 return Ok(());
             }
-            // Messages may be sent before this write is durable, because Raft holds back those that must wait. Snapshot messages
-            // are dropped, because the first snapshot part carries the same information.
+            // Messages may be sent before this output's write is durable, because Raft holds back the messages that must wait.
+            // Raft's snapshot messages are dropped, because the first part of a snapshot transfer carries the same information.
             let messages = self.output.messages.drain(..);
             let messages =
                 messages.filter(|message| !matches!(message.body, Body::Snapshot { .. }));
@@ -58,13 +58,13 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Fetches entries that Raft no longer has in memory from the WAL.
+    /// Reads from the WAL the entries that Raft no longer has in memory.
     fn start_log_reads(&mut self) -> Result<(), NodeError> {
         for read in std::mem::take(&mut self.output.log_reads) {
             let (from, to) = (read.first, read.last + 1);
             let bytes = usize::try_from(read.max_bytes).unwrap_or(usize::MAX);
             match self.wal.entries(from, to, bytes) {
-                Lookup::Ready(entries) => self.hand_back(read.purpose, entries)?,
+                Lookup::Ready(entries) => self.pass_entries_to_raft(read.purpose, entries)?,
                 Lookup::OnDisk => {
                     let ticket = self.wal.read(&mut self.disk, from, to, bytes)?;
                     self.log_reads.push((ticket, read.purpose));
@@ -90,10 +90,10 @@ impl<D: Disk> Node<D> {
             self.raft.entries_unavailable(purpose);
             return Ok(());
         }
-        self.hand_back(purpose, entries?)
+        self.pass_entries_to_raft(purpose, entries?)
     }
 
-    fn hand_back(
+    fn pass_entries_to_raft(
         &mut self,
         purpose: LogReadPurpose,
         entries: Vec<LogEntry>,

@@ -1,9 +1,9 @@
 //! Keeps a member with a full disk able to recover by itself.
 //!
-//! A leader can reject client writes, but a follower receives whatever the others commit. Entries that do not fit in its WAL would
-//! queue in memory and block the checkpoint records behind them, and only those records free segments. So a follower drops entries
-//! that would use the last space in its segment, and the leader resends them. The member also stops retaining entries for lagging
-//! peers, which get a snapshot instead.
+//! A leader can reject client writes, but a follower receives whatever the others commit. Entries that do not fit in the follower's
+//! WAL would queue in memory and block the checkpoint records behind them, and only those records free segments. So a follower
+//! drops entries that would use the last space in its segment, and the leader resends them. The member also stops retaining entries
+//! for lagging peers, which get a snapshot instead.
 
 use crate::node::{Node, Turn};
 use crate::phrases::DISK_FULL;
@@ -13,9 +13,9 @@ use reeve_raft::{Body, Entry, EntryKind};
 
 /// Bytes of a WAL segment that are reserved for records other than entries.
 const RESERVED_LOG_BYTES: u64 = 1 << 20;
-/// A small segment reserves at most this fraction of its size.
+/// The reserve is at most the segment size divided by this.
 const RESERVE_DIVISOR: u64 = 8;
-/// A batch of up to this fraction of the reserve may use half of the reserve. A slightly lagging member can then continue, and
+/// A batch no larger than the reserve divided by this may use half of the reserve. A slightly lagging member can then continue, and
 /// apply the entries that free space.
 const SMALL_BATCH_DIVISOR: u64 = 4;
 /// Upper bound on the bytes that an entry needs in the WAL besides its data.
@@ -34,13 +34,13 @@ fn space_needed(entries: &[Entry], segment: u64) -> u64 {
         .sum();
     let reserved = reserved_log_bytes(segment);
     let has_commands = entries.iter().any(|entry| entry.kind == EntryKind::Command);
-    let kept = match has_commands {
+    let must_stay_free = match has_commands {
         // A new leader's empty entry and membership changes are rare, small and essential for progress.
         false => reserved / 4,
         true if bytes <= reserved / SMALL_BATCH_DIVISOR => reserved / 2,
         true => reserved,
     };
-    bytes + kept
+    bytes + must_stay_free
 }
 
 impl<D: Disk> Node<D> {
@@ -49,13 +49,13 @@ impl<D: Disk> Node<D> {
         let Body::Append { entries, .. } = body else {
             return true;
         };
-        // If a spare segment is ready, only the page file is out of space, and the entries that free it must get through.
+        // If a spare segment is ready, only the page file is out of space, and the entries that free pages must be accepted.
         let has_segment = self.wal.space() == Space::Ready;
         if entries.is_empty() || !self.is_disk_full || has_segment {
             return true;
         }
-        let room = self.wal.segment_space();
-        room.left >= space_needed(entries, room.segment)
+        let wal_segment = self.wal.segment_space();
+        wal_segment.left >= space_needed(entries, wal_segment.segment)
     }
 
     /// Tracks and logs whether the disk is full. While it is, truncates the WAL as far as possible.

@@ -1,4 +1,7 @@
 //! The background sweep that reclaims the space of compacted history.
+//!
+//! A *dead row* is a key revision that has been compacted but not yet removed. A normal sweep removes only the dead rows that are
+//! cheap to remove; a *thorough* sweep removes all of them.
 
 use super::{Node, Turn};
 use crate::NodeError;
@@ -68,7 +71,8 @@ impl Housekeeping {
     }
 }
 
-/// The number of the sweep that a waiter needs. Sweeps requested later do not delay the waiter.
+/// The sequence number of the sweep that a physical compaction or defragmentation waits for. Sweeps requested later do not delay
+/// it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AwaitedSweep(u64);
 
@@ -119,8 +123,8 @@ impl Housekeeping {
 }
 
 impl<D: Disk> Node<D> {
-    /// The revision up to which compacted history has been swept. Dead rows among mostly live ones may remain until the member is
-    /// idle.
+    /// The revision up to which compacted history has been swept. Dead rows in pages with mostly live rows may remain until the
+    /// member is idle.
     #[must_use]
     pub fn compaction_finished(&self) -> i64 {
         self.housekeeping.compacted
@@ -149,7 +153,7 @@ impl<D: Disk> Node<D> {
         self.housekeeping.saves_space = saves_space;
     }
 
-    /// Runs one slice of the sweep, if background work may run.
+    /// Runs one bounded step of the sweep, if background work may run.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
         let is_wanted = self.housekeeping.is_awaited || self.housekeeping.saves_space;

@@ -1,4 +1,5 @@
-//! Migrates a store to the large-store layout, in slices. That layout keeps the key metadata that puts modify apart from the keys.
+//! Migrates a store to the large-store layout, in small steps. That layout stores the key metadata, which every put modifies,
+//! separately from the keys.
 
 use crate::NodeError;
 use crate::node::{Node, Turn};
@@ -13,13 +14,14 @@ const SLICE: u32 = 64;
 const CHECK_INTERVAL_MS: u64 = 1000;
 
 impl<D: Disk> Node<D> {
-    /// Runs the next slice of the migration, if it is due and no sweep is running.
+    /// Runs the next step of the migration, if the migration is due and no compaction sweep is running.
     pub(crate) fn migrate_layout(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        let least = self.options.large_store_keys;
+        let key_threshold = self.options.large_store_keys;
         let housekeeping = &self.housekeeping;
         let is_running = housekeeping.migration.is_some();
         let is_check_due = is_running || now_ms >= housekeeping.next_migration_check_ms;
-        // On a full disk the remaining space is for deletes and compaction, and near the quota it is for user data.
+        // Do not migrate when space is short: on a full disk the remaining space is needed for deletes and compaction, and near the
+        // quota it is needed for user data.
         let lacks_space =
             self.is_disk_full || self.store.is_short_of_space() || housekeeping.saves_space;
         if !is_check_due
@@ -32,7 +34,7 @@ impl<D: Disk> Node<D> {
         let (store, housekeeping) = (&mut self.store, &mut self.housekeeping);
         let outcome = match &mut housekeeping.migration {
             Some(task) => task.step(store, &mut Budget::new(SLICE)),
-            None => match LayoutMigrationTask::is_due(store, least) {
+            None => match LayoutMigrationTask::is_due(store, key_threshold) {
                 Ok(false) => Ok(Step::Done(())),
                 Ok(true) => {
                     housekeeping.migration = Some(LayoutMigrationTask::new());

@@ -26,7 +26,7 @@ impl<D: Disk> Node<D> {
         self.pipeline.members()
     }
 
-    /// Whether this member was removed from the cluster. If so, it can no longer take part and its data is obsolete.
+    /// Whether this member was removed from the cluster. If so, it can no longer take part in the cluster and its data is obsolete.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         let removed = &self.member_records().removed;

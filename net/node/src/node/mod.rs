@@ -1,4 +1,4 @@
-//! The [`Node`] and its main loop. Each turn consumes the pending input and produces responses and messages.
+//! The [`Node`] and its main loop. Each iteration (a *turn*) consumes the pending input and produces responses and messages.
 
 mod admission;
 mod auth_state;
@@ -67,10 +67,11 @@ use wal_space::{Origin, WalSpace};
 /// Records that one turn applies before it yields.
 const APPLY_BUDGET: u32 = 4096;
 
-/// Pages that one record copies, in nearly all cases. The replay at startup budgets this much memory per record.
+/// The number of pages that applying one record copies, an upper bound in nearly all cases. The replay at startup budgets this much
+/// memory per record.
 const PAGES_PER_RECORD: u64 = 3;
 
-/// Entries applied per turn while pages are short, so that they do not exhaust the reserve between two checkpoints.
+/// Entries applied per turn while free pages are scarce, so that applying does not exhaust the reserve between two checkpoints.
 const ENTRIES_WHEN_SHORT: usize = 64;
 
 /// One member of a cluster. See the [crate documentation](crate).
@@ -179,12 +180,12 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The disk, for a host that waits for its completions.
+    /// The disk, so that the host can wait for its I/O completions.
     pub fn disk(&self) -> &D {
         &self.disk
     }
 
-    /// Creates a reader of the store, one per reactor.
+    /// Creates a reader of the store. Each reactor thread needs its own.
     #[must_use]
     pub fn reader(&self) -> Reader {
         self.store.reader()
@@ -196,12 +197,13 @@ impl<D: Disk> Node<D> {
         self.pipeline.applier().state()
     }
 
-    /// Sets whether future roots come with their watch events. The default is `true`.
+    /// Sets whether watch events are collected for the roots that are published from now on. The default is `true`.
     pub fn keep_events(&mut self, keep: bool) {
         self.events.want(keep);
     }
 
-    /// Limits the key-values in the response of a write, which is built in memory. A write beyond it is still applied.
+    /// Limits the bytes of key-values in the response to a write, because that response is built in memory. A write whose response
+    /// exceeds the limit is still applied.
     pub fn limit_responses(&mut self, bytes: u64) {
         self.pipeline.response_limit = bytes;
     }
@@ -294,7 +296,7 @@ impl<D: Disk> Node<D> {
         turn.room_settled |= self.wal_space.take_wakeup();
         turn.early_faults = self.prefetcher.take();
         turn.work_left |= self.store.collect();
-        // The next turn may be far off. Unpin, so that retired pages can be reclaimed meanwhile.
+        // The next turn may be far off. Unpin the store's epoch, so that retired pages can be reclaimed meanwhile.
         self.store.unpin();
         Ok(())
     }
@@ -340,7 +342,7 @@ impl<D: Disk> Node<D> {
                 || self.awaits_wal(now_ms)
                 || self.awaits_free_pages())
         {
-            // Respond to the finished entries. The rest waits until pages have been written.
+            // Respond to the finished entries. The remaining entries wait until pages have been written.
             self.publish(turn)?;
         } else if !self.waits_for_pages {
             match self.run_pipeline(now_ms, turn)? {
@@ -394,14 +396,14 @@ impl<D: Disk> Node<D> {
 
     fn apply_entries(&mut self, now_ms: u64, turn: &mut Turn) -> Result<Pause, NodeError> {
         let mut limits = Limits {
-            budget: Budget::new(self.records_at_once()),
+            budget: Budget::new(self.record_budget()),
             entries: if self.is_short_of_pages() {
                 ENTRIES_WHEN_SHORT
             } else {
                 usize::MAX
             },
             ample_pages: self.ample_pages(),
-            // An entry that waited for free pages now has them, or all that are available.
+            // If an entry was waiting for free pages, it now has them or no more can be provided, so it starts regardless.
             force_next: self.admission.take_next_entry_pages() > 0,
             now_ms,
         };
@@ -414,11 +416,12 @@ impl<D: Disk> Node<D> {
                     if let Some(pause) = self.change_members(turn)? {
                         return Ok(pause);
                     }
-                    // The budget depends on whether the member is alone, which may have changed.
-                    self.records_at_once()
+                    // The budget depends on whether this is the only member, which the membership change may have altered.
+                    self.record_budget()
                 }
-                // The replay budget assumes that pages are copied. If fewer were, there is more budget.
-                Pause::Budget if limits.budget.left() == 0 => match self.records_at_once() {
+                // The replay budget assumes that each record copies `PAGES_PER_RECORD` pages. If fewer pages were copied, this turn
+                // can apply more records.
+                Pause::Budget if limits.budget.left() == 0 => match self.record_budget() {
                     APPLY_BUDGET => return Ok(pause),
                     more => more,
                 },
@@ -428,9 +431,10 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The record budget of this turn. Each turn publishes the store, after which every page is copied again before it is modified.
-    /// So the replay at startup uses few large turns, unless other members are waiting for this one.
-    fn records_at_once(&self) -> u32 {
+    /// The number of records that this turn may apply. Each turn publishes the store, after which every page is copied again before
+    /// it is modified. So a single-member cluster replays its WAL at startup in few large turns. With other members, turns stay
+    /// short so that their messages are handled promptly.
+    fn record_budget(&self) -> u32 {
         let applied = self.pipeline.applier().state().applied_index;
         if applied >= self.recovered_index || !self.is_alone() {
             return APPLY_BUDGET;

@@ -1,11 +1,12 @@
 //! Throttles page file writes while clients are writing.
 //!
 //! A WAL fsync waits for everything already queued on the device, and a checkpoint can queue hundreds of megabytes. So while
-//! clients write, pages are written at a steady rate in small slices, and background work that dirties many pages waits. There is
-//! no throttling when no client writes, or when memory, the WAL or the disk is running out.
+//! clients write, pages are written at a steady rate in small batches (*slices*), and background work that dirties many pages
+//! waits. There is no throttling when no client writes, or when memory, WAL space or disk space is running out.
 //!
-//! A single client's put takes little more than one fsync, so it notices slices that a thousand clients would not. With few
-//! clients, slices are much smaller and the rate is lower, as long as the write-out still meets its deadlines.
+//! A single client's put takes little more than one fsync, so a slice adds noticeably to its latency, which it does not under a
+//! thousand clients. With few clients, slices are therefore much smaller and the rate is lower, as long as the checkpoint or
+//! write-back still meets its deadlines.
 
 use super::checkpoints::SHRINK_STEP_BYTES;
 use crate::node::{Node, Turn};
@@ -25,10 +26,10 @@ const SYNC_BYTES: u64 = 1 << 20;
 /// Slices that one turn writes while clients dirty pages faster than they are written back: about a millisecond of copying.
 const CATCH_UP_SLICES: u64 = 64;
 
-/// WAL groups up to this size indicate few clients.
+/// A WAL group commit of up to this size indicates that few clients are writing.
 const FEW_CLIENTS_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 
-/// Bytes between fsyncs of the page file with few clients. Such an fsync takes about as long as one of the WAL.
+/// Bytes between fsyncs of the page file when few clients are writing. Such an fsync takes about as long as a WAL fsync.
 const GENTLE_SYNC_BYTES: u64 = 64 << 10;
 
 /// With few clients, the rate is divided by this.
@@ -63,7 +64,7 @@ pub(super) struct Slice {
 
 impl WritePace {
     /// Records the last index of the WAL.
-    fn look(&mut self, last_index: u64, now_ms: u64) {
+    fn observe_last_index(&mut self, last_index: u64, now_ms: u64) {
         if self.last_append.0 != last_index {
             self.last_append = (last_index, now_ms);
         }
@@ -99,9 +100,9 @@ impl<D: Disk> Node<D> {
 
     /// The slice for this turn.
     pub(super) fn slice(&mut self, now_ms: u64) -> Slice {
-        self.pace.look(self.wal.last_index(), now_ms);
+        self.pace.observe_last_index(self.wal.last_index(), now_ms);
         let options = self.options.checkpoints;
-        let (pace, sync_bytes) = if self.may_write_gently() {
+        let (pace, sync_bytes) = if self.may_use_lowest_rate() {
             (
                 options.pace.div_ceil(GENTLE_PACE_DIVISOR),
                 GENTLE_SYNC_BYTES,
@@ -117,9 +118,9 @@ impl<D: Disk> Node<D> {
                 is_urgent: true,
             };
         }
-        let is_calm = self.store.dirty_bytes() < self.max_throttled_dirty_bytes()
+        let is_within_limits = self.store.dirty_bytes() < self.max_throttled_dirty_bytes()
             && !self.is_checkpoint_late();
-        if is_calm && self.should_throttle(now_ms) {
+        if is_within_limits && self.should_throttle(now_ms) {
             Slice {
                 bytes: credit,
                 sync_bytes: options.sync_bytes.min(sync_bytes),
@@ -135,19 +136,20 @@ impl<D: Disk> Node<D> {
         self.store.settled_bytes() / 2 >= self.options.checkpoints.settled_bytes
     }
 
-    /// Whether applying waits for the running job. With a backlog, clients may add one byte to it for every two that the job writes.
-    /// Otherwise large values would fill memory up to the dirty-page limit, and the WAL would grow by as much.
+    /// Whether applying waits for the running write-back. While there is a backlog, clients may dirty one more byte for every two
+    /// bytes that the job writes. Otherwise large values would fill memory up to the dirty-page limit, and the WAL would grow by
+    /// the same amount.
     pub(super) fn awaits_write_back(&self) -> bool {
         self.checkpoints.progress().is_some_and(|(written, _)| {
             let backlog = self.store.settled_bytes().saturating_sub(written / 2);
-            // On a full disk the job may never finish, and deletes have to go on.
+            // On a full disk the job may never finish, and deletes must still be applied.
             backlog / 2 >= self.options.checkpoints.settled_bytes
                 && !self.checkpoints.is_out_of_space()
         })
     }
 
-    /// The counters that end throttling, each with its limit: counted WAL bytes, all WAL bytes (padding counts once it exceeds its
-    /// allowance), and dirty bytes.
+    /// The counters that end throttling when they reach their limits, as (value, limit): WAL bytes without exempt padding, WAL
+    /// bytes with all padding, and dirty bytes.
     fn deadlines(&self) -> [(u64, u64); 3] {
         let (counted, late) = self.wal_deadline();
         let padded = late.saturating_add(self.options.checkpoints.padding_bytes);
@@ -170,8 +172,9 @@ impl<D: Disk> Node<D> {
         self.pace.begun_at = self.deadlines().map(|(amount, _)| amount);
     }
 
-    /// Whether the lowest rate applies: few clients write, nothing waits for the write-out, and it is ahead of all its deadlines.
-    fn may_write_gently(&self) -> bool {
+    /// Whether the lowest rate applies: few clients write, nothing waits for the write-out, and the write-out is ahead of all its
+    /// deadlines.
+    fn may_use_lowest_rate(&self) -> bool {
         let Some(progress) = self.checkpoints.progress() else {
             return false;
         };
@@ -186,8 +189,8 @@ impl<D: Disk> Node<D> {
             && zip(self.deadlines(), self.pace.begun_at).all(is_ahead_of)
     }
 
-    /// The pages that defragmentation may visit now; `most` if no client is writing. Moved pages have to be written, and puts wait
-    /// during a slice.
+    /// The number of pages that defragmentation may visit now: `most` if no client is writing. It is throttled because moved pages
+    /// have to be written, and because puts wait while it runs.
     pub(super) fn pages_to_move(&mut self, most: u32, now_ms: u64) -> Option<u32> {
         if !self.should_throttle(now_ms) {
             return Some(most);
@@ -217,8 +220,8 @@ impl<D: Disk> Node<D> {
     }
 }
 
-/// Whether `done` of `work` is on track to finish in half of `time`, of which `used` has passed. The first sixteenth of the time is
-/// a grace period.
+/// Whether a job that has completed `done` of its `work` after `used` of its `time` is on track to finish in half of that time. The
+/// first sixteenth of the time is a grace period.
 fn is_ahead((done, work): (u64, u64), (used, time): (u64, u64)) -> bool {
     let [done, work, used, time] = [done, work, used, time].map(u128::from);
     16 * used * work < time * (work + 7 * done)
@@ -249,16 +252,19 @@ mod tests {
     fn work_is_ahead_if_it_ends_in_half_of_its_time() {
         assert!(is_ahead((0, 10), (99, 1600)) && !is_ahead((0, 10), (100, 1600)));
         assert!(is_ahead((10, 10), (799, 1600)) && !is_ahead((10, 10), (800, 1600)));
-        assert!(!is_ahead((10, 10), (0, 0)), "it has no time");
+        assert!(
+            !is_ahead((10, 10), (0, 0)),
+            "a job without any time cannot be ahead"
+        );
     }
 
     #[test]
     fn clients_count_as_active_for_a_window_after_the_last_append() {
         let mut pace = WritePace::default();
-        pace.look(7, 1000);
-        pace.look(7, 1150);
+        pace.observe_last_index(7, 1000);
+        pace.observe_last_index(7, 1150);
         assert!(pace.is_written_to(1199) && !pace.is_written_to(1200));
-        pace.look(8, 1300);
+        pace.observe_last_index(8, 1300);
         assert!(pace.is_written_to(1400));
     }
 }

@@ -30,7 +30,7 @@ pub struct Started<D> {
     pub node: Node<D>,
     /// The number of entries to replay.
     pub entries_to_apply: u64,
-    /// The commands to replay; only the last ones if there are many. The host may prefetch their pages with
+    /// The commands to replay. If there are many, only the last ones are included. The host may prefetch their pages with
     /// [`missing_pages`](reeve_engine::mvcc::missing_pages).
     pub commands_to_apply: Vec<Bytes>,
 }
@@ -186,7 +186,7 @@ fn log_start(wal: &Wal, state: &State) -> LogPoint {
     if before >= applied.index {
         return applied;
     }
-    // The term before the first entry may have been deleted with its segment.
+    // The term of the entry before the first retained one is unknown if its segment was deleted.
     point(before).or_else(|| point(first)).unwrap_or(applied)
 }
 
@@ -207,7 +207,7 @@ fn recover_log(
         });
     }
     let start = log_start(wal, state);
-    // Raft accepts term runs only together with at least one entry.
+    // Load at least one entry, because Raft accepts the terms of unloaded entries only together with a loaded one.
     let end = read_end(wal, disk, start.index, needed.min(last), kept_bytes)?;
     let hard_state = wal.hard_state();
     Ok(Recovered {
@@ -234,8 +234,8 @@ struct LogEnd {
     /// The first index of each term before `entries`.
     terms: Vec<LogPoint>,
     entries: Vec<Entry>,
-    /// An index known to be committed, because a membership change is proposed only after the previous one is applied. Raft infers
-    /// this too, but only from the entries that it is given.
+    /// An index known to be committed: that of the second-to-last membership change, because a change is proposed only after the
+    /// previous one is applied. Raft infers this too, but only from the loaded entries.
     proven_commit: u64,
 }
 
@@ -285,7 +285,7 @@ fn read_end(
     }
 }
 
-/// Removes the term runs at or before `start`.
+/// Trims `terms`, the first point of each term, so that it describes only the entries after `start`.
 fn begin_after(terms: &mut Vec<LogPoint>, start: u64) {
     let before = terms.partition_point(|run| run.index <= start + 1);
     let Some(last) = before.checked_sub(1) else {

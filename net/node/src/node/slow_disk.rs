@@ -2,8 +2,8 @@
 //!
 //! The cluster can commit without the leader's disk, so clients do not notice a slow one immediately. But a leader that cannot
 //! write cannot persist a new term, and its checkpoints fall behind. Leadership goes only to a voter whose disk has proved faster,
-//! because nothing is gained if all disks are slow. A full disk triggers a transfer when a forwarded command does not fit; its
-//! sender then takes over.
+//! because nothing is gained if all disks are slow. A full disk triggers a transfer when a forwarded command does not fit; the
+//! member that forwarded the command then takes over.
 
 use crate::NodeError;
 use crate::node::{Node, Turn};
@@ -74,7 +74,8 @@ struct FastPeers {
     /// The index of the timed entry, which was appended at `since`.
     target: u64,
     since: u64,
-    /// The peers that acknowledged the timed entry promptly, and the same for the previous one.
+    /// The peers that promptly acknowledged the currently timed entry, and those that promptly acknowledged the previously timed
+    /// entry.
     fast: [BTreeSet<MemberId>; 2],
 }
 
@@ -91,7 +92,7 @@ impl FastPeers {
     }
 
     /// Records a peer's match index. The peer is fast if it acknowledged within half of the slow-fsync threshold.
-    fn has(&mut self, peer: MemberId, matched: u64, now_ms: u64) {
+    fn record_match_index(&mut self, peer: MemberId, matched: u64, now_ms: u64) {
         let is_prompt = now_ms.saturating_sub(self.since) <= SLOW_FSYNC_MS / 2;
         if self.target > 0 && matched >= self.target && is_prompt {
             self.fast[0].insert(peer);
@@ -123,14 +124,14 @@ impl<D: Disk> Node<D> {
         turn: &mut Turn,
     ) -> Result<(), NodeError> {
         let flushes = self.wal.statistics().flushes;
-        // A WAL that has no space for its next group counts as an fsync that does not end.
+        // A WAL that has no space for its next group commit counts as being in an fsync that does not end.
         let is_flushing = self.wal.is_pending();
         let last = self.raft.last_point().index;
         let slow_ms = self.slow_disk.observe(now_ms, flushes, is_flushing);
         self.slow_disk.peers.observe(now_ms, last);
         for peer in self.raft.peers() {
             let peers = &mut self.slow_disk.peers;
-            peers.has(peer.member, peer.matched, now_ms);
+            peers.record_match_index(peer.member, peer.matched, now_ms);
         }
         let transfer_target = self.admission.take_transfer_target();
         let is_due = slow_ms >= TRANSFER_AFTER_MS || transfer_target.is_some();
@@ -181,29 +182,37 @@ mod tests {
         let mut disk = SlowDisk::default();
         disk.observe(1000, 0, true);
         disk.observe(1700, 1, true);
-        assert_eq!(disk.observe(1710, 2, false), 0, "a fast fsync");
+        assert_eq!(
+            disk.observe(1710, 2, false),
+            0,
+            "a fast fsync must reset the count"
+        );
         disk.observe(2000, 2, true);
         assert_eq!(disk.observe(2700, 3, false), 700);
         assert_eq!(disk.observe(5600, 3, false), 3600);
-        assert_eq!(disk.observe(5800, 3, false), 0, "an idle period");
+        assert_eq!(
+            disk.observe(5800, 3, false),
+            0,
+            "an idle period must reset the count"
+        );
     }
 
     #[test]
     fn a_peer_is_fast_if_it_acknowledges_within_half_the_threshold() {
         let mut peers = FastPeers::default();
         peers.observe(1000, 9);
-        peers.has(1, 9, 1100);
-        peers.has(2, 8, 1100);
-        peers.has(2, 9, 1300);
+        peers.record_match_index(1, 9, 1100);
+        peers.record_match_index(2, 8, 1100);
+        peers.record_match_index(2, 9, 1300);
         assert!(peers.is_fast(1) && !peers.is_fast(2));
         // Only an entry appended in the current turn starts a new measurement.
         peers.observe(1400, 12);
         peers.observe(1600, 12);
-        peers.has(2, 12, 1600);
+        peers.record_match_index(2, 12, 1600);
         assert!(!peers.is_fast(2));
         peers.observe(1700, 13);
-        assert!(peers.is_fast(1), "it was fast for the previous entry");
-        peers.has(2, 13, 1800);
+        assert!(peers.is_fast(1), "peer 1 was fast for the previous entry");
+        peers.record_match_index(2, 13, 1800);
         peers.observe(2400, 15);
         assert!(!peers.is_fast(1) && peers.is_fast(2));
     }

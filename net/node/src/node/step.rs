@@ -20,7 +20,7 @@ use reeve_raft::{
     StepError, TransferError,
 };
 
-/// Why a peer's message was dropped without effect. The peer or the connection is at fault, never this member.
+/// Why a peer's message was dropped without effect. The fault is in the peer or the connection, never in this member.
 #[derive(Debug, thiserror::Error)]
 pub enum StepRefusal {
     /// The message's sender field does not match its connection.
@@ -31,7 +31,7 @@ pub enum StepRefusal {
         /// The sender named in the message.
         named: MemberId,
     },
-    /// Raft rejected the message as one that no correct peer sends.
+    /// Raft rejected the message as invalid: a correct peer would never send it.
     #[error(transparent)]
     Consensus(#[from] StepError),
     /// A forwarded command cannot be decoded, so no member could apply it.
@@ -73,8 +73,8 @@ pub enum StepRefusal {
 }
 
 impl<D: Disk> Node<D> {
-    /// Handles a Raft message from the member `from`. Messages may be lost, duplicated, delayed or reordered, but one sent to an
-    /// earlier process of this member must never reach this process.
+    /// Handles a Raft message from the member `from`. Messages may be lost, duplicated, delayed or reordered, but a message that
+    /// was sent before this member restarted must never be delivered after the restart.
     ///
     /// Entries for which the disk has no space are dropped as if the network had lost them.
     ///
@@ -120,7 +120,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Handles a parcel from the member `from`.
+    /// Handles a parcel (a peer message outside Raft) from the member `from`.
     ///
     /// # Errors
     /// [`StepRefusal`]; the parcel had no effect.
@@ -178,8 +178,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Reports forwarded requests that were lost with their leader, so that the host proposes them again instead of letting
-    /// their clients time out. Call it only when every applied entry has been answered.
+    /// Reports forwarded requests that were lost in a leader change, so that the host proposes them again instead of letting their
+    /// clients time out. Call it only after the results of all applied entries have been returned.
     pub(super) fn report_lost_requests(&mut self, turn: &mut Turn) {
         let applied_term = self.pipeline.applier().state().applied_term;
         let lost = self.forwarding.take_lost(applied_term);
@@ -216,7 +216,8 @@ impl<D: Disk> Node<D> {
         Ok(())
     }
 
-    /// Like [`change_member`](Self::change_member), but for a bare member ID and without a request that awaits the result.
+    /// Like [`change_member`](Self::change_member), but takes a raw Raft configuration change, which needs no member record or
+    /// request ID.
     ///
     /// # Errors
     /// [`ProposalRefusal`]; nothing was appended to the Raft log.
@@ -247,8 +248,8 @@ impl<D: Disk> Node<D> {
         self.outgoing.link_lost(peer, &self.options.snapshots);
     }
 
-    /// A member's connections have closed and a new one was refused. If it is the leader, an election starts at once: see
-    /// [`Raft::peer_down`](reeve_raft::Raft::peer_down).
+    /// Reports that a member's connections have closed and a new connection was refused. If that member is the leader, an election
+    /// starts at once: see [`Raft::peer_down`](reeve_raft::Raft::peer_down).
     pub fn peer_down(&mut self, peer: MemberId) {
         self.raft.peer_down(peer);
     }

@@ -1,4 +1,4 @@
-//! The output of a node's turn.
+//! The output of a turn, which is one iteration of the node's main loop.
 
 use super::leases::LeaseResponse;
 use crate::apply::{CommandResult, LongEntry};
@@ -11,15 +11,15 @@ use reeve_engine::mvcc::Events;
 use reeve_engine::pages::PageFault;
 use reeve_raft::{Leadership, Message, ReadId};
 
-/// The revisions and events between two published roots.
+/// The revisions and events between two published roots. A root is a version of the store that readers can see.
 #[derive(Debug)]
 pub struct PublishedRoot {
     /// The revision of the previous root.
     pub after_revision: i64,
     /// The revision of the new root.
     pub revision: i64,
-    /// The events in between. `None` if events were disabled at the time or a snapshot was installed. They can then be read from
-    /// the store, unless they are compacted.
+    /// The events between the two revisions. `None` if event collection was disabled at the time or a snapshot was installed. The
+    /// events can then be read from the store, unless they are compacted.
     pub events: Option<Events>,
 }
 
@@ -38,7 +38,7 @@ pub struct Turn {
     /// Pages to prefetch, found in this turn. Loading them is optional.
     pub early_faults: Vec<PageFault>,
     /// A snapshot has replaced the store, so get new readers from [`Node::reader`](super::Node::reader). Old readers keep seeing
-    /// the old store, and its pending page loads may be dropped. Stays set until the host clears it.
+    /// the old store, and pending page loads for the old store may be dropped. Stays set until the host clears it.
     pub store_replaced: bool,
     /// More work is ready: run another turn soon.
     pub work_left: bool,
@@ -52,7 +52,8 @@ pub struct Turn {
     pub long_entries: Vec<LongEntry>,
     /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,
-    /// Other messages to members, for their [`Node::take_parcel`](super::Node::take_parcel).
+    /// Messages to other members that are not Raft messages. The recipient passes them to
+    /// [`Node::take_parcel`](super::Node::take_parcel).
     pub parcels: Vec<Parcel>,
     /// Reads that may be served from the currently published root.
     pub reads: Vec<ReadId>,
@@ -71,7 +72,8 @@ pub struct Turn {
     pub token_changes: Vec<TokenChange>,
     /// Leases revoked since the host last reset this counter.
     pub leases_revoked: u64,
-    /// How many of those expired while this member was the leader. The host resets it too.
+    /// The number of those revokes that this member, as the leader, made because the lease had expired. The host resets this
+    /// counter too.
     pub leases_expired: u64,
     /// Further counters and timings, which the host drains.
     pub measured: Measured,

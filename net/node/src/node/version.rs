@@ -1,5 +1,5 @@
-//! The cluster version, which includes the command format that all members support. The leader raises it once every member supports
-//! a higher format.
+//! The cluster version, which includes the command format that all members support. The leader raises the format once every member
+//! supports a higher one.
 
 use super::Node;
 use reeve_engine::command::{Body, ClusterVersion, Header};
@@ -19,8 +19,8 @@ pub(crate) struct VersionProposals {
     format: u64,
 }
 
-/// The format that a leader supporting up to `own` should propose, if any: the highest that all members support. A member that has
-/// never started is assumed to run the oldest release.
+/// The format that a leader should propose, if any, given that the leader itself supports formats up to `own`: the highest format
+/// that all members support. A member that has never started is assumed to run the oldest release.
 fn wanted(table: &MemberTable, own: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
     let all = formats.min().unwrap_or(FIRST_FORMAT);

@@ -1,7 +1,8 @@
-//! Back-pressure for the WAL: a leader admits proposals only as fast as it can be sure that they fit.
+//! Back-pressure for the WAL: a leader admits proposals only while it is sure that they fit.
 //!
-//! A full disk is detected only when the WAL starts its last segment, so everything admitted before then must fit in that segment.
-//! Otherwise those entries and their clients would wait for space, and block the checkpoint records that alone free segments.
+//! A full disk is detected only when the WAL starts its last allocated segment, so everything admitted before then must fit in that
+//! segment. Otherwise those entries and their clients would wait for space, and would block the checkpoint records, which are the
+//! only way to free segments.
 
 use super::full_disk::{ENTRY_OVERHEAD, reserved_log_bytes};
 use super::{Node, ProposalRefusal};
@@ -38,7 +39,7 @@ pub(super) struct WalSpace {
     appended: VecDeque<(u64, BytesByOrigin)>,
     /// The sum of `proposed` and `appended`.
     open: BytesByOrigin,
-    /// `Some` if a command is waiting; `true` once the WAL has made progress.
+    /// `Some` if a command is waiting for WAL space; `Some(true)` once the WAL has made progress since.
     awaited: Option<bool>,
 }
 

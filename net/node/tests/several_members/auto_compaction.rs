@@ -42,26 +42,26 @@ fn revisions_older_than_the_period_are_compacted_on_all_members() {
     write(&mut cluster, 30);
     let all = compacted(&cluster);
     let revision = cluster.node(1).state().revision;
-    // The compacted revision was ten seconds old, and at most ten more have passed since.
+    // The compacted revision was ten seconds old at the time of the compaction, and at most ten more seconds have passed since.
     assert!(
         revision - 22 <= all[0] && all[0] <= revision - 10,
         "{all:?} of {revision}"
     );
     assert!(all.iter().all(|revision| *revision == all[0]), "{all:?}");
-    let told = |what: &str| {
+    let count_logged = |what: &str| {
         cluster
             .reports
             .iter()
             .filter(|line| line.starts_with(what))
             .count()
     };
-    let begun = told("starting auto periodic compaction");
+    let begun = count_logged("starting auto periodic compaction");
     assert!((3..=4).contains(&begun), "{:?}", cluster.reports);
-    assert_eq!(told("completed auto periodic compaction"), begun);
+    assert_eq!(count_logged("completed auto periodic compaction"), begun);
 }
 
 #[test]
-fn the_next_leader_continues_and_a_partitioned_one_does_not() {
+fn the_next_leader_keeps_compacting_and_a_partitioned_leader_stops() {
     let (mut cluster, leader) = cluster();
     write(&mut cluster, 12);
     let before = compacted(&cluster)[0];

@@ -1,6 +1,6 @@
-//! The corruption check: members that agree keep running, and a diverged member is reported and fenced.
+//! The corruption check: members that agree keep running, and a diverged member is reported and fenced (it stops itself).
 
-use super::{Cluster, cut_log};
+use super::{Cluster, write_until_log_is_truncated};
 use bytes::Bytes;
 use reeve_engine::command::{Body, COMMAND_FORMAT, Compact, LeaseGrant, LeaseRevoke};
 use reeve_node::Node;
@@ -36,9 +36,9 @@ fn members_that_agree_raise_no_alarm() {
         }),
     );
     cluster.settle();
-    // One member resumes from a snapshot, one from its disk, and then all from a checkpoint and a replay.
+    // One member has to catch up from a snapshot, and another restarts from its own disk.
     cluster.cut.insert(follower);
-    cut_log(&mut cluster, leader);
+    write_until_log_is_truncated(&mut cluster, leader);
     cluster.cut.clear();
     cluster.restart(4);
     for _ in 0..100 {
@@ -74,7 +74,7 @@ fn agree_on_format(cluster: &mut Cluster) {
 }
 
 /// Encodes a parcel of `kind` whose body consists of `numbers`.
-fn enclosed(kind: u8, numbers: &[u64]) -> Bytes {
+fn encode_parcel(kind: u8, numbers: &[u64]) -> Bytes {
     let mut bytes = vec![1, kind, 0, 0];
     bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
     bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
@@ -82,31 +82,35 @@ fn enclosed(kind: u8, numbers: &[u64]) -> Bytes {
 }
 
 /// The parcel kind of a digest response.
-const REPLY: u8 = 33;
+const DIGEST_RESPONSE: u8 = 33;
 /// The parcel kinds of the legacy report and the current report.
-const VERDICT: u8 = 34;
-const FINDING: u8 = 35;
+const LEGACY_REPORT: u8 = 34;
+const REPORT: u8 = 35;
 
 #[test]
 fn a_false_report_fences_no_member() {
-    for kind in [VERDICT, FINDING] {
+    for kind in [LEGACY_REPORT, REPORT] {
         let mut cluster = Cluster::new(3, 0, 1 << 20);
         let leader = cluster.leader().unwrap();
         cluster.put(leader, b"a", b"1");
         let index = cluster.node(leader).state().applied_index;
         let voters = cluster.voters.clone();
-        for &accused in voters.iter().filter(|id| **id != leader) {
-            let others: Vec<u64> = voters.iter().copied().filter(|id| *id != accused).collect();
-            // The index and the digest's start are correct, but its value is not.
+        for &reported in voters.iter().filter(|id| **id != leader) {
+            let others: Vec<u64> = voters
+                .iter()
+                .copied()
+                .filter(|id| *id != reported)
+                .collect();
+            // The index and the digest's `since` field are correct, but the digest's value is not.
             let mut numbers = vec![index, 0, 0xbad];
-            if kind == FINDING {
+            if kind == REPORT {
                 numbers.push(others.len() as u64);
                 numbers.extend(others);
             }
-            numbers.push(accused);
-            let parcel = enclosed(kind, &numbers);
+            numbers.push(reported);
+            let parcel = encode_parcel(kind, &numbers);
             for _ in 0..2 {
-                cluster.node(accused).take_parcel(leader, &parcel).unwrap();
+                cluster.node(reported).take_parcel(leader, &parcel).unwrap();
             }
         }
         for _ in 0..50 {
@@ -128,24 +132,24 @@ fn a_report_without_a_majority_or_from_a_follower_is_ignored() {
     let index = cluster.node(leader).state().applied_index;
     let voters = cluster.voters.iter().copied();
     let others: Vec<u64> = voters.filter(|id| *id != follower).collect();
-    let told = |agreeing: &[u64]| {
+    let report_with = |agreeing: &[u64]| {
         let mut numbers = vec![index, 0, 0xbad, agreeing.len() as u64];
         numbers.extend_from_slice(agreeing);
         numbers.push(follower);
-        enclosed(FINDING, &numbers)
+        encode_parcel(REPORT, &numbers)
     };
-    // Invalid reports: two of five members with duplicates, non-members, members listed on both sides, and a valid report from a
-    // follower.
-    let too_few = told(&[others[0], others[1], others[1], others[0]]);
-    let strangers = told(&[others[0], 77, 78, 79]);
-    let contradiction = told(&[others[0], others[1], follower]);
-    let elsewhere = told(&others);
-    for parcel in [too_few, strangers, contradiction] {
+    // Reports that must be ignored: one lists only two of five members but repeats them, one lists non-members, one lists a member
+    // as both agreeing and diverged, and one is valid but comes from a follower.
+    let too_few = report_with(&[others[0], others[1], others[1], others[0]]);
+    let non_members = report_with(&[others[0], 77, 78, 79]);
+    let contradiction = report_with(&[others[0], others[1], follower]);
+    let from_follower = report_with(&others);
+    for parcel in [too_few, non_members, contradiction] {
         cluster.node(follower).take_parcel(leader, &parcel).unwrap();
     }
     let other = *others.iter().find(|id| **id != leader).unwrap();
     let node = cluster.node(follower);
-    node.take_parcel(other, &elsewhere).unwrap();
+    node.take_parcel(other, &from_follower).unwrap();
     for _ in 0..50 {
         cluster.tick();
     }
@@ -167,15 +171,18 @@ fn the_next_leader_raises_the_alarm_for_a_reported_member() {
     numbers.push(agreeing.len() as u64);
     numbers.extend_from_slice(&agreeing);
     numbers.push(named);
-    let finding = enclosed(FINDING, &numbers);
-    let heard: Vec<u64> = agreeing.into_iter().filter(|id| *id != leader).collect();
-    for id in &heard {
-        cluster.node(*id).take_parcel(leader, &finding).unwrap();
+    let report_parcel = encode_parcel(REPORT, &numbers);
+    let recipients: Vec<u64> = agreeing.into_iter().filter(|id| *id != leader).collect();
+    for id in &recipients {
+        cluster
+            .node(*id)
+            .take_parcel(leader, &report_parcel)
+            .unwrap();
     }
     // Partition both the leader that found the divergence and the diverged member.
     cluster.cut.extend([leader, named]);
     cluster.wait_until(|cluster| {
-        heard.iter().all(|id| {
+        recipients.iter().all(|id| {
             let alarms = cluster.members[id].node.alarms().iter();
             alarms.map(|(alarm, _)| alarm.member).eq([named])
         })
@@ -197,7 +204,7 @@ mod planted {
         plant(Cluster::new(voters, 0, 1 << 20), defective)
     }
 
-    /// The same, after the cluster version was raised to this release's.
+    /// Like `cluster`, but the cluster version is first raised to this release's.
     fn agreed_cluster(voters: u64) -> (Cluster, MemberId) {
         let mut cluster = Cluster::new(voters, 0, 1 << 20);
         agree_on_format(&mut cluster);
@@ -226,7 +233,7 @@ mod planted {
     #[test]
     fn a_diverged_follower_is_reported_to_all_and_stops() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
-        cluster.mortal = Some(defective);
+        cluster.may_fail = Some(defective);
         let leader = cluster.leader().unwrap();
         write(&mut cluster);
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
@@ -251,18 +258,18 @@ mod planted {
     #[test]
     fn a_diverged_leader_stops_and_another_takes_over() {
         let (mut cluster, defective) = cluster(3, |cluster| cluster.leader().unwrap());
-        // It lost leadership in the restart.
+        // The defective member lost leadership when it restarted, so transfer leadership back to it.
         for _ in 0..100 {
             match cluster.leader() {
                 Some(leader) if leader == defective => break,
-                // It may have to catch up first.
+                // The transfer may need several attempts while the member catches up.
                 Some(leader) => drop(cluster.node(leader).transfer_leadership(defective)),
                 None => {}
             }
             cluster.tick();
         }
         assert_eq!(cluster.leader(), Some(defective));
-        cluster.mortal = Some(defective);
+        cluster.may_fail = Some(defective);
         let others: Vec<MemberId> = cluster
             .voters
             .iter()
@@ -293,7 +300,7 @@ mod planted {
     }
 
     /// A member's result for a command, if it responds immediately.
-    fn answer(
+    fn propose_and_get_result(
         cluster: &mut Cluster,
         id: MemberId,
         body: &Body<'_>,
@@ -329,7 +336,7 @@ mod planted {
     fn a_diverged_member_is_fenced_despite_lost_and_duplicated_parcels() {
         for lose_one_in in [2, 3, 5] {
             let (mut cluster, defective) = agreed_cluster(5);
-            cluster.mortal = Some(defective);
+            cluster.may_fail = Some(defective);
             cluster.lose_one_in = lose_one_in;
             write(&mut cluster);
             cluster.wait_until(|cluster| cluster.dead.contains(&defective));
@@ -342,9 +349,9 @@ mod planted {
     fn a_diverged_member_is_fenced_only_after_a_quorum_confirms() {
         let (mut cluster, defective) = agreed_cluster(3);
         let leader = cluster.leader().unwrap();
-        cluster.mortal = Some(defective);
+        cluster.may_fail = Some(defective);
         write(&mut cluster);
-        // The leader has just reported it, and now the third member is unreachable. One digest is not a quorum.
+        // The third member becomes unreachable, so the diverged member can get only the leader's digest, which is not a quorum.
         let differing_from = |cluster: &Cluster| {
             let mut members = cluster.members[&leader].node.differing_members();
             members.any(|id| id == defective)
@@ -368,7 +375,7 @@ mod planted {
     #[test]
     fn the_alarm_stays_on_all_members_until_disarmed() {
         let (mut cluster, defective) = agreed_cluster(3);
-        cluster.mortal = Some(defective);
+        cluster.may_fail = Some(defective);
         write(&mut cluster);
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         cluster.cut.insert(defective);
@@ -389,7 +396,7 @@ mod planted {
         for id in &healthy {
             assert_eq!(raised(&cluster, *id), expected, "{id}");
         }
-        let ended = answer(&mut cluster, leader, &change(CORRUPT, defective, true));
+        let ended = propose_and_get_result(&mut cluster, leader, &change(CORRUPT, defective, true));
         assert!(matches!(ended, Some(Ok(Applied::AlarmEnded(Some(_))))));
         for _ in 0..100 {
             cluster.tick();
@@ -412,10 +419,10 @@ mod planted {
         write(&mut cluster);
         let unknown = (0, AlarmCause::Comparison);
         cluster.wait_until(|cluster| raised(cluster, leader) == [unknown]);
-        let refused = answer(&mut cluster, leader, &write_to(b"no"));
+        let refused = propose_and_get_result(&mut cluster, leader, &write_to(b"no"));
         assert_eq!(refused, Some(Err(Refusal::Corrupt)));
         // The third member breaks the tie: the alarm with ID 0 is disarmed, and the diverged member is reported.
-        cluster.mortal = Some(defective);
+        cluster.may_fail = Some(defective);
         cluster.cut.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         let named = (defective, AlarmCause::Comparison);
@@ -426,9 +433,9 @@ mod planted {
         cluster.put(leader, b"after", b"v");
     }
 
-    /// A cluster in which two members differ, the third is partitioned, and the alarm with ID 0 is raised. Also returns the members
-    /// involved.
-    fn undecided(comparison_ticks: u64) -> (Cluster, MemberId, MemberId) {
+    /// A cluster in which two members differ, the third is partitioned, and the alarm with ID 0 is raised. Also returns the IDs of
+    /// the defective and the partitioned member.
+    fn cluster_without_majority(comparison_ticks: u64) -> (Cluster, MemberId, MemberId) {
         let (mut cluster, defective) = agreed_cluster(3);
         cluster.comparison_ticks = comparison_ticks;
         let third = *cluster
@@ -446,7 +453,7 @@ mod planted {
         }
         cluster.cut.insert(third);
         write(&mut cluster);
-        // A new leader starts with a check.
+        // Force an election, because a new leader runs a check immediately.
         let leader = cluster.leader().unwrap();
         cluster.restart(leader);
         cluster.wait_until(|cluster| cluster.leader().is_some());
@@ -460,8 +467,8 @@ mod planted {
 
     #[test]
     fn an_inconclusive_check_is_repeated_soon() {
-        let (mut cluster, defective, _) = undecided(1 << 40);
-        cluster.mortal = Some(defective);
+        let (mut cluster, defective, _) = cluster_without_majority(1 << 40);
+        cluster.may_fail = Some(defective);
         cluster.cut.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         cluster.wait_until(|cluster| {
@@ -475,10 +482,10 @@ mod planted {
     }
 
     #[test]
-    fn an_alarm_without_a_member_can_be_disarmed() {
-        let (mut cluster, ..) = undecided(10);
+    fn the_alarm_with_member_id_0_can_be_disarmed() {
+        let (mut cluster, ..) = cluster_without_majority(10);
         let leader = cluster.leader().unwrap();
-        let ended = answer(&mut cluster, leader, &change(CORRUPT, 0, true));
+        let ended = propose_and_get_result(&mut cluster, leader, &change(CORRUPT, 0, true));
         assert!(matches!(ended, Some(Ok(Applied::AlarmEnded(Some(_))))));
         for _ in 0..100 {
             cluster.tick();
@@ -486,7 +493,7 @@ mod planted {
         assert_eq!(cluster.leader(), Some(leader));
         assert_eq!(raised(&cluster, leader), []);
         for _ in 0..10 {
-            let written = answer(&mut cluster, leader, &write_to(b"after"));
+            let written = propose_and_get_result(&mut cluster, leader, &write_to(b"after"));
             // A member that skips entries may not respond.
             assert!(!matches!(written, Some(Err(_))), "{written:?}");
         }
@@ -496,13 +503,13 @@ mod planted {
     fn a_lost_report_is_resent_without_new_writes() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         let leader = cluster.leader().unwrap();
-        cluster.losing = BTreeSet::from([(leader, VERDICT)]);
+        cluster.losing = BTreeSet::from([(leader, LEGACY_REPORT)]);
         write(&mut cluster);
         for _ in 0..100 {
             cluster.tick();
         }
         assert_eq!(differing(cluster.node(leader)), [defective]);
-        cluster.mortal = Some(defective);
+        cluster.may_fail = Some(defective);
         cluster.losing.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
     }
@@ -517,7 +524,7 @@ mod planted {
         cluster.restart(4);
         cluster.wait_until(|cluster| cluster.leader().is_some());
         let silent = cluster.voters.iter().filter(|id| **id != leader);
-        cluster.losing = silent.map(|id| (*id, REPLY)).collect();
+        cluster.losing = silent.map(|id| (*id, DIGEST_RESPONSE)).collect();
         write(&mut cluster);
         for _ in 0..100 {
             cluster.tick();
@@ -535,17 +542,17 @@ mod planted {
         let alarms = [(CORRUPT, Refusal::Corrupt), (NOSPACE, Refusal::NoSpace)];
         for (kind, refusal) in alarms {
             let alarm = Alarm { kind, member: 77 };
-            let done = answer(&mut cluster, follower, &change(kind, 77, false));
+            let done = propose_and_get_result(&mut cluster, follower, &change(kind, 77, false));
             assert_eq!(done, Some(Ok(Applied::AlarmRaised(alarm))));
             // A successful check does not disarm an alarm that a client raised.
             for _ in 0..30 {
                 cluster.tick();
             }
             for id in [leader, follower] {
-                let refused = answer(&mut cluster, id, &write_to(b"no"));
+                let refused = propose_and_get_result(&mut cluster, id, &write_to(b"no"));
                 assert_eq!(refused, Some(Err(refusal)), "{id}");
             }
-            let done = answer(&mut cluster, leader, &change(kind, 77, true));
+            let done = propose_and_get_result(&mut cluster, leader, &change(kind, 77, true));
             assert_eq!(done, Some(Ok(Applied::AlarmEnded(Some(alarm)))));
             cluster.put(follower, b"yes", b"v");
         }

@@ -1,7 +1,7 @@
 //! Forwarded commands are accepted or rejected exactly once, however often and however late they arrive.
 
 use super::*;
-use reeve_raft::Body as Said;
+use reeve_raft::Body as RaftBody;
 
 #[test]
 fn a_rejection_by_the_leader_is_reported() {
@@ -24,26 +24,26 @@ fn a_rejection_by_the_leader_is_reported() {
     assert_eq!(cluster.value(follower, b"a"), Some(b"1".to_vec()));
 }
 
-/// More groups than a leader could track individually.
+/// More groups of forwarded commands than a leader could track individually.
 const MANY: u64 = 5000;
 
 impl Cluster {
-    /// A group with one command and the given number, as `from` would forward it to the leader.
-    fn group(&mut self, number: u64, from: MemberId, key: &[u8], value: &[u8]) -> Said {
+    /// A forwarded proposal with one put and the given group number, as `from` would send it to the leader.
+    fn group(&mut self, number: u64, from: MemberId, key: &[u8], value: &[u8]) -> RaftBody {
         let put = Body::Put(Put {
             key,
             value,
             ..Put::default()
         });
         let (_, command) = self.command(from, &put);
-        Said::Propose {
+        RaftBody::Propose {
             id: 9 << 32 | number,
             kind: EntryKind::Command,
             data: vec![command],
         }
     }
 
-    fn hand_over(&mut self, from: MemberId, to: MemberId, term: u64, body: Said) {
+    fn deliver_message(&mut self, from: MemberId, to: MemberId, term: u64, body: RaftBody) {
         let message = Message {
             from,
             to,
@@ -58,7 +58,7 @@ impl Cluster {
         let member = self.members.get_mut(&id).unwrap();
         member.node.turn(self.now_ms, &mut member.turn).unwrap();
         let refused = |message: Message| match message.body {
-            Said::ProposeRefused { id } => Some(id & u64::from(u32::MAX)),
+            RaftBody::ProposeRefused { id } => Some(id & u64::from(u32::MAX)),
             _ => None,
         };
         member.turn.messages.drain(..).filter_map(refused).collect()
@@ -73,16 +73,20 @@ fn a_large_group_is_accepted_after_thousands_of_later_ones() {
     let large = cluster.group(7, follower, b"large", &[7; 100_000]);
     for number in (1..=MANY).filter(|number| *number != 7) {
         let small = cluster.group(number, follower, b"small", b"1");
-        cluster.hand_over(follower, leader, term, small);
+        cluster.deliver_message(follower, leader, term, small);
     }
     cluster.settle();
     for _ in 0..2 {
-        cluster.hand_over(follower, leader, term, large.clone());
+        cluster.deliver_message(follower, leader, term, large.clone());
         cluster.settle();
     }
     assert_eq!(cluster.value(leader, b"large"), Some(vec![7; 100_000]));
     let revision = cluster.node(leader).state().revision;
-    assert_eq!(revision, 1 + MANY as i64, "each is carried out once");
+    assert_eq!(
+        revision,
+        1 + MANY as i64,
+        "each group must be applied exactly once"
+    );
 }
 
 #[test]
@@ -90,25 +94,25 @@ fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let term = cluster.node(leader).consensus().term();
-    let taken = cluster.group(1, follower, b"a", b"1");
+    let accepted = cluster.group(1, follower, b"a", b"1");
     let late = cluster.group(2, follower, b"b", b"1");
-    cluster.hand_over(follower, leader, term, taken.clone());
+    cluster.deliver_message(follower, leader, term, accepted.clone());
     cluster.settle();
     assert_eq!(cluster.value(leader, b"a"), Some(b"1".to_vec()));
     // The partitioned leader steps down without changing its term.
     cluster.cut.insert(leader);
     cluster.wait_until(|cluster| !cluster.members[&leader].node.consensus().is_leader());
     for term in [term, term] {
-        cluster.hand_over(follower, leader, term, taken.clone());
-        cluster.hand_over(follower, leader, term, late.clone());
+        cluster.deliver_message(follower, leader, term, accepted.clone());
+        cluster.deliver_message(follower, leader, term, late.clone());
     }
     assert_eq!(cluster.refusals(leader), [2, 2]);
-    // It then follows the new leader.
+    // The former leader then follows the new one.
     cluster.cut.clear();
     cluster.wait_until(|cluster| cluster.leader().is_some_and(|next| next != leader));
     cluster.wait_until(|cluster| cluster.members[&leader].node.consensus().term() > term);
-    cluster.hand_over(follower, leader, term, taken);
-    cluster.hand_over(follower, leader, term, late);
+    cluster.deliver_message(follower, leader, term, accepted);
+    cluster.deliver_message(follower, leader, term, late);
     assert_eq!(cluster.refusals(leader), [2]);
 }
 

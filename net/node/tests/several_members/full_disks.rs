@@ -6,7 +6,7 @@ use reeve_engine::disk::Action;
 use reeve_engine::disk::simulated::{Fault, Request, Verdict};
 use std::path::Path;
 
-/// Much larger than one batch of entries, like a real segment.
+/// The WAL segment size. Like a real segment, it is much larger than one batch of entries.
 const SEGMENT: u64 = 1 << 20;
 
 /// Overwrites one key through the leader: the log grows, the store does not.
@@ -30,12 +30,12 @@ fn a_follower_with_a_full_disk_reuses_its_wal_segments() {
     let used = cluster.media[&follower].used();
     cluster.media[&follower].set_capacity(used + 2 * SEGMENT);
     overwrite(&mut cluster, 6000);
-    let said = |lines: &[String]| {
+    let logs_full_disk = |lines: &[String]| {
         lines
             .iter()
             .any(|line| line.starts_with("the disk is full"))
     };
-    assert!(said(&cluster.notices), "the disk never was full");
+    assert!(logs_full_disk(&cluster.notices), "no full disk was logged");
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
 
@@ -98,7 +98,8 @@ fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
     }
 }
 
-/// A write that does not fit in the leader's page file is not committed, even if it was forwarded. Its sender takes over as leader.
+/// A write that does not fit in the leader's page file is not committed, even if it was forwarded. The member that forwarded it
+/// takes over as leader.
 #[test]
 fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
@@ -115,7 +116,7 @@ fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership()
     let mut sent = 0;
     while cluster.refused.is_empty() {
         sent += 1;
-        assert!(sent < 200, "the leader takes everything");
+        assert!(sent < 200, "the leader never rejected a write");
         let key = format!("large {sent}");
         let put = Body::Put(Put {
             key: key.as_bytes(),
@@ -128,7 +129,7 @@ fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership()
     assert_eq!(cluster.value(follower, b"large 1"), Some(value));
     cluster.wait_until(|cluster| cluster.leader() == Some(follower));
     cluster.put(follower, b"after", b"1");
-    // The earlier commits left enough space for this too.
+    // Admission left enough free space on the former leader for this write too.
     cluster.wait_for_agreement(&[1, 2, 3]);
     assert_eq!(cluster.value(leader, b"after"), Some(b"1".to_vec()));
 }

@@ -14,15 +14,15 @@ impl Cluster {
     fn submit_lease_request(
         &mut self,
         id: MemberId,
-        question: LeaseRequest,
+        request: LeaseRequest,
     ) -> Vec<(u64, LeaseResponse)> {
-        self.node(id).submit_lease_request(1, question).unwrap();
+        self.node(id).submit_lease_request(1, request).unwrap();
         self.lease_answers(id)
     }
 }
 
 #[test]
-fn a_lease_is_kept_alive_on_every_member() {
+fn a_lease_can_be_renewed_through_any_member() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
@@ -58,7 +58,7 @@ fn a_lease_is_kept_alive_on_every_member() {
 }
 
 #[test]
-fn a_request_without_a_leader_goes_to_the_next_one() {
+fn a_pending_request_is_answered_by_the_next_leader() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 50 }));

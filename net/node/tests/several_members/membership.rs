@@ -8,7 +8,7 @@ use reeve_raft::MemberId;
 
 impl Cluster {
     /// Proposes a change on one member and returns that member's result.
-    fn ask(
+    fn propose_change(
         &mut self,
         by: MemberId,
         member: MemberId,
@@ -93,29 +93,35 @@ fn changes_are_validated_identically_and_answered_by_the_proposer() {
     let mut cluster = Cluster::new(3, 1, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     for by in [follower, leader] {
-        let twice = cluster.ask(by, 4, add(record(2, false)));
+        let twice = cluster.propose_change(by, 4, add(record(2, false)));
         assert_eq!(twice, Err(Refusal::PeerUrlExists), "by {by}");
         assert_eq!(
-            cluster.ask(by, 2, add(record(2, false))),
+            cluster.propose_change(by, 2, add(record(2, false))),
             Err(Refusal::MemberExists)
         );
         assert_eq!(
-            cluster.ask(by, 9, MemberAction::Remove),
+            cluster.propose_change(by, 9, MemberAction::Remove),
             Err(Refusal::MemberNotFound)
         );
         assert_eq!(
-            cluster.ask(by, 1, MemberAction::Promote),
+            cluster.propose_change(by, 1, MemberAction::Promote),
             Err(Refusal::MemberNotLearner)
         );
     }
     let done = Ok(Applied::MembersChanged);
-    assert_eq!(cluster.ask(follower, 4, add(record(4, true))), done);
-    let full = cluster.ask(follower, 5, add(record(5, true)));
+    assert_eq!(
+        cluster.propose_change(follower, 4, add(record(4, true))),
+        done
+    );
+    let full = cluster.propose_change(follower, 5, add(record(5, true)));
     assert_eq!(full, Err(Refusal::TooManyLearners));
-    assert_eq!(cluster.ask(follower, 4, MemberAction::Promote), done);
+    assert_eq!(
+        cluster.propose_change(follower, 4, MemberAction::Promote),
+        done
+    );
     let peer_urls = vec!["http://10.0.0.44:2380".to_owned()];
     assert_eq!(
-        cluster.ask(
+        cluster.propose_change(
             leader,
             4,
             MemberAction::Update {
@@ -127,7 +133,7 @@ fn changes_are_validated_identically_and_answered_by_the_proposer() {
     for _ in 0..5 {
         cluster.tick();
     }
-    // The new member has learned all of it from the log.
+    // The new member has learned all of these changes from the Raft log.
     let table = cluster.table(&[1, 2, 3, 4]);
     assert_eq!(table.members[&4].peer_urls, peer_urls);
     assert!(!table.members[&4].learner);
@@ -140,11 +146,11 @@ fn a_removed_member_cannot_return_even_after_restarts() {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let by = cluster.follower();
         let done = Ok(Applied::MembersChanged);
-        assert_eq!(cluster.ask(by, 4, add(record(4, false))), done);
+        assert_eq!(cluster.propose_change(by, 4, add(record(4, false))), done);
         for _ in 0..quiet_ticks {
             cluster.tick();
         }
-        assert_eq!(cluster.ask(by, 4, MemberAction::Remove), done);
+        assert_eq!(cluster.propose_change(by, 4, MemberAction::Remove), done);
         cluster.wait_until(|cluster| cluster.members[&4].node.is_removed());
         for _ in 0..quiet_ticks {
             cluster.tick();
@@ -159,7 +165,7 @@ fn a_removed_member_cannot_return_even_after_restarts() {
             cluster.tick();
         }
         let by = cluster.follower();
-        let again = cluster.ask(by, 4, add(record(4, false)));
+        let again = cluster.propose_change(by, 4, add(record(4, false)));
         assert_eq!(again, Err(Refusal::MemberNotFound));
         let table = cluster.table(&[1, 2, 3]);
         assert!(table.removed.contains(&4) && table.members.len() == 3);
@@ -181,7 +187,11 @@ fn a_new_command_format_waits_for_all_members() {
     for _ in 0..30 {
         cluster.tick();
     }
-    assert_eq!(cluster.node(1).agreed_format(), 1, "member 3 reads no more");
+    assert_eq!(
+        cluster.node(1).agreed_format(),
+        1,
+        "member 3 supports only format 1"
+    );
     cluster.formats.insert(3, 2);
     cluster.restart(3);
     cluster.wait_until(|cluster| cluster.leader().is_some());
@@ -227,7 +237,7 @@ fn force_new_cluster_keeps_all_entries() {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         let by = cluster.leader().unwrap();
         let done = Ok(Applied::MembersChanged);
-        assert_eq!(cluster.ask(by, 4, add(record(4, learner))), done);
+        assert_eq!(cluster.propose_change(by, 4, add(record(4, learner))), done);
         cluster.put(by, b"a", b"1");
         for _ in 0..quiet_ticks {
             cluster.tick();

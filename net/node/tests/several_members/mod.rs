@@ -60,16 +60,16 @@ struct Cluster {
     sequence: u64,
     notices: Vec<String>,
     reports: Vec<String>,
-    /// One in this many parcels is lost, and another is duplicated; 0 for none.
+    /// One in this many parcels (peer messages outside Raft) is lost, and as many are duplicated; 0 for none.
     lose_one_in: u64,
-    /// Parcels of this kind from this member are lost.
+    /// Pairs of sender and parcel kind for which every parcel is lost.
     losing: BTreeSet<(MemberId, u8)>,
     parcels: u64,
     /// Whether parcels are corrupted in transit.
-    damaging: bool,
-    damaged: u64,
-    /// A member whose turns are allowed to fail, which stops it.
-    mortal: Option<MemberId>,
+    corrupts_parcels: bool,
+    corrupted_parcels: u64,
+    /// A member that is expected to hit a fatal error. The error stops the member instead of failing the test.
+    may_fail: Option<MemberId>,
     refused: Vec<RequestId>,
     encoder: Encoder,
     /// Members with a different command format from this release's.
@@ -203,9 +203,9 @@ impl Cluster {
             lose_one_in: 0,
             losing: BTreeSet::new(),
             parcels: 0,
-            damaging: false,
-            damaged: 0,
-            mortal: None,
+            corrupts_parcels: false,
+            corrupted_parcels: 0,
+            may_fail: None,
             refused: Vec::new(),
             encoder: Encoder::new(),
             formats: BTreeMap::new(),
@@ -266,7 +266,7 @@ impl Cluster {
                 let medium = &self.media[id];
                 medium.advance_to(self.now_ms * 1_000_000);
                 let outcome = member.node.turn(self.now_ms, &mut member.turn);
-                if self.mortal == Some(*id) && outcome.is_err() {
+                if self.may_fail == Some(*id) && outcome.is_err() {
                     self.dead.insert(*id);
                     continue;
                 }
@@ -308,7 +308,7 @@ impl Cluster {
             for (from, parcel) in parcels {
                 let reachable = !self.cut.contains(&from) && !self.cut.contains(&parcel.to);
                 if reachable && !self.dead.contains(&parcel.to) {
-                    self.carry(from, &parcel);
+                    self.deliver_parcel(from, &parcel);
                 }
             }
             if !busy {
@@ -317,7 +317,7 @@ impl Cluster {
         }
     }
 
-    fn carry(&mut self, from: MemberId, parcel: &Parcel) {
+    fn deliver_parcel(&mut self, from: MemberId, parcel: &Parcel) {
         self.parcels += 1;
         // A cheap pseudorandom sequence (Steele et al., "Fast splittable pseudorandom number generators", 2014).
         let mixed = self.parcels.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
@@ -327,12 +327,12 @@ impl Cluster {
         let Some(member) = self.members.get_mut(&parcel.to) else {
             return;
         };
-        if self.damaging {
+        if self.corrupts_parcels {
             let mut bytes = parcel.bytes.to_vec();
             let at = self.parcels as usize % bytes.len();
             bytes[at] ^= 16;
             assert!(member.node.take_parcel(from, &bytes.into()).is_err());
-            self.damaged += 1;
+            self.corrupted_parcels += 1;
         } else if !is_lost {
             member.node.take_parcel(from, &parcel.bytes).unwrap();
             if is_repeated {
@@ -433,7 +433,7 @@ impl Cluster {
     fn restart(&mut self, id: MemberId) {
         self.members.remove(&id);
         self.dead.remove(&id);
-        self.mortal = None;
+        self.may_fail = None;
         self.media[&id].lose_power_randomly(id);
         let member = start(self, id);
         self.members.insert(id, member);
@@ -460,7 +460,7 @@ fn a_follower_read_waits_for_a_leader_and_sees_earlier_writes() {
     }
     assert!(
         cluster.members[&follower].turn.reads.is_empty(),
-        "no leader was reachable"
+        "the read completed although no leader was reachable"
     );
     assert_eq!(cluster.value(follower, b"a"), None);
     cluster.cut.clear();
@@ -469,7 +469,7 @@ fn a_follower_read_waits_for_a_leader_and_sees_earlier_writes() {
 }
 
 #[test]
-fn the_members_are_known_after_a_restart_from_a_checkpoint_and_before_one() {
+fn membership_survives_a_restart_with_or_without_a_checkpoint() {
     for quiet_ticks in [0, 20] {
         let mut cluster = Cluster::new(3, 1, 1 << 20);
         cluster.change(ChangeKind::AddLearner, 4);
@@ -497,7 +497,7 @@ fn the_members_are_known_after_a_restart_from_a_checkpoint_and_before_one() {
 }
 
 /// Writes entries and waits for checkpoints, so that the log is truncated.
-fn cut_log(cluster: &mut Cluster, leader: MemberId) {
+fn write_until_log_is_truncated(cluster: &mut Cluster, leader: MemberId) {
     for number in 0..200_u32 {
         cluster.put(leader, format!("key {number}").as_bytes(), &[7; 1000]);
         if number % 20 == 0 {
@@ -512,7 +512,7 @@ fn a_follower_that_lagged_catches_up_from_the_log_even_after_the_leader_was_rest
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.cut.insert(follower);
-    cut_log(&mut cluster, leader);
+    write_until_log_is_truncated(&mut cluster, leader);
     cluster.restart(leader);
     cluster.cut.clear();
     let revision = 201;
@@ -540,7 +540,7 @@ fn a_lease_survives_its_leader_and_expires_under_the_next() {
     cluster.wait_until(|cluster| cluster.value(next, b"held").is_none());
     assert!(
         cluster.now_ms >= elected + 5000,
-        "the lease gets its full TTL again"
+        "the new leader must give the lease its full TTL again"
     );
     assert!(!cluster.members[&leader].node.lessor().is_primary());
     assert!(

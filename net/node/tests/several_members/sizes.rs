@@ -3,7 +3,7 @@
 use super::*;
 use reeve_engine::wal::largest_entry;
 use reeve_node::ProposalRefusal;
-use reeve_raft::{Body as Said, Entry};
+use reeve_raft::{Body as RaftBody, Entry};
 
 /// A command with a value of `length` bytes.
 fn command(cluster: &mut Cluster, id: MemberId, length: usize) -> Bytes {
@@ -58,7 +58,7 @@ fn a_message_with_an_oversized_entry_is_rejected() {
         kind: EntryKind::Command,
         data: data.clone(),
     };
-    let append = Said::Append {
+    let append = RaftBody::Append {
         previous: LogPoint {
             index: state.applied_index,
             term: state.applied_term,
@@ -66,7 +66,7 @@ fn a_message_with_an_oversized_entry_is_rejected() {
         entries: Arc::from([entry]),
         commit: state.applied_index,
     };
-    let proposal = Said::Propose {
+    let proposal = RaftBody::Propose {
         id: 1 << 40,
         kind: EntryKind::Command,
         data: vec![data],

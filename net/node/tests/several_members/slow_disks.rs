@@ -17,7 +17,8 @@ fn slow_down(medium: &SimulatedMedium, milliseconds: u64) {
     });
 }
 
-/// Writes on every tick until another member is the leader. Returns the elapsed milliseconds.
+/// Writes on every tick until another member is the leader. Returns the elapsed milliseconds, or `None` if leadership has not
+/// changed after `longest_ms`.
 fn until_another_leads(cluster: &mut Cluster, old: MemberId, longest_ms: u64) -> Option<u64> {
     let begun = cluster.now_ms;
     while cluster.now_ms < begun + longest_ms {

@@ -130,7 +130,7 @@ fn a_new_member_gets_a_snapshot() {
     let mut cluster = Cluster::new(1, 1, 0);
     let leader = cluster.leader().unwrap();
     cluster.cut.insert(2);
-    cut_log(&mut cluster, leader);
+    write_until_log_is_truncated(&mut cluster, leader);
     cluster.change(ChangeKind::AddLearner, 2);
     cluster.cut.clear();
     cluster.wait_for_agreement(&[1, 2]);
@@ -175,11 +175,14 @@ fn retries_back_off_while_the_disk_stays_full() {
         cluster.notices.iter().filter(refused).count()
     };
     (0..1000).for_each(|_| cluster.tick());
-    let rare = attempts(&cluster);
-    assert!((4..=8).contains(&rare), "{rare} attempts in 1000 ticks");
+    let first_attempts = attempts(&cluster);
+    assert!(
+        (4..=8).contains(&first_attempts),
+        "{first_attempts} attempts in 1000 ticks"
+    );
     cluster.node(leader).peer_unreachable(follower);
     (0..30).for_each(|_| cluster.tick());
-    assert_eq!(attempts(&cluster), rare + 1);
+    assert_eq!(attempts(&cluster), first_attempts + 1);
     cluster.media[&follower].set_capacity(u64::MAX);
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
@@ -188,7 +191,8 @@ fn retries_back_off_while_the_disk_stays_full() {
 fn an_unreadable_part_aborts_the_snapshot() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    // Version, kind, flags; incarnation, number, term, sequence number; a last part with too many trees.
+    // The parcel header (version, kind, flags), the part header (incarnation, number, term, sequence number), and a last part that
+    // claims too many trees.
     let mut parcel = vec![1, 1, 0, 0];
     parcel.extend([7, 8, 1, 1].into_iter().flat_map(u64::to_le_bytes));
     parcel.extend([2, 99]);
@@ -203,28 +207,28 @@ fn an_unreadable_part_aborts_the_snapshot() {
     let now_ms = cluster.now_ms;
     let member = cluster.members.get_mut(&follower).unwrap();
     member.node.turn(now_ms, &mut member.turn).unwrap();
-    let mut receipts = member
+    let mut acks = member
         .turn
         .parcels
         .iter()
         .filter(|parcel| parcel.bytes[1] == 2);
-    let receipt = receipts.next().unwrap();
-    assert_eq!(receipt.to, leader);
+    let ack = acks.next().unwrap();
+    assert_eq!(ack.to, leader);
     let mut expected = [7, 8, 0].map(u64::to_le_bytes).concat();
     // The status `Failed`.
     expected.push(4);
-    assert_eq!(receipt.bytes[4..receipt.bytes.len() - 8], expected);
+    assert_eq!(ack.bytes[4..ack.bytes.len() - 8], expected);
 }
 
 #[test]
 fn a_corrupt_part_is_rejected() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(5);
     cluster.cut.clear();
-    cluster.damaging = true;
+    cluster.corrupts_parcels = true;
     (0..30).for_each(|_| cluster.tick());
-    assert!(cluster.damaged > 0);
+    assert!(cluster.corrupted_parcels > 0);
     assert_eq!(cluster.value(follower, b"after"), None);
-    cluster.damaging = false;
+    cluster.corrupts_parcels = false;
     cluster.wait_for_agreement(&[1, 2, 3]);
     assert!(cluster.members[&leader].node.consensus().is_leader());
 }
@@ -257,7 +261,7 @@ fn a_new_leader_restarts_the_transfer() {
 
 /// After a power loss at any disk operation, the member starts with its old state or the snapshot, and catches up.
 #[test]
-fn power_may_fail_at_every_disk_operation() {
+fn an_installation_survives_a_power_loss_at_any_disk_operation() {
     let mut installed = 0;
     for fatal in 0.. {
         let (mut cluster, _, follower) = with_a_follower_left_behind(12);
@@ -272,7 +276,7 @@ fn power_may_fail_at_every_disk_operation() {
                 ..Verdict::after(0)
             }
         });
-        cluster.mortal = Some(follower);
+        cluster.may_fail = Some(follower);
         cluster.cut.clear();
         for _ in 0..60 {
             cluster.tick();
@@ -283,10 +287,10 @@ fn power_may_fail_at_every_disk_operation() {
             break;
         }
         medium.set_host(|_: &Request<'_>| Verdict::after(0));
-        let was_named = !cluster.snapshot_files(follower).is_empty();
+        let has_snapshot_file = !cluster.snapshot_files(follower).is_empty();
         cluster.restart(follower);
         assert!(cluster.snapshot_files(follower).is_empty());
-        installed += u32::from(was_named && cluster.value(follower, b"after").is_some());
+        installed += u32::from(has_snapshot_file && cluster.value(follower, b"after").is_some());
         cluster.wait_for_agreement(&[1, 2, 3]);
     }
     assert!(
@@ -303,7 +307,8 @@ fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
     for number in 0..40 {
         cluster.put(leader, format!("early {number}").as_bytes(), &[7; 1000]);
     }
-    // The follower's entries are still in the WAL, but reads are so slow that they are truncated before a read completes.
+    // The entries that the follower needs are still in the leader's WAL, but reads are so slow that the WAL is truncated before a
+    // read completes.
     cluster.media[&leader].set_host(|request: &Request<'_>| {
         let is_slow = request.action == Action::Read && request.path.starts_with("/wal");
         if is_slow {

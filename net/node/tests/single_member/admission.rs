@@ -1,7 +1,7 @@
 //! Admission on a disk that stays full: admitted commands are applied, those that do not fit are rejected, and deleting in batches
 //! frees the space.
 
-use super::full_disk::{copying_medium, eager, pass};
+use super::full_disk::{eager, idle_for_seconds, medium_failing_when_full};
 use super::{Member, PAGES, fresh};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{
@@ -34,7 +34,7 @@ pub(super) fn deletion<'a>(from: &'a [u8], to: &'a [u8]) -> Body<'a> {
 pub(super) fn start(medium: &SimulatedMedium) -> Member {
     let mut member = Member::start_with(medium, eager());
     member.space.set_cache_bytes(16 << 20);
-    member.looks_ahead = true;
+    member.prefetches = true;
     member.settle();
     member
 }
@@ -57,8 +57,11 @@ pub(super) fn put_keys(member: &mut Member, keys: std::ops::Range<u32>, lease: i
     member.turn.answers.clear();
 }
 
-/// Proposes a command and waits for its result, or returns its rejection.
-pub(super) fn carry_out(member: &mut Member, body: &Body<'_>) -> Result<Applied, ProposalRefusal> {
+/// Proposes a command and returns its result once it is applied, or the reason why admission rejected it.
+pub(super) fn propose_and_apply(
+    member: &mut Member,
+    body: &Body<'_>,
+) -> Result<Applied, ProposalRefusal> {
     let sequence = member.try_propose(body)?;
     for _ in 0..300 {
         member.settle();
@@ -80,7 +83,7 @@ pub(super) fn fill(member: &mut Member, values: u32) -> Result<(), ProposalRefus
             value: &[7; 7000],
             ..Put::default()
         });
-        carry_out(member, &put)?;
+        propose_and_apply(member, &put)?;
     }
     Ok(())
 }
@@ -92,13 +95,13 @@ pub(super) fn fill_up(member: &mut Member) {
 pub(super) fn compact(member: &mut Member) {
     let revision = member.node.state().revision;
     let physical = false;
-    carry_out(member, &Body::Compact(Compact { revision, physical })).unwrap();
-    pass(member, 3);
+    propose_and_apply(member, &Body::Compact(Compact { revision, physical })).unwrap();
+    idle_for_seconds(member, 3);
 }
 
-/// A medium on which the page file can grow until `is_full` is set.
+/// A simulated disk on which the page file can grow until `is_full` is set.
 pub(super) fn limited(is_full: &Rc<Cell<bool>>) -> SimulatedMedium {
-    copying_medium(is_full, Action::Allocate)
+    medium_failing_when_full(is_full, Action::Allocate)
 }
 
 #[test]
@@ -106,26 +109,29 @@ fn an_oversized_delete_is_rejected_and_smaller_ones_free_space() {
     let medium = fresh();
     let mut member = start(&medium);
     put_keys(&mut member, 0..KEYS, 0);
-    pass(&mut member, 3);
+    idle_for_seconds(&mut member, 3);
     medium.set_capacity(medium.used());
     fill_up(&mut member);
     member.turn.notices.clear();
-    let refused = carry_out(&mut member, &deletion(b"\0", b"\0"));
+    let refused = propose_and_apply(&mut member, &deletion(b"\0", b"\0"));
     assert_eq!(refused, Err(ProposalRefusal::NoSpace));
-    pass(&mut member, 1);
+    idle_for_seconds(&mut member, 1);
     let notices = member.turn.notices.join("\n");
     assert!(notices.contains("delete fewer keys at once"), "{notices}");
     // Deleting in batches succeeds without any more disk space.
     for first in (0..KEYS).step_by(100) {
         let (from, to) = (key(first), key(first + 100));
-        let applied = carry_out(&mut member, &deletion(&from, &to)).unwrap();
+        let applied = propose_and_apply(&mut member, &deletion(&from, &to)).unwrap();
         assert!(matches!(applied, Applied::DeleteRange { deleted: 100, .. }));
         compact(&mut member);
     }
-    carry_out(&mut member, &deletion(b"fill", b"film")).unwrap();
+    propose_and_apply(&mut member, &deletion(b"fill", b"film")).unwrap();
     compact(&mut member);
     assert_eq!(member.all(), []);
-    assert!(!member.node.status().no_space, "space was freed");
+    assert!(
+        !member.node.status().no_space,
+        "the disk still counts as full"
+    );
     put_keys(&mut member, 0..100, 0);
 }
 
@@ -139,11 +145,11 @@ fn the_keys_of_a_lease_stay_until_there_is_space_to_delete_them() {
     fill_up(&mut member);
     let before = member.all().len();
     member.now_ms += 2_000_000;
-    pass(&mut member, 10);
+    idle_for_seconds(&mut member, 10);
     assert_eq!(member.all().len(), before);
-    carry_out(&mut member, &deletion(b"other", b"")).unwrap();
+    propose_and_apply(&mut member, &deletion(b"other", b"")).unwrap();
     is_full.set(false);
-    pass(&mut member, 20);
+    idle_for_seconds(&mut member, 20);
     assert_eq!(member.all().len(), before - KEYS as usize);
 }
 
@@ -162,10 +168,10 @@ fn many_small_leases_expire_on_time_on_a_full_disk() {
     }
     is_full.set(true);
     fill_up(&mut member);
-    pass(&mut member, 2);
+    idle_for_seconds(&mut member, 2);
     let before = member.all().len();
     member.now_ms += 2_000_000;
-    pass(&mut member, 3);
+    idle_for_seconds(&mut member, 3);
     assert_eq!(member.all().len(), before - 40);
 }
 
@@ -179,26 +185,26 @@ fn a_large_value_is_rejected_without_contiguous_free_pages() {
     fill_up(&mut member);
     let pairs = member.all();
     for (key, _) in pairs.iter().step_by(2) {
-        carry_out(&mut member, &deletion(key, b"")).unwrap();
+        propose_and_apply(&mut member, &deletion(key, b"")).unwrap();
     }
     compact(&mut member);
     member.put(b"small", b"1");
     let large = vec![7; 200_000];
-    let mut taken = 0;
+    let mut admitted = 0;
     let refused = loop {
         let put = Body::Put(Put {
-            key: &[b'l', taken],
+            key: &[b'l', admitted],
             value: &large,
             ..Put::default()
         });
-        if let Err(refusal) = carry_out(&mut member, &put) {
+        if let Err(refusal) = propose_and_apply(&mut member, &put) {
             break refusal;
         }
-        taken += 1;
+        admitted += 1;
     };
     assert_eq!(refused, ProposalRefusal::NoSpace);
     // Other writes are still admitted.
-    pass(&mut member, 2);
+    idle_for_seconds(&mut member, 2);
     assert!(!member.node.status().no_space);
     member.put(b"small", b"2");
 }
@@ -209,10 +215,10 @@ fn a_full_disk_admits_only_the_large_values_that_fit() {
     for (values, length) in [(1, 200_000), (40, 4200)] {
         let is_full = Rc::new(Cell::new(false));
         let mut member = start(&limited(&is_full));
-        pass(&mut member, 2);
+        idle_for_seconds(&mut member, 2);
         is_full.set(true);
         let value = vec![7; length];
-        let mut taken = 0;
+        let mut admitted = 0;
         for number in 0..200 {
             let keys: Vec<_> = (0..values).map(|index| [number, index]).collect();
             let puts = keys.iter().map(|key| {
@@ -227,12 +233,12 @@ fn a_full_disk_admits_only_the_large_values_that_fit() {
                 ..Txn::default()
             });
             let command = member.encoder.encode(&Header::default(), &txn).unwrap();
-            taken += usize::from(member.node.propose(command).is_ok());
+            admitted += usize::from(member.node.propose(command).is_ok());
         }
-        assert!((10..200).contains(&taken), "{taken}");
-        pass(&mut member, 10);
-        assert_eq!(member.all().len(), taken * usize::from(values));
-        carry_out(&mut member, &deletion(b"\0", b"\0")).unwrap();
+        assert!((10..200).contains(&admitted), "{admitted}");
+        idle_for_seconds(&mut member, 10);
+        assert_eq!(member.all().len(), admitted * usize::from(values));
+        propose_and_apply(&mut member, &deletion(b"\0", b"\0")).unwrap();
     }
 }
 
@@ -240,7 +246,7 @@ fn a_full_disk_admits_only_the_large_values_that_fit() {
 #[test]
 fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
     let medium = fresh();
-    let calm = NodeOptions {
+    let without_checkpoints = NodeOptions {
         checkpoints: CheckpointOptions {
             entries: u64::MAX,
             log_limit: u64::MAX,
@@ -249,7 +255,7 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
         },
         ..eager()
     };
-    let mut member = Member::start_with(&medium, calm);
+    let mut member = Member::start_with(&medium, without_checkpoints);
     member.settle();
     let value = vec![7; 200_000];
     let mut left: Vec<u8> = (0..200).collect();
@@ -274,12 +280,12 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
         member.put(b"small", b"1");
         assert!(std::mem::take(&mut member.turn.room_settled));
     }
-    assert!(left.is_empty(), "{} wait for ever", left.len());
+    assert!(left.is_empty(), "{} puts were never admitted", left.len());
     member.settle();
     assert_eq!(member.all().len(), 201);
     drop(member);
     let again = Member::start_with(&medium, eager());
-    assert!(again.replayed > 200, "a checkpoint was made");
+    assert!(again.replayed > 200, "the burst triggered a checkpoint");
 }
 
 /// Some file systems keep the partial allocation of a failed request. A smaller request may still succeed.
@@ -287,10 +293,10 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
 fn a_failed_allocation_is_released_and_retried_smaller() {
     let medium = fresh();
     let mut member = start(&medium);
-    let (refusals, given_back) = (Rc::new(Cell::new(1)), Rc::new(Cell::new(0)));
-    let counts = (Rc::clone(&refusals), Rc::clone(&given_back));
+    let (refusals, truncations) = (Rc::new(Cell::new(1)), Rc::new(Cell::new(0)));
+    let counts = (Rc::clone(&refusals), Rc::clone(&truncations));
     medium.set_host(move |request: &Request<'_>| {
-        let (refusals, given_back) = &counts;
+        let (refusals, truncations) = &counts;
         match request.action {
             _ if request.path != Path::new(PAGES) => Verdict::PROMPT,
             Action::Allocate if refusals.get() > 0 => {
@@ -298,20 +304,23 @@ fn a_failed_allocation_is_released_and_retried_smaller() {
                 Verdict::fault(Fault::NoSpace)
             }
             Action::Truncate => {
-                given_back.set(given_back.get() + 1);
+                truncations.set(truncations.get() + 1);
                 Verdict::PROMPT
             }
             _ => Verdict::PROMPT,
         }
     });
     fill(&mut member, 2000).unwrap();
-    assert_eq!((refusals.get(), given_back.get()), (0, 1));
+    assert_eq!((refusals.get(), truncations.get()), (0, 1));
     assert!(!member.node.status().no_space);
-    assert_eq!(member.turn.notices, [""; 0], "the disk was never full");
+    assert_eq!(
+        member.turn.notices, [""; 0],
+        "a full disk must not be logged"
+    );
 }
 
-/// Truncates the page file to leave this many free pages at its end, and fills the disk.
-pub(super) fn leave_room(medium: &SimulatedMedium, pages: u64) {
+/// Truncates the page file so that this many free pages remain at its end, and makes the disk full.
+pub(super) fn leave_free_pages(medium: &SimulatedMedium, pages: u64) {
     let bytes = medium.read_file(Path::new(PAGES)).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     let used = (last as u64 + 1).div_ceil(PAGE_BYTES as u64);
@@ -322,7 +331,7 @@ pub(super) fn leave_room(medium: &SimulatedMedium, pages: u64) {
         options: OpenOptions::read_write(),
     };
     let (Outcome::Opened { file, .. }, _) = blocking::perform(&mut disk, open).unwrap() else {
-        panic!("it is opened");
+        panic!("expected an opened file");
     };
     blocking::perform(&mut disk, Operation::Truncate { file, length }).unwrap();
     blocking::perform(&mut disk, Operation::Sync { file }).unwrap();
@@ -336,17 +345,17 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     let medium = fresh();
     let mut member = start(&medium);
     put_keys(&mut member, 0..KEYS, 0);
-    pass(&mut member, 3);
+    idle_for_seconds(&mut member, 3);
     member.propose(&deletion(b"\0", b"\0"));
     while member.node.status().committed == member.node.status().applied {
         member.node.turn(member.now_ms, &mut member.turn).unwrap();
     }
     drop(member);
-    leave_room(&medium, 0);
+    leave_free_pages(&medium, 0);
     for _ in 0..2 {
         let mut again = Member::start_with(&medium, eager());
         again.settle();
-        pass(&mut again, 5);
+        idle_for_seconds(&mut again, 5);
         assert_eq!(again.all().len(), KEYS as usize);
         let status = again.node.status();
         assert!(status.waits_for_room && status.no_space);
@@ -355,33 +364,33 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     }
     let mut again = Member::start_with(&medium, eager());
     again.settle();
-    pass(&mut again, 5);
+    idle_for_seconds(&mut again, 5);
     medium.set_capacity(u64::MAX);
-    pass(&mut again, 5);
+    idle_for_seconds(&mut again, 5);
     assert_eq!(again.all(), []);
     assert!(!again.node.status().waits_for_room);
     again.put(b"after", b"1");
 }
 
-/// The member has not tried to allocate since startup, and the pages are not in memory.
+/// After the restart, the member has not yet tried to allocate space, and the pages that the delete touches are not in memory.
 #[test]
 fn a_large_delete_is_checked_before_the_disk_is_known_to_be_full() {
     let medium = fresh();
     let mut member = start(&medium);
     put_keys(&mut member, 0..4 * KEYS, 0);
-    pass(&mut member, 3);
+    idle_for_seconds(&mut member, 3);
     drop(member);
-    leave_room(&medium, 1200);
+    leave_free_pages(&medium, 1200);
     let mut member = Member::start_with(&medium, eager());
     member.settle();
     assert!(!member.node.status().no_space);
-    let refused = carry_out(&mut member, &deletion(b"\0", b"\0"));
+    let refused = propose_and_apply(&mut member, &deletion(b"\0", b"\0"));
     assert_eq!(refused, Err(ProposalRefusal::NoSpace));
     let (from, to) = (key(0), key(100));
-    carry_out(&mut member, &deletion(&from, &to)).unwrap();
+    propose_and_apply(&mut member, &deletion(&from, &to)).unwrap();
 }
 
-/// Users and roles can be changed on a full disk, but only within a limit.
+/// Users and roles can be added on a full disk, but they cannot use up the whole reserve.
 #[test]
 fn roles_do_not_exhaust_the_reserve() {
     let is_full = Rc::new(Cell::new(false));
@@ -392,21 +401,21 @@ fn roles_do_not_exhaust_the_reserve() {
     let pairs = member.all();
     let fills = pairs.iter().filter(|(key, _)| key.starts_with(b"fill"));
     for (key, _) in fills.take(90) {
-        carry_out(&mut member, &deletion(key, b"")).unwrap();
+        propose_and_apply(&mut member, &deletion(key, b"")).unwrap();
     }
     compact(&mut member);
-    let mut taken = 0_u32;
+    let mut admitted = 0_u32;
     let refusal = loop {
-        let role = format!("{taken:0>5000}").into_bytes();
+        let role = format!("{admitted:0>5000}").into_bytes();
         let add = Body::Auth(AuthCommand::RoleAdd { role: &role });
-        match carry_out(&mut member, &add) {
-            Ok(_) => taken += 1,
+        match propose_and_apply(&mut member, &add) {
+            Ok(_) => admitted += 1,
             Err(refusal) => break refusal,
         }
     };
     assert_eq!(refusal, ProposalRefusal::NoSpace);
-    assert!(taken > 10, "{taken}");
-    pass(&mut member, 10);
+    assert!(admitted > 10, "{admitted}");
+    idle_for_seconds(&mut member, 10);
     let status = member.node.status();
     assert!(status.applied == status.committed && !status.waits_for_room);
 }

@@ -32,12 +32,12 @@ fn filled() -> Member {
         propose(&mut member, first..first + 50);
         member.settle();
     }
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     member
 }
 
-/// Idles until all pages are written.
-fn rest(member: &mut Member) {
+/// Lets the member idle until all dirty pages are written.
+fn idle_until_flushed(member: &mut Member) {
     for _ in 0..20 {
         member.now_ms += 100;
         member.settle();
@@ -53,8 +53,8 @@ fn page_faults_of_a_batch_are_served_together() {
     member.settle();
     assert_eq!(member.turn.answers.len(), 50);
     let waits = member.faults - before;
-    assert!(waits > 0, "all pages were in memory");
-    assert!(waits <= 10, "{waits} waits for 50 puts");
+    assert!(waits > 0, "expected at least one page fault");
+    assert!(waits <= 10, "50 puts blocked on page faults {waits} times");
 }
 
 #[test]
@@ -66,7 +66,11 @@ fn pages_are_prefetched_during_the_wal_fsync() {
     propose(&mut member, (0..KEYS).step_by(100));
     member.node.turn(member.now_ms, &mut member.turn).unwrap();
     let early = std::mem::take(&mut member.turn.early_faults);
-    assert!(early.len() > 10, "{} pages", early.len());
+    assert!(
+        early.len() > 10,
+        "only {} pages were prefetched",
+        early.len()
+    );
     member.space.bring_in(&early).unwrap();
     let before = member.faults;
     member.settle();
@@ -82,7 +86,7 @@ fn startup_returns_the_commands_to_replay_for_prefetching() {
         propose(&mut member, first..first + 50);
         member.settle();
     }
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     propose(&mut member, (0..KEYS).step_by(200));
     member.settle();
     drop(member);
@@ -98,7 +102,7 @@ fn startup_returns_the_commands_to_replay_for_prefetching() {
         member.space.bring_in(&faults).unwrap();
         pages += faults.len();
     }
-    assert!(pages > 10, "{pages} pages");
+    assert!(pages > 10, "only {pages} pages were prefetched");
     member.settle();
 }
 
@@ -109,7 +113,7 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
         propose(&mut member, first..first + 50);
         member.settle();
     }
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     let revision = member.node.state().revision;
     let compact = Body::Compact(Compact {
         revision,
@@ -129,7 +133,7 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
         }
     }
     let wanted = std::mem::take(&mut member.turn.background_faults);
-    assert!(!wanted.is_empty(), "all pages are in memory");
+    assert!(!wanted.is_empty(), "expected compaction to wait for pages");
     assert!(member.node.compaction_finished() < revision);
     let put = Body::Put(Put {
         key: b"meanwhile",
@@ -142,7 +146,10 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
     member.settle();
     assert_eq!(member.node.compaction_finished(), revision);
     let waits = member.background_faults;
-    assert!(waits < KEYS / 20, "{waits} waits for {KEYS} changes");
+    assert!(
+        waits < KEYS / 20,
+        "compacting {KEYS} revisions blocked on page faults {waits} times"
+    );
 }
 
 #[test]
@@ -160,23 +167,29 @@ fn reads_batch_their_page_faults() {
         }
         member.settle();
     }
-    rest(&mut member);
-    let (pairs, waits) = member.all_and_waits();
+    idle_until_flushed(&mut member);
+    let (pairs, waits) = member.range_all_counting_faults();
     assert_eq!(pairs.len() as u64, KEYS);
-    assert!(waits > 0, "all pages were in memory");
-    assert!(waits < KEYS / 10, "{waits} waits for {KEYS} values");
+    assert!(waits > 0, "expected at least one page fault");
+    assert!(
+        waits < KEYS / 10,
+        "reading {KEYS} values blocked on page faults {waits} times"
+    );
 
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     let reader = member.node.reader();
     let (mut hash, mut waits) = (HashKvTask::new(0), 0);
     while let Err(Stop::NeedPages(faults)) = hash.step(&reader.view(), &mut Budget::unlimited()) {
         waits += 1;
         member.space.bring_in(&faults).unwrap();
     }
-    assert!(waits > 0, "all pages were in memory");
-    assert!(waits < KEYS / 10, "{waits} waits for a hash");
+    assert!(waits > 0, "expected at least one page fault");
+    assert!(
+        waits < KEYS / 10,
+        "HashKV blocked on page faults {waits} times"
+    );
 
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     let reader = member.node.reader();
     let everything = Interval::From(&[]);
     let mut scan = WatchScan::new(everything, 0, i64::MAX, usize::MAX);
@@ -190,6 +203,9 @@ fn reads_batch_their_page_faults() {
         member.space.bring_in(&faults).unwrap();
     }
     assert_eq!(events, KEYS);
-    assert!(waits > 0, "all pages were in memory");
-    assert!(waits < KEYS / 10, "{waits} waits for a watch of the past");
+    assert!(waits > 0, "expected at least one page fault");
+    assert!(
+        waits < KEYS / 10,
+        "the historical watch scan blocked on page faults {waits} times"
+    );
 }

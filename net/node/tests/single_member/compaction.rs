@@ -1,4 +1,5 @@
-//! When a compaction leaves dead rows behind, and when a thorough sweep removes them.
+//! A compaction may leave dead rows (compacted revisions that still take space). These tests check when a thorough sweep removes
+//! them.
 
 use super::{Member, fresh, options};
 use reeve_engine::command::{Body, Compact, Put};
@@ -40,23 +41,26 @@ fn has_dead_rows(member: &Member) -> bool {
     member.space.with_pages(look).unwrap()
 }
 
-/// A member with remaining dead rows.
-fn with_some_left() -> Member {
-    leave_some(Member::start(&fresh()))
+/// A member whose last compaction has left dead rows.
+fn member_with_dead_rows() -> Member {
+    leave_dead_rows(Member::start(&fresh()))
 }
 
-fn leave_some(mut member: Member) -> Member {
+fn leave_dead_rows(mut member: Member) -> Member {
     member.settle();
     put(&mut member, 0..KEYS);
     put(&mut member, (0..KEYS).step_by(5));
     compact(&mut member, false);
-    assert!(has_dead_rows(&member), "a fifth is dead everywhere");
+    assert!(
+        has_dead_rows(&member),
+        "pages that are only one fifth dead must not be swept"
+    );
     member
 }
 
 #[test]
 fn all_dead_rows_are_removed_when_idle() {
-    let mut member = with_some_left();
+    let mut member = member_with_dead_rows();
     for _ in 0..10 {
         member.now_ms += 100;
         member.settle();
@@ -66,18 +70,21 @@ fn all_dead_rows_are_removed_when_idle() {
 
 #[test]
 fn a_physical_compaction_removes_all_dead_rows() {
-    let mut member = with_some_left();
+    let mut member = member_with_dead_rows();
     put(&mut member, 0..1);
     compact(&mut member, true);
     assert!(!has_dead_rows(&member));
     put(&mut member, (0..KEYS).step_by(5));
     compact(&mut member, false);
-    assert!(has_dead_rows(&member), "the next one need not");
+    assert!(
+        has_dead_rows(&member),
+        "a later non-physical compaction should leave dead rows"
+    );
 }
 
 #[test]
 fn all_dead_rows_are_removed_when_space_is_short() {
-    let mut member = with_some_left();
+    let mut member = member_with_dead_rows();
     member.node.save_space(true);
     member.settle();
     assert!(!has_dead_rows(&member));
@@ -85,7 +92,7 @@ fn all_dead_rows_are_removed_when_space_is_short() {
 
 #[test]
 fn all_dead_rows_are_removed_before_defragmentation() {
-    let mut member = with_some_left();
+    let mut member = member_with_dead_rows();
     let before = member.node.status().used_bytes;
     member.node.defragment();
     member.settle();
@@ -116,7 +123,7 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
         checkpoints: CheckpointOptions::default(),
         ..options()
     };
-    let mut member = leave_some(Member::start_with(&fresh(), options));
+    let mut member = leave_dead_rows(Member::start_with(&fresh(), options));
     put(&mut member, 0..KEYS);
     let awaited = member.node.state().revision;
     let mut physical = true;
@@ -124,7 +131,7 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
         let revision = member.node.state().revision;
         member.propose(&Body::Compact(Compact { revision, physical }));
         physical = false;
-        // More rows than one turn sweeps.
+        // Write more rows than one turn can sweep.
         for number in 0..400 {
             propose_put(&mut member, number);
         }
@@ -133,12 +140,12 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
             return member.settle();
         }
     }
-    panic!("it is still waiting");
+    panic!("the physical compaction never finished");
 }
 
 #[test]
 fn a_second_physical_compaction_during_a_sweep_removes_all_dead_rows() {
-    let mut member = with_some_left();
+    let mut member = member_with_dead_rows();
     put(&mut member, (1..KEYS).step_by(5));
     let revision = member.node.state().revision;
     put(&mut member, (2..KEYS).step_by(5));
@@ -158,10 +165,11 @@ fn later_physical_compactions_do_not_delay_defragmentation() {
         checkpoints: CheckpointOptions::default(),
         ..options()
     };
-    let mut member = leave_some(Member::start_with(&fresh(), options));
+    let mut member = leave_dead_rows(Member::start_with(&fresh(), options));
     let physical = true;
     for round in 0..400 {
-        // Enough rows that no sweep finishes in one turn. Waiting for space would give a sweep time to finish.
+        // Write enough rows that no sweep finishes in one turn. Rejected puts are not retried, because waiting for space would give
+        // a sweep time to finish.
         for number in 0..200 {
             let key = format!("key {number:06}");
             let _ = member.propose_once(&Body::Put(Put {
@@ -179,5 +187,5 @@ fn later_physical_compactions_do_not_delay_defragmentation() {
             return member.settle();
         }
     }
-    panic!("it is still waiting");
+    panic!("the defragmentation never finished");
 }

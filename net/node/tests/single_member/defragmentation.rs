@@ -9,10 +9,10 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The number of initial puts. One key in eight is kept.
+/// The number of initial puts. Seven of every eight keys are then deleted.
 const PUTS: u32 = 4000;
 
-/// Values of several sizes: inline in the leaf, one page, and a run of pages.
+/// Values of several sizes: stored inline in the leaf, in one page, or in many contiguous pages.
 fn value(number: u32) -> Vec<u8> {
     let length = match number % 50 {
         0 => 200_000,
@@ -52,12 +52,12 @@ fn mostly_free(medium: &SimulatedMedium) -> (Member, Pairs) {
         revision,
         physical: false,
     }));
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     let pairs = member.all();
     (member, pairs)
 }
 
-fn rest(member: &mut Member) {
+fn idle_until_flushed(member: &mut Member) {
     for _ in 0..30 {
         member.now_ms += 100;
         member.settle();
@@ -88,9 +88,9 @@ fn the_file_shrinks_to_its_contents() {
     assert!(before.file_bytes > 3 * before.used_bytes, "{before:?}");
     defragment(&mut member);
     let after = member.node.status();
-    // A few free pages are not worth another pass.
-    let worth = after.used_bytes / 4 + (1 << 20);
-    assert!(after.file_bytes < after.used_bytes + worth, "{after:?}");
+    // Some free pages may remain, because a few are not worth another pass.
+    let tolerance = after.used_bytes / 4 + (1 << 20);
+    assert!(after.file_bytes < after.used_bytes + tolerance, "{after:?}");
     assert!(
         after.used_bytes <= before.used_bytes + (1 << 20),
         "{after:?}"
@@ -114,24 +114,24 @@ fn the_file_shrinks_to_its_contents() {
     assert_eq!(again.all(), all);
 }
 
-/// Operators delete, compact and defragment without a pause, while both checkpoints still hold the deleted data.
+/// Operators often delete, compact and defragment in quick succession, while both checkpoints still hold the deleted data.
 #[test]
-fn space_deleted_just_before_is_released_too() {
-    let mut rare = options();
-    rare.checkpoints = CheckpointOptions {
+fn space_freed_just_before_defragmentation_is_released_too() {
+    let mut rare_checkpoints = options();
+    rare_checkpoints.checkpoints = CheckpointOptions {
         dirty_bytes: 64 << 20,
         log_bytes: 64 << 20,
         dirty_limit: 128 << 20,
-        ..rare.checkpoints
+        ..rare_checkpoints.checkpoints
     };
-    let mut member = Member::start_with(&fresh(), rare);
+    let mut member = Member::start_with(&fresh(), rare_checkpoints);
     member.settle();
     for number in 0..2000_u32 {
         let group = if number < 1750 { b'a' } else { b'b' };
         member.put(&[&[group], &number.to_be_bytes()[..]].concat(), &[7; 2_000]);
     }
-    rest(&mut member);
-    member.delete_for_good(b"a", b"b");
+    idle_until_flushed(&mut member);
+    member.delete_and_compact(b"a", b"b");
     defragment(&mut member);
     let after = member.node.status();
     assert!(after.file_bytes < after.used_bytes * 5 / 4, "{after:?}");
@@ -140,7 +140,7 @@ fn space_deleted_just_before_is_released_too() {
 
 /// Scattered free pages cannot hold a large value, however many there are.
 #[test]
-fn large_values_are_moved_behind_single_pages() {
+fn large_values_are_moved_although_the_free_pages_are_scattered() {
     let mut member = Member::start(&fresh());
     member.settle();
     let mut put = |group: u8, count: u32, bytes: usize| {
@@ -161,7 +161,7 @@ fn large_values_are_moved_behind_single_pages() {
             ..DeleteRange::default()
         }));
     }
-    member.delete_for_good(b"b", b"c");
+    member.delete_and_compact(b"b", b"c");
     defragment(&mut member);
     let after = member.node.status();
     assert!(after.file_bytes < after.used_bytes * 5 / 4, "{after:?}");
@@ -186,7 +186,7 @@ fn turns(member: &mut Member, number: u32) {
     }
 }
 
-/// Moved pages have to be written, but clients must not wait for that.
+/// Moved pages have to be written, but clients must not wait for those writes.
 #[test]
 fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     let medium = fresh();
@@ -205,7 +205,10 @@ fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     });
     member.node.defragment();
     turns(&mut member, 1000);
-    assert!(member.node.is_defragmenting(), "its pages are not written");
+    assert!(
+        member.node.is_defragmenting(),
+        "defragmentation ended although its writes are held"
+    );
     let sequence = member.propose(&Body::Put(Put {
         key: b"meanwhile",
         value: b"1",
@@ -217,23 +220,23 @@ fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     medium.release();
 }
 
-/// A WAL fsync waits for the writes already queued on the disk.
+/// Throttling is needed because a WAL fsync waits for the writes already queued on the disk.
 #[test]
 fn defragmentation_is_throttled_while_clients_write() {
     const PACE: u64 = 16 << 10;
     let medium = fresh();
     drop(mostly_free(&medium));
-    let mut steady = options();
-    steady.checkpoints = CheckpointOptions {
+    let mut throttled = options();
+    throttled.checkpoints = CheckpointOptions {
         dirty_bytes: 4 << 20,
         dirty_limit: 16 << 20,
         log_limit: 64 << 20,
         log_bytes: 64 << 20,
         pace: PACE,
-        ..steady.checkpoints
+        ..throttled.checkpoints
     };
-    let mut member = Member::start_with(&medium, steady);
-    rest(&mut member);
+    let mut member = Member::start_with(&medium, throttled);
+    idle_until_flushed(&mut member);
     let written = Rc::new(Cell::new(0));
     let count = Rc::clone(&written);
     medium.set_host(move |request: &Request<'_>| {
@@ -267,9 +270,9 @@ fn assert_shortened(member: &Member, medium: &SimulatedMedium) {
 #[test]
 fn shrinking_continues_after_the_file_needs_to_grow() {
     let medium = fresh();
-    let mut steady = options();
-    steady.checkpoints.pace = 16 << 10;
-    let mut member = Member::start_with(&medium, steady);
+    let mut throttled = options();
+    throttled.checkpoints.pace = 16 << 10;
+    let mut member = Member::start_with(&medium, throttled);
     let large = |member: &mut Member, group: u8, count: u32| {
         for number in 0..count {
             member.now_ms += 1;
@@ -277,10 +280,10 @@ fn shrinking_continues_after_the_file_needs_to_grow() {
             member.put(&key, &[0; 500_000]);
         }
     };
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     large(&mut member, b'a', 160);
-    member.delete_for_good(b"a", b"b");
-    rest(&mut member);
+    member.delete_and_compact(b"a", b"b");
+    idle_until_flushed(&mut member);
     let before = member.node.status().file_bytes;
     member.node.defragment();
     for _ in 0..20_000 {
@@ -292,10 +295,10 @@ fn shrinking_continues_after_the_file_needs_to_grow() {
     }
     assert!(
         member.node.is_defragmenting(),
-        "the file is being truncated"
+        "the truncation must still be in progress"
     );
     large(&mut member, b'b', 40);
-    rest(&mut member);
+    idle_until_flushed(&mut member);
     assert!(!member.node.is_defragmenting());
     assert_shortened(&member, &medium);
 }
@@ -306,8 +309,8 @@ fn a_failed_truncation_leaves_the_file_unchanged() {
     let medium = fresh();
     let (mut member, pairs) = mostly_free(&medium);
     let length = file_bytes(&medium);
-    let asked = Rc::new(Cell::new(0));
-    let count = Rc::clone(&asked);
+    let truncations = Rc::new(Cell::new(0));
+    let count = Rc::clone(&truncations);
     medium.set_host(move |request: &Request<'_>| match request.action {
         Action::Truncate => {
             count.set(count.get() + 1);
@@ -316,7 +319,7 @@ fn a_failed_truncation_leaves_the_file_unchanged() {
         _ => Verdict::PROMPT,
     });
     defragment(&mut member);
-    assert!(asked.get() > 0);
+    assert!(truncations.get() > 0);
     assert_eq!(file_bytes(&medium), length);
     assert_eq!(member.all(), pairs);
     member.put(b"after", b"1");

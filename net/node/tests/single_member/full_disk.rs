@@ -10,7 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 /// Idles for this many seconds, so that checkpoints are written.
-pub(super) fn pass(member: &mut Member, seconds: u64) {
+pub(super) fn idle_for_seconds(member: &mut Member, seconds: u64) {
     for _ in 0..seconds * 10 {
         member.now_ms += 100;
         member.settle();
@@ -27,7 +27,7 @@ pub(super) fn eager() -> reeve_node::NodeOptions {
     eager
 }
 
-/// A new page file has regions that were never written. The first checkpoints must find them already allocated.
+/// A new page file has regions that were never written. They must be preallocated, so that the first checkpoints need no new space.
 #[test]
 fn a_member_works_on_a_disk_that_is_full_from_the_start() {
     for entries in 0..6 {
@@ -36,24 +36,30 @@ fn a_member_works_on_a_disk_that_is_full_from_the_start() {
         member.settle();
         for number in 0..entries {
             member.put(&[number], b"before");
-            pass(&mut member, 1);
+            idle_for_seconds(&mut member, 1);
         }
         medium.set_capacity(medium.used());
         for number in 0..10 {
             member.put(&[b'f', number], b"full");
-            pass(&mut member, 1);
+            idle_for_seconds(&mut member, 1);
         }
         drop(member);
         let mut again = Member::start_with(&medium, eager());
-        assert_eq!(again.replayed, 0, "checkpoints were made");
+        assert_eq!(
+            again.replayed, 0,
+            "checkpoints must succeed on the full disk"
+        );
         again.settle();
         assert_eq!(again.all().len(), 10 + usize::from(entries));
     }
 }
 
-/// A medium on which overwriting the page file allocates space, as on a copy-on-write file system. That fails while `is_full` is
-/// set.
-pub(super) fn copying_medium(is_full: &Rc<Cell<bool>>, refused: Action) -> SimulatedMedium {
+/// A simulated disk that fails the action `refused` on the page file with ENOSPC while `is_full` is set, as a copy-on-write file
+/// system can do even for overwrites.
+pub(super) fn medium_failing_when_full(
+    is_full: &Rc<Cell<bool>>,
+    refused: Action,
+) -> SimulatedMedium {
     let medium = fresh();
     let is_full = Rc::clone(is_full);
     medium.set_host(move |request: &Request<'_>| {
@@ -71,14 +77,14 @@ pub(super) fn copying_medium(is_full: &Rc<Cell<bool>>, refused: Action) -> Simul
 fn a_checkpoint_is_retried_after_enospc() {
     for refused in [Action::Write, Action::Sync] {
         let is_full = Rc::new(Cell::new(false));
-        let medium = copying_medium(&is_full, refused);
+        let medium = medium_failing_when_full(&is_full, refused);
         let mut member = Member::start_with(&medium, eager());
         member.settle();
         for number in 0..100 {
             member.put(&[number], &[b'v'; 500]);
         }
         is_full.set(true);
-        pass(&mut member, 5);
+        idle_for_seconds(&mut member, 5);
         assert!(
             member.node.status().no_space,
             "the full disk was not reported"
@@ -87,21 +93,24 @@ fn a_checkpoint_is_retried_after_enospc() {
         // Committed entries are still applied.
         member.put(b"meanwhile", b"1");
         is_full.set(false);
-        pass(&mut member, 5);
-        assert!(!member.node.status().no_space, "space was freed");
+        idle_for_seconds(&mut member, 5);
+        assert!(
+            !member.node.status().no_space,
+            "the disk still counts as full"
+        );
         drop(member);
         medium.lose_power_randomly(1);
         let mut again = Member::start_with(&medium, eager());
-        assert_eq!(again.replayed, 0, "no checkpoint was made");
+        assert_eq!(again.replayed, 0, "the checkpoint was not retried");
         again.settle();
         assert_eq!(again.all().len(), 101);
     }
 }
 
 #[test]
-fn a_member_stops_while_no_checkpoint_can_be_written() {
+fn a_member_shuts_down_cleanly_although_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
-    let medium = copying_medium(&is_full, Action::Write);
+    let medium = medium_failing_when_full(&is_full, Action::Write);
     let mut member = Member::start_with(&medium, eager());
     member.settle();
     is_full.set(true);
@@ -129,16 +138,17 @@ fn fill(member: &mut Member) -> usize {
     number as usize
 }
 
-/// Reads wait for earlier commits. If a delete waited for a checkpoint that waits for space, reads would stall too.
+/// Linearizable reads wait for earlier commits. If a delete waited for a checkpoint that is blocked by the full disk, reads would
+/// stall too.
 #[test]
 fn deletes_continue_while_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
-    let medium = copying_medium(&is_full, Action::Write);
+    let medium = medium_failing_when_full(&is_full, Action::Write);
     let mut member = Member::start_in(&medium, eager(), 24 << 20);
     member.settle();
     let mut pairs = fill(&mut member) as u32;
-    pass(&mut member, 2);
-    // Checkpoints have freed the copied pages. Continue until they no longer help.
+    idle_for_seconds(&mut member, 2);
+    // Checkpoints have freed the pages replaced by copy-on-write. Keep writing until checkpoints no longer free enough.
     while !member.node.status().no_space {
         for _ in 0..50 {
             if !member.node.status().no_space {
@@ -146,7 +156,7 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
                 pairs += 1;
             }
         }
-        pass(&mut member, 2);
+        idle_for_seconds(&mut member, 2);
     }
     is_full.set(true);
     for number in 0..200_u32 {
@@ -158,7 +168,7 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
     }
     assert_eq!(member.all().len(), pairs as usize - 200);
     is_full.set(false);
-    pass(&mut member, 5);
+    idle_for_seconds(&mut member, 5);
     member.answer(&Body::DeleteRange(DeleteRange {
         key: b"after",
         ..DeleteRange::default()
@@ -184,9 +194,12 @@ fn a_page_file_at_its_maximum_size_is_reported_and_recovers() {
             revision,
             physical: false,
         }));
-        pass(&mut member, 2);
+        idle_for_seconds(&mut member, 2);
     }
     assert_eq!(member.all(), []);
-    assert!(!member.node.status().no_space, "space was freed");
+    assert!(
+        !member.node.status().no_space,
+        "the disk still counts as full"
+    );
     member.put(b"after", b"1");
 }

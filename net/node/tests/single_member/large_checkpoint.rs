@@ -1,4 +1,4 @@
-//! A large checkpoint runs in slices, so that clients are served in between.
+//! A large checkpoint runs in many short steps (slices), so that clients are served in between.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Put};
@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// The turns that a checkpoint of this many one-page values takes before its first write and after its last.
+/// Writes a checkpoint of this many one-page values. Returns the number of turns before its first write and after its last write.
 fn turns_around_writing(values: u32) -> (usize, usize) {
     let medium = fresh();
     let writes = Rc::new(Cell::new(0));
@@ -20,7 +20,7 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
         }
         Verdict::PROMPT
     });
-    let at_rest = NodeOptions {
+    let checkpoint_when_idle = NodeOptions {
         checkpoints: CheckpointOptions {
             entries: 1,
             quiet_ms: 1_000_000,
@@ -31,7 +31,7 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
         large_store_keys: u64::MAX,
         ..options()
     };
-    let mut member = Member::start_with(&medium, at_rest);
+    let mut member = Member::start_with(&medium, checkpoint_when_idle);
     member.settle();
     writes.set(0);
     for number in 0..values {
@@ -45,7 +45,7 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
         }
     }
     member.settle();
-    assert_eq!(writes.get(), 0, "the checkpoint begins below");
+    assert_eq!(writes.get(), 0, "the checkpoint started too early");
     member.now_ms += 1_000_000;
     let (mut before, mut after) = (0, 0);
     loop {
@@ -65,6 +65,12 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
 #[test]
 fn a_large_checkpoint_collects_and_releases_its_pages_in_slices() {
     let (few, many) = (turns_around_writing(10), turns_around_writing(2500));
-    assert!(many.0 >= few.0 + 2, "gathered: {few:?}, {many:?}");
-    assert!(many.1 >= few.1 + 2, "taken back: {few:?}, {many:?}");
+    assert!(
+        many.0 >= few.0 + 2,
+        "collecting more pages must take more turns: {few:?}, {many:?}"
+    );
+    assert!(
+        many.1 >= few.1 + 2,
+        "releasing more pages must take more turns: {few:?}, {many:?}"
+    );
 }

@@ -1,4 +1,4 @@
-//! When a store migrates to the large-store layout.
+//! Tests of when a store migrates to the large-store layout.
 
 use super::{Member, fresh};
 use reeve_engine::mvcc::LayoutMigrationTask;
@@ -22,7 +22,7 @@ fn the_layout_migration_does_not_use_the_remaining_quota() {
     }
     member.now_ms += 2000;
     member.settle();
-    assert!(is_due(&member), "it has used space");
+    assert!(is_due(&member), "the migration ran although space is short");
     member.node.save_space(false);
     member.settle();
     assert!(!is_due(&member));

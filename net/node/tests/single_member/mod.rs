@@ -80,7 +80,7 @@ const PAGES: &str = "/pages";
 /// The maximum size of the page file.
 const RANGE_BYTES: u64 = 256 << 20;
 
-/// Small enough to make page faults frequent.
+/// The page cache size, small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
@@ -94,12 +94,12 @@ struct Member {
     commands: Vec<Bytes>,
     /// How often applying has waited for pages.
     faults: u64,
-    /// The number of pages and multi-page values that it waited for.
+    /// The number of pages and multi-page values that applying has waited for.
     missing: u64,
     /// How often compaction has waited for pages.
     background_faults: u64,
     /// Whether prefetch requests are served, as in the server.
-    looks_ahead: bool,
+    prefetches: bool,
     turn: Turn,
     now_ms: u64,
     sequence: u64,
@@ -145,7 +145,7 @@ impl Member {
             faults: 0,
             missing: 0,
             background_faults: 0,
-            looks_ahead: false,
+            prefetches: false,
             turn,
             now_ms: 0,
             sequence: 0,
@@ -161,7 +161,7 @@ impl Member {
     /// Runs one turn and loads the pages that it requests. Returns whether more work is pending.
     fn take_turn(&mut self) -> bool {
         self.node.turn(self.now_ms, &mut self.turn).unwrap();
-        if self.looks_ahead {
+        if self.prefetches {
             let faults = std::mem::take(&mut self.turn.early_faults);
             self.space.bring_in(&faults).unwrap();
         }
@@ -225,7 +225,7 @@ impl Member {
     }
 
     /// Deletes the keys from `key` up to `range_end`, and compacts their history.
-    fn delete_for_good(&mut self, key: &[u8], range_end: &[u8]) {
+    fn delete_and_compact(&mut self, key: &[u8], range_end: &[u8]) {
         self.answer(&Body::DeleteRange(DeleteRange {
             key,
             range_end,
@@ -260,11 +260,11 @@ impl Member {
     }
 
     fn all(&self) -> Pairs {
-        self.all_and_waits().0
+        self.range_all_counting_faults().0
     }
 
     /// All key-values, and how often reading them had to wait for pages.
-    fn all_and_waits(&self) -> (Pairs, u64) {
+    fn range_all_counting_faults(&self) -> (Pairs, u64) {
         let request = RangeRequest {
             key: b"\0",
             range_end: b"\0",
@@ -315,7 +315,7 @@ fn fresh() -> SimulatedMedium {
 }
 
 #[test]
-fn a_member_alone_elects_itself_and_counts_revisions_from_two() {
+fn a_single_member_elects_itself_and_its_first_write_has_revision_2() {
     let mut member = Member::start(&fresh());
     member.settle();
     assert_eq!(member.put(b"a", b"1"), 2);
@@ -377,7 +377,7 @@ fn no_response_is_sent_before_the_wal_fsync() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
-    // Every operation is held back until the medium is told to release them.
+    // The simulated disk holds back every operation until `release` is called.
     let held = Verdict {
         delay: Delay::Held,
         fault: None,
@@ -392,9 +392,12 @@ fn no_response_is_sent_before_the_wal_fsync() {
         member.node.turn(0, &mut member.turn).unwrap();
         assert!(
             member.turn.answers.is_empty(),
-            "answered before the flush had returned"
+            "a response was sent before the fsync completed"
         );
-        assert!(member.all().is_empty(), "visible before it is durable");
+        assert!(
+            member.all().is_empty(),
+            "the put is visible before it is durable"
+        );
     }
     medium.release();
     member.node.turn(0, &mut member.turn).unwrap();
@@ -428,7 +431,8 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         medium.lose_power_randomly(seed);
         let mut again = Member::start(&medium);
         again.settle();
-        // The replayed commands have this test's request IDs. A real startup draws a new nonce.
+        // Discard the results of replayed commands, which have the same request IDs as new ones in this test. A real startup draws
+        // a new nonce.
         again.turn.answers.clear();
         assert_eq!(again.all(), expected, "seed {seed}");
         assert_eq!(again.put(b"next", b""), seed as i64 + 3);

@@ -1,17 +1,18 @@
 //! Bursts of writes on a nearly full disk: every admitted command has space when it is applied.
 
 use super::admission::{
-    KEYS, carry_out, compact, deletion, fill, fill_up, key, leave_room, limited, put_keys, start,
+    KEYS, compact, deletion, fill, fill_up, key, leave_free_pages, limited, propose_and_apply,
+    put_keys, start,
 };
-use super::full_disk::{eager, pass};
+use super::full_disk::{eager, idle_for_seconds};
 use super::{Member, fresh};
 use reeve_engine::command::{self, Body, DeleteRange, Put, Txn};
 use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// A member with a full disk, little free space beyond the reserve, and keys in many pages.
-fn crowded() -> Member {
+/// A member with a full disk, little free space beyond the reserve, and keys spread over many pages.
+fn member_with_nearly_full_disk() -> Member {
     let is_full = Rc::new(Cell::new(false));
     let mut member = start(&limited(&is_full));
     put_keys(&mut member, 0..2 * KEYS, 0);
@@ -20,14 +21,14 @@ fn crowded() -> Member {
     let pairs = member.all();
     let fills = pairs.iter().filter(|(key, _)| key.starts_with(b"fill"));
     for (key, _) in fills.take(90) {
-        carry_out(&mut member, &deletion(key, b"")).unwrap();
+        propose_and_apply(&mut member, &deletion(key, b"")).unwrap();
     }
     compact(&mut member);
     member
 }
 
-/// Puts a small value into each of these keys.
-fn touch(keys: &[Vec<u8>]) -> Body<'_> {
+/// A transaction that puts a small value under each of these keys.
+fn put_txn(keys: &[Vec<u8>]) -> Body<'_> {
     let put = |key| {
         command::Operation::Put(Put {
             key,
@@ -41,8 +42,8 @@ fn touch(keys: &[Vec<u8>]) -> Body<'_> {
     })
 }
 
-fn assert_goes_on(member: &mut Member) {
-    pass(member, 10);
+fn assert_applies_all_entries(member: &mut Member) {
+    idle_for_seconds(member, 10);
     let status = member.node.status();
     assert!(
         status.applied == status.committed && !status.waits_for_room,
@@ -51,9 +52,9 @@ fn assert_goes_on(member: &mut Member) {
 }
 
 /// Proposes a burst of separate small puts to scattered keys. Returns how many were admitted.
-fn touch_each(member: &mut Member) -> usize {
+fn put_burst(member: &mut Member) -> usize {
     let keys = (0..2 * KEYS).step_by(8).map(key);
-    let taken = keys.filter(|key| {
+    let admitted = keys.filter(|key| {
         let put = Body::Put(Put {
             key,
             value: b"1",
@@ -61,19 +62,19 @@ fn touch_each(member: &mut Member) -> usize {
         });
         member.propose_once(&put).is_ok()
     });
-    taken.count()
+    admitted.count()
 }
 
-/// Each put copies a page, which is freed by later checkpoints but not within the turn.
+/// Each put copies a page. The old page is freed by later checkpoints, not during the burst.
 #[test]
 fn a_burst_of_puts_does_not_exhaust_the_reserve() {
-    let mut member = crowded();
-    let taken = touch_each(&mut member);
-    assert!(taken > 200, "{taken}");
-    assert_goes_on(&mut member);
+    let mut member = member_with_nearly_full_disk();
+    let admitted = put_burst(&mut member);
+    assert!(admitted > 200, "{admitted}");
+    assert_applies_all_entries(&mut member);
 }
 
-/// The file grows only after a turn, and that may fail. The reserve must still be there then.
+/// The file is grown only at the end of a turn, and that may fail. The reserve must still be free at that point.
 #[test]
 fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     const COUNT: u32 = 9000;
@@ -88,10 +89,10 @@ fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
             member.settle();
         }
     }
-    pass(&mut member, 3);
+    idle_for_seconds(&mut member, 3);
     drop(member);
-    // Just enough that the file does not grow at startup.
-    leave_room(&medium, 1160);
+    // Leave just enough free pages that the file does not grow at startup.
+    leave_free_pages(&medium, 1160);
     let mut member = Member::start_with(&medium, eager());
     member.space.set_cache_bytes(64 << 20);
     member.settle();
@@ -111,19 +112,19 @@ fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
         });
         member.propose_once(&txn).unwrap();
     }
-    assert_goes_on(&mut member);
+    assert_applies_all_entries(&mut member);
     assert_eq!(member.all().len() as u32, COUNT * 7 / 8);
 }
 
-/// Copied pages are not freed within a command either.
+/// Pages replaced by copy-on-write are not freed in the middle of a command either.
 #[test]
 fn a_transaction_reserves_space_for_the_pages_it_copies() {
-    let mut member = crowded();
+    let mut member = member_with_nearly_full_disk();
     let keys: Vec<_> = (0..2 * KEYS).step_by(8).map(key).collect();
-    let refused = carry_out(&mut member, &touch(&keys));
+    let refused = propose_and_apply(&mut member, &put_txn(&keys));
     assert_eq!(refused, Err(ProposalRefusal::NoSpace));
-    carry_out(&mut member, &touch(&keys[..20])).unwrap();
-    assert_goes_on(&mut member);
+    propose_and_apply(&mut member, &put_txn(&keys[..20])).unwrap();
+    assert_applies_all_entries(&mut member);
 }
 
 /// Entries that are committed but unapplied when a member becomes leader need space too.
@@ -145,7 +146,7 @@ fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     member.settle();
     fill(&mut member, COMMITTED).unwrap();
     drop(member);
-    // One turn does not apply all of them.
+    // Set the dirty-page limits so that one turn does not apply all committed entries.
     slow.checkpoints.dirty_limit = 64 << 20;
     slow.checkpoints.dirty_bytes = 48 << 20;
     let mut member = Member::start_with(&medium, slow);
@@ -161,20 +162,20 @@ fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     }
     let applied = member.node.status().applied;
     assert!(applied < u64::from(COMMITTED), "{applied}");
-    let mut taken = 0_u32;
+    let mut admitted = 0_u32;
     let refusal = loop {
         let put = Body::Put(Put {
-            key: &taken.to_be_bytes(),
+            key: &admitted.to_be_bytes(),
             value: &[7; 7000],
             ..Put::default()
         });
         match member.try_propose(&put) {
-            Ok(_) => taken += 1,
+            Ok(_) => admitted += 1,
             Err(refusal) => break refusal,
         }
     };
-    assert_eq!(refusal, ProposalRefusal::NoSpace, "{taken}");
-    pass(&mut member, 10);
-    assert!(!member.node.status().waits_for_room, "{taken}");
-    assert_eq!(member.all().len(), (COMMITTED + taken) as usize);
+    assert_eq!(refusal, ProposalRefusal::NoSpace, "{admitted}");
+    idle_for_seconds(&mut member, 10);
+    assert!(!member.node.status().waits_for_room, "{admitted}");
+    assert_eq!(member.all().len(), (COMMITTED + admitted) as usize);
 }

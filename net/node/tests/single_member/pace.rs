@@ -25,7 +25,7 @@ struct Seen {
 }
 
 /// Options with this WAL interval and padding allowance, and without early write-back.
-fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
+fn options_with_wal_interval(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
     CheckpointOptions {
         log_bytes,
         padding_bytes,
@@ -36,7 +36,7 @@ fn after_log(log_bytes: u64, padding_bytes: u64) -> CheckpointOptions {
 }
 
 /// Observes the first checkpoint while a client puts one value of this size per millisecond.
-fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen {
+fn observe_checkpoint(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen {
     let medium = fresh();
     let paced = NodeOptions {
         checkpoints,
@@ -61,7 +61,7 @@ fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen
         }
         Verdict::PROMPT
     });
-    // Each of these takes a page.
+    // Each of these values takes a page.
     for number in 0..CHANGED / 8192 {
         member.propose(&Body::Put(Put {
             key: &number.to_be_bytes(),
@@ -83,8 +83,8 @@ fn checkpoint_beside(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen
 }
 
 #[test]
-fn a_single_client_sees_small_spaced_writes() {
-    let seen = checkpoint_beside(300, after_log(6 << 20, 160 << 20));
+fn with_a_single_client_a_checkpoint_writes_slowly_in_small_batches() {
+    let seen = observe_checkpoint(300, options_with_wal_interval(6 << 20, 160 << 20));
     assert!(
         seen.flushes.iter().all(|bytes| *bytes <= 128 << 10),
         "{seen:?}"
@@ -94,12 +94,12 @@ fn a_single_client_sees_small_spaced_writes() {
 
 #[test]
 fn early_write_back_uses_small_writes_too() {
-    let in_advance = CheckpointOptions {
-        // This is reached after a quarter of the WAL interval.
+    let with_write_back = CheckpointOptions {
+        // This threshold is reached after a quarter of the WAL interval.
         settled_bytes: CHANGED + (256 << 10),
-        ..after_log(32 << 20, 0)
+        ..options_with_wal_interval(32 << 20, 0)
     };
-    let seen = checkpoint_beside(300, in_advance);
+    let seen = observe_checkpoint(300, with_write_back);
     assert!(
         seen.flushes[..100].iter().all(|bytes| *bytes <= 128 << 10),
         "{seen:?}"
@@ -108,10 +108,10 @@ fn early_write_back_uses_small_writes_too() {
 
 #[test]
 fn a_throttled_checkpoint_speeds_up_to_meet_its_deadline() {
-    // At the lowest rate alone, it would take more than 500 ms.
+    // At the lowest rate, the checkpoint would take more than 500 ms.
     for padding_bytes in [0, 1 << 20] {
         let log_bytes = 5 << 20;
-        let seen = checkpoint_beside(300, after_log(log_bytes, padding_bytes));
+        let seen = observe_checkpoint(300, options_with_wal_interval(log_bytes, padding_bytes));
         let puts_until_late = (log_bytes / 2 + padding_bytes) / 4096;
         assert!(seen.milliseconds < puts_until_late / 2 + 10, "{seen:?}");
         assert!(
@@ -126,17 +126,17 @@ fn a_checkpoint_ends_before_the_dirty_page_limit() {
     let dirty_bytes = CHANGED + (256 << 10);
     let by_pages = CheckpointOptions {
         dirty_bytes,
-        ..after_log(32 << 20, 0)
+        ..options_with_wal_interval(32 << 20, 0)
     };
-    // Each of these puts dirties a page, and throttling ends at 1.5 times the threshold.
-    let seen = checkpoint_beside(5000, by_pages);
+    // Each of these puts dirties a page, and throttling ends at 1.5 times `dirty_bytes`.
+    let seen = observe_checkpoint(5000, by_pages);
     let puts_until_short = dirty_bytes / 2 / 8192;
     assert!(seen.milliseconds < puts_until_short / 2 + 10, "{seen:?}");
 }
 
 #[test]
 fn large_wal_groups_cause_few_page_file_fsyncs() {
-    let seen = checkpoint_beside(12_000, after_log(32 << 20, 0));
+    let seen = observe_checkpoint(12_000, options_with_wal_interval(32 << 20, 0));
     let bytes: u64 = seen.flushes.iter().sum();
     assert!(seen.flushes.len() as u64 <= (bytes >> 20) + 1, "{seen:?}");
 }

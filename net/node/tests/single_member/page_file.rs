@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The acknowledged value of each key.
-type Told = BTreeMap<Vec<u8>, Vec<u8>>;
+type Acknowledged = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn key(number: u64) -> Vec<u8> {
     format!("key {:05}", number.wrapping_mul(2_654_435_761) % 3000).into_bytes()
 }
 
 /// Puts and deletes in batches, as concurrent clients would, and waits for all responses.
-fn write(member: &mut Member, told: &mut Told, from: u64, count: u64) {
+fn write(member: &mut Member, acknowledged: &mut Acknowledged, from: u64, count: u64) {
     for number in from..from + count {
         let (key, value) = (key(number), vec![number as u8; 50 + number as usize % 300]);
         if number % 7 == 3 {
@@ -26,14 +26,14 @@ fn write(member: &mut Member, told: &mut Told, from: u64, count: u64) {
                 key: &key,
                 ..DeleteRange::default()
             }));
-            told.remove(&key);
+            acknowledged.remove(&key);
         } else {
             member.propose(&Body::Put(Put {
                 key: &key,
                 value: &value,
                 ..Put::default()
             }));
-            told.insert(key, value);
+            acknowledged.insert(key, value);
         }
         if number % 16 == 0 {
             member.settle();
@@ -43,8 +43,9 @@ fn write(member: &mut Member, told: &mut Told, from: u64, count: u64) {
     member.turn.answers.clear();
 }
 
-fn told(told: &Told) -> Vec<(Vec<u8>, Vec<u8>)> {
-    told.iter()
+fn as_pairs(acknowledged: &Acknowledged) -> Vec<(Vec<u8>, Vec<u8>)> {
+    acknowledged
+        .iter()
         .map(|(key, value)| (key.clone(), value.clone()))
         .collect()
 }
@@ -54,15 +55,15 @@ fn a_checkpoint_shortens_the_replay() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
-    let mut expected = Told::new();
+    let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 4000);
-    assert!(member.faults > 0, "all pages stayed in memory");
+    assert!(member.faults > 0, "expected at least one page fault");
     drop(member);
     medium.lose_power_randomly(1);
     let mut again = Member::start(&medium);
-    assert!(again.replayed < 4000, "all was applied again");
+    assert!(again.replayed < 4000, "the whole WAL was replayed");
     again.settle();
-    assert_eq!(again.all(), told(&expected));
+    assert_eq!(again.all(), as_pairs(&expected));
 }
 
 #[test]
@@ -70,7 +71,7 @@ fn a_clean_shutdown_leaves_nothing_to_replay() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
-    let mut expected = Told::new();
+    let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 300);
     let now_ms = member.now_ms;
     member.node.seal(now_ms, &mut member.turn).unwrap();
@@ -80,7 +81,7 @@ fn a_clean_shutdown_leaves_nothing_to_replay() {
     assert_eq!(again.replayed, 0);
     assert_eq!(again.node.state().applied_index, applied);
     again.settle();
-    assert_eq!(again.all(), told(&expected));
+    assert_eq!(again.all(), as_pairs(&expected));
 }
 
 #[test]
@@ -88,7 +89,7 @@ fn an_idle_member_writes_a_checkpoint() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
-    let mut expected = Told::new();
+    let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 100);
     for _ in 0..10 {
         member.now_ms += 100;
@@ -103,14 +104,14 @@ fn an_idle_member_writes_a_checkpoint() {
 fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
     for seed in 0..40 {
         let medium = fresh();
-        let mut expected = Told::new();
+        let mut expected = Acknowledged::new();
         let mut member = Member::start(&medium);
         member.settle();
-        for life in 0..4 {
+        for restart in 0..4 {
             write(
                 &mut member,
                 &mut expected,
-                (seed * 4 + life) * 1000,
+                (seed * 4 + restart) * 1000,
                 400 + seed * 13,
             );
             // Vary the number of turns, so that the power loss hits a different stage of a checkpoint each time.
@@ -119,11 +120,15 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
                 member.node.turn(member.now_ms, &mut member.turn).unwrap();
             }
             drop(member);
-            medium.lose_power_randomly(seed * 100 + life);
+            medium.lose_power_randomly(seed * 100 + restart);
             member = Member::start(&medium);
             member.settle();
             member.turn.answers.clear();
-            assert_eq!(member.all(), told(&expected), "seed {seed}, life {life}");
+            assert_eq!(
+                member.all(),
+                as_pairs(&expected),
+                "seed {seed}, restart {restart}"
+            );
         }
     }
 }
@@ -134,7 +139,7 @@ fn a_delete_larger_than_memory_spills_to_the_page_file() {
     let medium = fresh();
     let mut member = Member::start(&medium);
     member.settle();
-    let mut expected = Told::new();
+    let mut expected = Acknowledged::new();
     for number in 0..20_000_u64 {
         let key = format!("{number:06} {}", "long".repeat(20)).into_bytes();
         member.propose(&Body::Put(Put {
@@ -181,7 +186,7 @@ fn a_full_disk_is_reported_and_deletes_free_space() {
     let mut member = Member::start(&medium);
     member.settle();
     overwrite_until_full(&mut member, &medium);
-    member.delete_for_good(b"grows", b"growt");
+    member.delete_and_compact(b"grows", b"growt");
     let revision = member.node.state().revision;
     assert!(member.all().is_empty());
     medium.set_capacity(u64::MAX);
@@ -189,12 +194,15 @@ fn a_full_disk_is_reported_and_deletes_free_space() {
         member.now_ms += 100;
         member.settle();
     }
-    assert!(!member.node.status().no_space, "space was freed");
+    assert!(
+        !member.node.status().no_space,
+        "the disk still counts as full"
+    );
     assert_eq!(member.put(b"after", b"1"), revision + 1);
 }
 
 /// The number of key metadata rows, which only a large store has.
-fn facts(member: &Member) -> u64 {
+fn key_metadata_rows(member: &Member) -> u64 {
     let reader = member.node.reader();
     let count = || reader.view().count_live(TreeId::Facts, &[], None);
     member.space.with_pages(count).unwrap()
@@ -209,7 +217,7 @@ fn the_layout_migration_waits_while_the_disk_is_full() {
     for number in 0..40 {
         member.put(format!("small {number}").as_bytes(), b"x");
     }
-    // Checkpoints free some pages. Continue until those are not enough.
+    // Checkpoints free some pages, so keep writing until 60 puts in a row are rejected.
     let (mut number, mut refused) = (0, 0);
     while refused < 60 {
         number += 1;
@@ -229,15 +237,21 @@ fn the_layout_migration_waits_while_the_disk_is_full() {
         }
     };
     wait(&mut member);
-    assert!(member.node.status().no_space, "no space was freed");
-    assert_eq!(facts(&member), 0);
-    member.delete_for_good(b"large", b"largf");
+    assert!(
+        member.node.status().no_space,
+        "the disk must still count as full"
+    );
+    assert_eq!(key_metadata_rows(&member), 0);
+    member.delete_and_compact(b"large", b"largf");
     wait(&mut member);
-    assert!(facts(&member) > 0, "space was freed");
+    assert!(
+        key_metadata_rows(&member) > 0,
+        "the migration did not run after space was freed"
+    );
 }
 
-/// Deletes copy pages first, and the old pages are freed only by checkpoints. On a full disk, checkpoints must not wait for their
-/// usual triggers, or the reserve would run out first.
+/// A delete first copies pages, and the old pages are freed only by checkpoints. On a full disk, checkpoints must not wait for
+/// their usual triggers, or the reserve would run out first.
 #[test]
 fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
     let medium = fresh();
@@ -302,12 +316,12 @@ fn the_wal_reuses_its_segments_on_a_full_disk() {
     }
 }
 
-/// The published root has every acknowledged write, so reads need not wait while applying waits for pages.
+/// Readers already see every acknowledged write, so reads need not wait while applying waits for pages.
 #[test]
 fn reads_stay_valid_while_an_entry_waits_for_pages() {
     let mut member = Member::start(&fresh());
     member.settle();
-    let mut expected = Told::new();
+    let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 3000);
     let mut waits = 0;
     for number in 0..400 {
@@ -332,7 +346,7 @@ fn reads_stay_valid_while_an_entry_waits_for_pages() {
             }
         }
     }
-    assert!(waits > 0, "all pages were in memory");
+    assert!(waits > 0, "expected at least one page fault");
 }
 
 /// The number of entries replayed after 1,000 puts of this size, which is too few to reach a regular checkpoint trigger.

@@ -67,7 +67,7 @@ fn only_the_proposing_member_reads_the_ranges_of_a_transaction() {
         panic!("{answer:?}");
     };
     assert_eq!(result.results.len(), 2);
-    assert!(faults > 100, "{faults}: all pages are in memory");
+    assert!(faults > 100, "expected many page faults, got {faults}");
     let (answer, faults) = apply(&mut member, NONCE + 1, &write_and_read);
     assert_eq!(answer, None);
     assert!(

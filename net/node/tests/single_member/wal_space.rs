@@ -15,43 +15,43 @@ fn put(value: &[u8]) -> Body<'_> {
 }
 
 /// Options with a high dirty-page threshold, so that dirty pages trigger no checkpoint.
-fn roomy() -> NodeOptions {
-    let mut roomy = options();
-    roomy.checkpoints.dirty_bytes = 64 << 20;
-    roomy.checkpoints.dirty_limit = 128 << 20;
-    roomy.checkpoints.entries = u64::MAX;
-    roomy
+fn high_dirty_limits() -> NodeOptions {
+    let mut high_dirty_limits = options();
+    high_dirty_limits.checkpoints.dirty_bytes = 64 << 20;
+    high_dirty_limits.checkpoints.dirty_limit = 128 << 20;
+    high_dirty_limits.checkpoints.entries = u64::MAX;
+    high_dirty_limits
 }
 
 #[test]
 fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
-    let mut member = Member::start_with(&fresh(), roomy());
+    let mut member = Member::start_with(&fresh(), high_dirty_limits());
     member.settle();
     let value = vec![7; 400 << 10];
     // Let the page file grow enough for the whole burst.
     for _ in 0..100 {
         member.put(b"room", &value);
     }
-    member.delete_for_good(b"room", b"");
+    member.delete_and_compact(b"room", b"");
     for _ in 0..10 {
         member.put(b"checkpoints", &value);
     }
     member.answer(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 2 }));
-    let (mut taken, before) = (0, member.node.consensus().last_point().index);
+    let (mut admitted, before) = (0, member.node.consensus().last_point().index);
     let refusal = loop {
         match member.propose_once(&put(&value)) {
-            Ok(_) => taken += 1,
+            Ok(_) => admitted += 1,
             Err(refusal) => break refusal,
         }
     };
-    assert_eq!((taken, refusal), (16, ProposalRefusal::AwaitsRoom));
+    assert_eq!((admitted, refusal), (16, ProposalRefusal::AwaitsRoom));
     // Leases still expire.
     member.now_ms += 10_000;
     member.turn.room_settled = false;
     member.node.turn(member.now_ms, &mut member.turn).unwrap();
     assert_eq!(
         member.node.consensus().last_point().index,
-        before + taken + 1
+        before + admitted + 1
     );
     member.settle();
     assert!(member.turn.room_settled);
@@ -61,35 +61,38 @@ fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
 #[test]
 fn a_write_that_exceeds_the_last_segment_is_rejected() {
     let medium = fresh();
-    let mut options = roomy();
+    let mut options = high_dirty_limits();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
     let mut member = Member::start_with(&medium, options);
     member.settle();
     medium.set_capacity(medium.used());
     let value = vec![7; 100 << 10];
-    let mut taken = 0;
+    let mut admitted = 0;
     while let Ok(sequence) = member.try_propose(&put(&value)) {
         member.settle();
         assert!(
             member.answer_to(sequence).is_some(),
-            "put {taken} is waiting for space"
+            "put {admitted} was admitted but not applied"
         );
-        taken += 1;
+        admitted += 1;
     }
-    assert!((15..20).contains(&taken), "two segments hold {taken}");
+    assert!(
+        (15..20).contains(&admitted),
+        "expected two segments to hold 15 to 19 puts, got {admitted}"
+    );
     assert_eq!(
         member.try_propose(&put(&value)),
         Err(ProposalRefusal::NoSpace)
     );
-    member.delete_for_good(b"key", b"");
+    member.delete_and_compact(b"key", b"");
 }
 
 #[test]
 fn repeated_kills_do_not_lengthen_the_replay() {
     let medium = fresh();
     for _ in 0..8 {
-        let mut member = Member::start_with(&medium, roomy());
-        // A checkpoint is due after ten of them.
+        let mut member = Member::start_with(&medium, high_dirty_limits());
+        // A checkpoint is due after ten of these puts.
         assert!(member.replayed < 25, "{}", member.replayed);
         member.settle();
         for _ in 0..6 {
@@ -101,7 +104,7 @@ fn repeated_kills_do_not_lengthen_the_replay() {
 #[test]
 fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
     let medium = fresh();
-    let mut options = roomy();
+    let mut options = high_dirty_limits();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
     let mut member = Member::start_with(&medium, options);
     member.settle();
@@ -125,7 +128,7 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
         (0..200).for_each(|_| _ = member.take_turn());
         assert!(
             member.answer_to(sequence).is_some(),
-            "the proposal is waiting for space"
+            "the put was admitted but not applied"
         );
     };
     assert_eq!(refusal, ProposalRefusal::AwaitsRoom);
@@ -145,18 +148,18 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
 fn exempt_padding_reduces_checkpoints_for_a_single_client() {
     let replayed = |padding_bytes, puts, value: &[u8]| {
         let medium = fresh();
-        let mut options = roomy();
+        let mut options = high_dirty_limits();
         options.checkpoints.padding_bytes = padding_bytes;
         let mut member = Member::start_with(&medium, options);
         member.settle();
         (0..puts).for_each(|_| _ = member.put(b"key", value));
         drop(member);
-        Member::start_with(&medium, roomy()).replayed
+        Member::start_with(&medium, high_dirty_limits()).replayed
     };
     // Each put takes one block, and 256 blocks trigger a checkpoint.
     assert!(replayed(0, 700, b"small") < 256);
     assert!(replayed(2 << 20, 700, b"small") >= 700);
     assert!(replayed(2 << 20, 1000, b"small") < 256);
-    // Bytes that have to be replayed count in full.
+    // Bytes that are not padding have to be replayed, so they count in full.
     assert!(replayed(2 << 20, 15, &[7; 100 << 10]) < 10);
 }

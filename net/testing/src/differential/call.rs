@@ -1,4 +1,4 @@
-//! The key-value and lease requests that are sent to both sides, and their responses.
+//! The key-value and lease requests that are sent to both etcd and the server under test, and their responses.
 
 use bytes::Bytes;
 use prost::Message;
@@ -108,7 +108,7 @@ impl Call {
         let mut responses = client.stream_raw(path, requests).await?;
         if !matches!(self, Call::RangeStream(_)) {
             let first = responses.message().await?;
-            return Ok(self.reply(path, first.expect("an answer before the end")));
+            return Ok(self.reply(path, first.expect("the stream ended without a response")));
         }
         let mut whole = RangeStreamResponse::default();
         while let Some(piece) = responses.message().await? {
@@ -161,7 +161,7 @@ impl Identity {
         let response: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
-            .expect("a range is answered");
+            .expect("range response");
         let header = response.header.expect("a header");
         assert!(
             header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0,

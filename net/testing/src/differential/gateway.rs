@@ -28,7 +28,7 @@ pub(super) fn call(
     method: &Method,
     request: &Value,
 ) -> Result<Value, ErrorStatus> {
-    let path = path(servers.routes, method).expect("the gateway has a path for it");
+    let path = path(servers.routes, method).expect("gateway path for the method");
     let header = token.map(|token| format!("Authorization: {token}"));
     let headers: Vec<&str> = header.as_deref().into_iter().collect();
     let path = format!("/v3/{path}");
@@ -37,7 +37,7 @@ pub(super) fn call(
         .request("POST", &path, &headers, &request.to_string());
     let first = response.body.lines().next().unwrap_or_default();
     let body: Value = serde_json::from_str(first)
-        .unwrap_or_else(|error| panic!("{path} answers no JSON: {error}: {first:?}"));
+        .unwrap_or_else(|error| panic!("the response of {path} is not JSON: {error}: {first:?}"));
     let failed = match body.get("error") {
         Some(error) if method.streams_responses => Some(error),
         _ if response.status != 200 => Some(&body),

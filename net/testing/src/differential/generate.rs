@@ -10,7 +10,7 @@ use reeve_api::etcdserverpb::*;
 use super::call::{Call, Outcome, Reply};
 use crate::random::Random;
 
-/// Long enough that no lease expires during a test.
+/// The lease TTL, long enough that no lease expires during a test.
 const LEASE_SECONDS: i64 = 100_000;
 /// The number of keys that most requests choose from.
 const KEYS: u64 = 48;
@@ -116,7 +116,7 @@ impl Generator {
         calls
     }
 
-    /// A watch that starts in the past. One that starts in the future would never report progress.
+    /// A watch whose start revision is not in the future. A watch with a future start revision would never report progress.
     pub(super) fn watch(&mut self) -> WatchCreateRequest {
         let (key, range_end) = self.interval();
         let filters = match self.random.below(10) {
@@ -136,7 +136,8 @@ impl Generator {
             filters,
             watch_id: self.random.between(0, 3),
             progress_notify: self.random.chance(30),
-            // Whether a compacted previous value is still returned depends on when its space is freed.
+            // Request `prev_kv` only before the first compaction: whether a compacted previous value is still returned depends on
+            // when its space is freed.
             prev_kv: self.compacted == 0 && self.random.chance(50),
             fragment: self.random.chance(30),
         }
@@ -324,7 +325,7 @@ impl Generator {
             1 => 9_000_000_000,
             _ => LEASE_SECONDS + self.random.between(0, 1000),
         };
-        // For ID 0, each server would choose a different ID.
+        // Avoid ID 0, for which each server would choose a different ID.
         Call::Grant(LeaseGrantRequest {
             ttl,
             id: if id == 0 { 77 } else { id },
@@ -344,8 +345,8 @@ impl Generator {
         } else {
             revision
         };
-        // Until it restarts, etcd returns cached hashes for its recent compaction revisions, computed before the compaction. After
-        // a compaction at revision 0, it returns that hash for the latest revision.
+        // Avoid compaction revisions. Until it restarts, etcd returns cached hashes for its recent compaction revisions, computed
+        // before the compaction. After a compaction at revision 0, it returns that cached hash for the latest revision.
         if self.compactions.contains(&hashed) || self.compactions.contains(&revision) {
             return Call::Leases;
         }
@@ -410,8 +411,8 @@ impl Generator {
 /// Whether the transaction has a delete with an open range end, which triggers etcd bugs.
 ///
 /// etcd does not detect that a put overlaps such a delete. If the put has `ignore_value` or `ignore_lease` and the key is already
-/// deleted, etcd panics, and again on every restart. Its index also treats a key that is deleted and put in one revision as
-/// deleted, so a compaction at that revision drops the key.
+/// deleted, etcd panics, and panics again on every restart. Also, if a key is deleted and put in one revision, etcd's index treats
+/// the key as deleted, so a compaction at that revision drops it.
 fn has_unbounded_delete(transaction: &TxnRequest) -> bool {
     let both = || transaction.success.iter().chain(&transaction.failure);
     both().any(|operation| match &operation.request {

@@ -38,7 +38,7 @@ const ERRORS: &[&str] = &[
     "mvcc: required revision is a future revision",
 ];
 
-/// etcd or the server under test, with its open connections.
+/// One of the two clusters being compared (etcd or the server under test), with its open connections.
 struct Side {
     servers: Servers,
     /// A connection to each member, and that member's IDs.
@@ -59,7 +59,7 @@ impl Side {
             let identity = Identity::of(&mut client).await;
             members.push((client, identity));
         }
-        // The last member is a follower, unless it is the only one.
+        // Watch through the last member, which is a follower unless it is the only member.
         let (client, _) = members.last_mut().expect("a member");
         Side {
             tail: Tail::open(client).await,
@@ -95,7 +95,7 @@ impl Side {
     }
 }
 
-/// Both sides and a record of recent requests.
+/// The two clusters being compared, and a record of recent requests.
 struct Pair {
     etcd: Side,
     own: Side,
@@ -122,7 +122,7 @@ impl Pair {
         self.random.below(self.own.members.len() as u64) as usize
     }
 
-    /// Sends a request to both sides, counts it, and returns the common response.
+    /// Sends a request to both clusters, counts it, asserts that the responses are equal, and returns the response.
     async fn send(&mut self, call: &Call) -> Outcome {
         let answer = self.request(call).await;
         let error = answer.as_ref().err().map(|(_, text)| text.as_str());
@@ -167,7 +167,7 @@ impl Pair {
         assert_eq!(expected.len(), actual.len(), "events up to {revision}");
     }
 
-    /// Asserts that a watch from a past revision delivers the same events on both sides.
+    /// Asserts that a watch from a past revision delivers the same events in both clusters.
     async fn watch(&mut self, generator: &mut Generator) {
         let create = generator.watch();
         let until = generator.revision;
@@ -179,7 +179,7 @@ impl Pair {
         assert_eq!(expected, actual, "{create:?} until {until} differs");
     }
 
-    /// Restarts both sides.
+    /// Restarts both clusters.
     async fn restart(self, is_clean: bool) -> Pair {
         Pair {
             etcd: self.etcd.restart(is_clean).await,
@@ -214,7 +214,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
     for number in 1..=requests {
         let call = generator.call();
         if matches!(call, Call::Compact(_)) {
-            // A compaction would remove previous values that a lagging watch has yet to deliver.
+            // Drain the watches first: a compaction would remove previous values that a lagging watch has yet to deliver.
             pair.drain(generator.revision).await;
         }
         let answer = pair.send(&call).await;

@@ -2,7 +2,8 @@
 //! messages must be equal. Some requests go over the JSON gateway.
 //!
 //! `REEVE_DIFFERENTIAL_REQUESTS` sets the number of requests, and `REEVE_SEED` reproduces a run. Each run prints its request and
-//! error counts. The `end_to_end` target uses one member per side, and the `cluster` target three.
+//! error counts. The `end_to_end` test target compares single-member clusters, and the `cluster` target compares three-member
+//! clusters.
 
 pub mod administration;
 mod call;
@@ -25,16 +26,16 @@ pub type Routes = &'static [(&'static str, &'static str)];
 
 /// The parameters that differ between the single-server tests and the cluster tests.
 pub struct Setup {
-    /// Starts the members of one side, given the program and extra arguments.
+    /// Starts the members of one of the two clusters, given the program and extra arguments.
     pub start: fn(PathBuf, &[&str]) -> Box<dyn Members>,
     /// Number of requests to send.
     pub requests: u64,
-    /// Number of times that the key-value test restarts both sides.
+    /// Number of times that the key-value test restarts both clusters.
     pub restarts: u64,
     pub routes: Routes,
 }
 
-/// The running members of one side: etcd or the server under test.
+/// The running members of one of the two clusters: etcd or the server under test.
 pub trait Members {
     fn servers(&mut self) -> &mut [Server];
 

@@ -78,7 +78,7 @@ fn members(response: &mut MemberListResponse, identity: &Identity) {
             *url = host.to_string();
         }
     }
-    // The server orders members by their real IDs, which differ between the sides.
+    // Sort again: the server orders members by their real IDs, which differ between the two clusters.
     response.members.sort_by_key(|member| member.id);
 }
 
@@ -127,8 +127,8 @@ fn leave_out_leases_of_keys_only(request: &RangeRequest, response: &mut RangeRes
     }
 }
 
-/// Orders ties by key. If the limit cuts through a group of ties, it is undefined which of them are returned, so their keys are
-/// masked.
+/// Orders key-values with equal sort values (ties) by key. If the limit cuts through a group of ties, it is undefined which of them
+/// are returned, so their keys are masked.
 fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
     let target = match SortTarget::try_from(request.sort_target) {
         Ok(SortTarget::Key) | Err(_) => return,
@@ -140,7 +140,7 @@ fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
     }
     let by_value = target == SortTarget::Value;
     let same = |a: &KeyValue, b: &KeyValue| match target {
-        // The values determined the order, but are not in the response.
+        // The values determined the order but are not in the response, so treat all results as ties.
         SortTarget::Value if request.keys_only => true,
         SortTarget::Value => a.value == b.value,
         SortTarget::Version => a.version == b.version,

@@ -32,7 +32,7 @@ struct Member {
     users: Vec<Client>,
 }
 
-/// One side, and a connection to each member for each user.
+/// One of the two clusters being compared, with a connection to each member for each user.
 struct Side {
     servers: Servers,
     members: Vec<Member>,
@@ -126,8 +126,8 @@ fn initial_changes() -> Vec<(&'static str, Bytes)> {
 fn any_change(random: &mut Random) -> (&'static str, Bytes) {
     let role = (*random.pick(&ROLES)).to_owned();
     let user = (*random.pick(&USERS[2..])).to_owned();
-    // These ranges cover the generator's keys. No two start at the same key, because Reeve intentionally differs from etcd there
-    // (docs/compatibility.md).
+    // These ranges cover the generator's keys. No two start at the same key, because Reeve intentionally differs from etcd in that
+    // case (docs/compatibility.md).
     let (key, range_end) = *random.pick(&[
         ("a", "b"),
         ("a/", "a0"),
@@ -225,24 +225,24 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
     for change in initial_changes() {
         for side in &mut sides {
             let result = side.change(0, &change).await;
-            result.expect("a fresh server takes it");
+            result.expect("a new server must accept the initial users and roles");
         }
     }
     let mut tally = Tally::new("differential::permissions");
-    let mut is_on = false;
+    let mut is_auth_enabled = false;
     for number in 0..requests {
         let member = random.below(sides[0].members.len() as u64) as usize;
         if number % 500 == 100 {
-            let switch = if is_on {
+            let toggle_auth = if is_auth_enabled {
                 (auth_methods::AUTH_DISABLE, Bytes::new())
             } else {
                 (auth_methods::AUTH_ENABLE, Bytes::new())
             };
-            is_on = !is_on;
+            is_auth_enabled = !is_auth_enabled;
             for side in &mut sides {
-                let result = side.change(member, &switch).await;
-                result.expect("root may do it");
-                if is_on {
+                let result = side.change(member, &toggle_auth).await;
+                result.expect("root must be able to enable and disable auth");
+                if is_auth_enabled {
                     side.log_in(member).await;
                 }
             }
@@ -256,7 +256,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
         }
         let user = random.below(USERS.len() as u64) as usize;
         let call = generator.call();
-        // Whether etcd permits an empty range depends on the shape of its interval tree of permissions.
+        // Skip empty ranges: whether etcd permits one depends on the shape of its interval tree of permissions.
         if has_empty_range(&call) {
             continue;
         }

@@ -1,4 +1,5 @@
-//! The members of one side. Requests can go to any of them and still observe all earlier writes.
+//! One of the two clusters (etcd or the server under test) in a differential test. A request can go to any member and still observe
+//! all earlier writes.
 
 use std::mem::replace;
 use std::path::PathBuf;
@@ -6,12 +7,12 @@ use std::path::PathBuf;
 use super::{Members, Routes, Setup};
 use crate::http1::Http;
 
-/// All members of a side, with an HTTP connection to each.
+/// All members of the cluster, with an HTTP connection to each.
 pub(super) struct Servers {
     pub members: Box<dyn Members>,
     pub routes: Routes,
-    https: Vec<Http>,
-    asked: usize,
+    http_connections: Vec<Http>,
+    selected: usize,
 }
 
 impl Servers {
@@ -22,12 +23,12 @@ impl Servers {
     fn connect(mut members: Box<dyn Members>, routes: Routes) -> Servers {
         let servers = members.servers().iter();
         Servers {
-            https: servers
+            http_connections: servers
                 .map(|server| Http::connect(&server.endpoint()))
                 .collect(),
             members,
             routes,
-            asked: 0,
+            selected: 0,
         }
     }
 
@@ -45,8 +46,8 @@ impl Servers {
     }
 
     /// The index of the selected member.
-    pub(super) fn asked(&self) -> usize {
-        self.asked
+    pub(super) fn selected(&self) -> usize {
+        self.selected
     }
 
     /// The client endpoint of each member.
@@ -55,11 +56,11 @@ impl Servers {
         servers.map(|server| server.endpoint()).collect()
     }
 
-    /// Selects the member for the next request. It may lag behind the previous one, so this waits for a linearizable read, using an
-    /// endpoint that needs no permissions.
+    /// Selects the member for the next request. That member may lag behind the previously selected one, so this waits for a
+    /// linearizable read on it, using an endpoint that needs no permissions.
     pub(super) fn select(&mut self, member: usize) {
-        if replace(&mut self.asked, member) != member {
-            // With an alarm active the check may fail, but only after it has waited.
+        if replace(&mut self.selected, member) != member {
+            // The status is ignored: an active alarm may fail the check, but the member has caught up by then.
             let _status = self
                 .http()
                 .request("GET", "/readyz/linearizable_read", &[], "");
@@ -68,7 +69,7 @@ impl Servers {
 
     /// The HTTP connection to the selected member.
     pub(super) fn http(&mut self) -> &mut Http {
-        &mut self.https[self.asked]
+        &mut self.http_connections[self.selected]
     }
 
     /// The output of all members, for assertion messages.

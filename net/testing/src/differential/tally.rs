@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::notice;
 
-/// A run with this many requests must produce every expected error.
+/// A run with at least this many requests must produce every expected error.
 const LONG: u64 = 20_000;
-/// A run with fewer requests is too short for checks of proportions.
+/// A run with fewer requests than this is too short to check the share of each method and of errors.
 const SHORT: u64 = 900;
 
 /// Counts of one run.
@@ -37,8 +37,8 @@ impl Tally {
         }
     }
 
-    /// Prints the counts and checks coverage. Each method must make up 1% of the requests, and errors 10%. A long run must produce
-    /// all of `expected`, which are messages without the `etcdserver: ` prefix.
+    /// Prints the counts and checks coverage. Each method must make up at least 1% of the requests, and errors at least 10%. A long
+    /// run must produce all of `expected`, which are messages without the `etcdserver: ` prefix.
     pub(super) fn finish(&self, expected: &[&str]) {
         let mut text = format!("{}: {} responses matched", self.test, self.total);
         for (kind, count) in &self.kinds {
@@ -65,11 +65,20 @@ impl Tally {
             .kinds
             .iter()
             .find(|(_, count)| **count < self.total / 100);
-        assert!(rare.is_none(), "{}: {rare:?} of {}", self.test, self.total);
-        assert!(refused >= self.total / 10, "{refused} of {}", self.total);
+        assert!(
+            rare.is_none(),
+            "{}: a method is too rare: {rare:?} of {} requests",
+            self.test,
+            self.total
+        );
+        assert!(
+            refused >= self.total / 10,
+            "only {refused} of {} requests failed",
+            self.total
+        );
         assert!(
             missing.is_empty() || self.total < LONG,
-            "{}: no {missing:?} in {} requests",
+            "{}: the errors {missing:?} did not occur in {} requests",
             self.test,
             self.total
         );

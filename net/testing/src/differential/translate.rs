@@ -66,7 +66,7 @@ fn number_to_json(kind: Kind, number: u64) -> Value {
             Some(name) => json!(name),
             None => json!(number as i32),
         },
-        _ => panic!("a number where there is none"),
+        _ => panic!("varint in a field that is not numeric"),
     }
 }
 
@@ -112,7 +112,7 @@ fn write(wire: &mut Vec<u8>, field: &Field, value: &Value) {
 
 fn text(value: &Value) -> &str {
     let text = value.as_str();
-    text.unwrap_or_else(|| panic!("{value} is no text"))
+    text.unwrap_or_else(|| panic!("{value} is not a string"))
 }
 
 fn json_to_number(kind: Kind, value: &Value) -> u64 {

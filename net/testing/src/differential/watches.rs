@@ -52,7 +52,7 @@ impl Tail {
     pub(super) async fn drain(&mut self, revision: i64) -> Vec<Event> {
         let mut events = Vec::new();
         let canceled = self.stream.read_until(revision, &mut events).await;
-        assert_eq!(canceled, None, "the watch stays open");
+        assert_eq!(canceled, None, "the watch must stay open");
         events
     }
 }
@@ -102,14 +102,14 @@ impl Stream {
     async fn next(&mut self) -> WatchResponse {
         let response = timeout(MESSAGE_TIMEOUT, self.responses.message())
             .await
-            .expect("the watch answers in time")
-            .expect("the watch stays open")
-            .expect("the watch stays open");
+            .expect("no watch response within the time limit")
+            .expect("the watch must stay open")
+            .expect("the watch must stay open");
         decode(watch_methods::WATCH, response)
     }
 
     /// Collects events until the server reports progress up to `until` or cancels the watch. The server ignores progress requests
-    /// while the watch is behind, so they are repeated.
+    /// while the watch is behind, so this function repeats them.
     async fn read_until(&mut self, until: i64, events: &mut Vec<Event>) -> Option<(i64, String)> {
         let requests = self.requests.clone();
         let request_progress = async move {
@@ -120,7 +120,7 @@ impl Stream {
             }
         };
         tokio::select! {
-            () = request_progress => unreachable!("asking goes on"),
+            () = request_progress => unreachable!("the progress request loop never ends"),
             canceled = self.gather(until, events) => canceled,
         }
     }
@@ -134,7 +134,10 @@ impl Stream {
             }
             let header = response.header.expect("a header");
             if response.watch_id == ALL_WATCHES {
-                assert!(response.events.is_empty(), "progress has no events");
+                assert!(
+                    response.events.is_empty(),
+                    "a progress response must have no events"
+                );
                 if header.revision >= until {
                     return None;
                 }

@@ -14,7 +14,7 @@ pub struct Mask {
 }
 
 impl Mask {
-    /// A mask for clusters, which have the same ports and IDs on both sides. It masks the responding member, the Raft term and the
+    /// A mask for comparing two clusters that have the same ports and IDs. It masks the responding member, the Raft term and the
     /// client's retry warnings, which are nondeterministic.
     pub fn of_cluster(members: &[u64]) -> Mask {
         let mut mask = Mask::new(0, 0);
@@ -115,7 +115,7 @@ impl Mask {
         }
     }
 
-    /// Replaces `value` with `<name>`. Values shorter than 5 characters would match by accident.
+    /// Replaces `value` with `<name>`. Panics if the value is shorter than 5 characters, because it could then match by accident.
     pub fn hide(&mut self, value: &str, name: &str) {
         assert!(value.len() >= 5, "{name} is {value}, too short to hide");
         self.values.push((value.to_string(), format!("<{name}>")));
@@ -175,7 +175,7 @@ fn escaped(output: &[u8]) -> String {
     text
 }
 
-/// etcdctl pads IDs to 16 digits with spaces, which affects one ID in sixteen.
+/// Removes the padding before masked IDs. etcdctl pads IDs to 16 digits with spaces, which affects one ID in sixteen.
 fn unpadded(text: &str) -> String {
     let padded = Regex::new(r" {2,}<([A-Za-z]+)>").expect("a pattern");
     padded.replace_all(text, " <$1>").into_owned()

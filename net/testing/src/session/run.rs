@@ -13,7 +13,7 @@ use super::script::{Action, Script, Step};
 use crate::etcdctl::{Background, CommandOutput, Etcdctl};
 use crate::server::Server;
 
-/// How long `@` and `=` wait. A timeout then shows up as a difference.
+/// How long the `@` and `=` steps wait. A timeout shows up as a difference between the transcripts.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The masked output of every step.
@@ -35,7 +35,11 @@ struct StepOutput {
 impl Transcript {
     /// Describes each step that differs.
     pub fn differences(&self, other: &Transcript) -> Vec<String> {
-        assert_eq!(self.steps.len(), other.steps.len(), "one script");
+        assert_eq!(
+            self.steps.len(),
+            other.steps.len(),
+            "both transcripts must come from the same script"
+        );
         let pairs = self.steps.iter().zip(&other.steps);
         pairs
             .filter_map(|(expected, actual)| {
@@ -102,7 +106,7 @@ pub trait Subject {
     fn endpoints(&self) -> String;
     /// The initial mask. The script adds the values that it captures.
     fn mask(&self, etcdctl: &Etcdctl) -> Mask;
-    /// Predefined variables for the script. Their values are the same on both sides.
+    /// Predefined variables for the script. Their values are the same in both runs that are compared.
     fn names(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
@@ -160,7 +164,7 @@ struct Run<S> {
     /// The line count last awaited for each background command.
     awaited: BTreeMap<String, usize>,
     mistakes: Vec<String>,
-    /// The last unmasked output, for `>`.
+    /// The unmasked output of the last command, from which a `>` step captures a value.
     last: String,
     /// Dropping this stops the servers.
     subject: S,
@@ -261,7 +265,8 @@ impl<S: Subject> Run<S> {
         None
     }
 
-    /// Stops a background command. Printing more lines than were awaited is a script error, because they depend on timing.
+    /// Stops a background command. It is a script error if the command has printed more lines than were awaited, because the extra
+    /// lines depend on timing.
     fn stop(&mut self, line: usize, name: &str) -> Option<CommandOutput> {
         self.running(line, name);
         let response = self.background.remove(name).map(Background::stop)?;
@@ -281,7 +286,7 @@ impl<S: Subject> Run<S> {
     fn name(&mut self, line: usize, name: &str, pattern: &str) {
         let pattern = Regex::new(pattern).expect("a pattern");
         let found = pattern.captures(&self.last).and_then(|found| found.get(1));
-        // Without a match, the previous step already differs, and later steps show this placeholder.
+        // If the pattern does not match, the previous step's output already differs. Later steps then use this placeholder.
         let value = found.map_or_else(
             || format!("line {line} found no {name}"),
             |found| found.as_str().to_string(),

@@ -24,7 +24,7 @@ fn load_keys(lab: &Lab, server: &Server) -> LabResult<()> {
     lab.generator.run(server, &workload).map(drop)
 }
 
-/// Row 5.
+/// Row 5: counts and paginated ranges over a large store.
 pub(super) fn ranges(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     load_keys(lab, &server)?;
@@ -74,7 +74,7 @@ fn resident(server: &Server, when: &str) -> [Figure; 2] {
     ]
 }
 
-/// Row 7.
+/// Row 7: memory usage, disk usage and restart time of a large store.
 pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     // If no cgroup is available, the row omits the two figures that need one.
     let cgroup = Cgroup::new(kind.name(), None).ok();
@@ -106,7 +106,7 @@ pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
 /// Interval between compactions in row 9. Without them, ten minutes of history would exceed any quota.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Row 9. Both servers compact periodically, and the bytes that compaction writes are included.
+/// Row 9: write amplification. Both servers compact periodically, and the bytes that compaction writes are included.
 pub(super) fn written(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let seconds = lab.scale.write_seconds;
     for (name, shape) in [
@@ -144,7 +144,7 @@ pub(super) fn written(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRe
     Ok(())
 }
 
-/// Row 10.
+/// Row 10: latency of a store that is larger than the memory limit.
 pub(super) fn larger_than_memory(
     lab: &Lab,
     kind: Kind,

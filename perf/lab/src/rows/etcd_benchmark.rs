@@ -20,7 +20,7 @@ struct Summary {
     p50_seconds: f64,
 }
 
-/// Row 17.
+/// Row 17: measures puts and gets with etcd's `benchmark` tool.
 pub(super) fn puts_and_gets(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let binary = build::etcd()?.with_file_name("benchmark");
     let server = lab.server(kind)?;

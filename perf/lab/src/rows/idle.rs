@@ -10,7 +10,7 @@ const CONNECTIONS: usize = 100;
 /// Time for the server to finish the work caused by opening the connections.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// Row 16.
+/// Row 16: measures the CPU usage of an idle server.
 pub(super) fn idle_cpu(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     let mut clients = Vec::new();

@@ -10,11 +10,11 @@ mod watch;
 
 use crate::measure::Row;
 
-/// A round limit that never applies, for rows of ordinary length.
+/// A value of `max_rounds` that is never reached, for rows of ordinary length.
 const UNLIMITED: usize = 100;
 /// Estimated time to wait for the disk, start a server and warm it up.
 const START_SECONDS: u64 = 3;
-/// Keys per second that the slower server loads from many clients. Used for time estimates only.
+/// The rate, in keys per second, at which many clients can load the slower server. Used for time estimates only.
 const LOAD_RATE: u64 = 12_000;
 
 /// All rows, in numerical order.

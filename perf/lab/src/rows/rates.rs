@@ -10,7 +10,7 @@ use crate::server::{Kind, Server, Setup};
 /// The client configuration of etcd's official benchmark.
 const MANY_CLIENTS: &str = "--conns 100 --clients 1000";
 
-/// Row 1.
+/// Row 1: durable puts from 1,000 clients and from one client.
 pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     many_then_one(lab, kind, figures)?;
     first_minute(lab, kind, figures)
@@ -73,7 +73,7 @@ fn get_figures(result: &RunResult, name: &str) -> LabResult<[Figure; 4]> {
     ])
 }
 
-/// Row 2.
+/// Row 2: linearizable and serializable gets.
 pub(super) fn gets(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let seconds = lab.scale.seconds;
     let keys = lab.scale.keys.min(100_000);
@@ -105,7 +105,7 @@ pub(super) fn gets(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResul
     Ok(())
 }
 
-/// Row 3.
+/// Row 3: put latency at 70 % of etcd's maximum rate.
 pub(super) fn at_seventy_percent(
     lab: &Lab,
     kind: Kind,
@@ -128,7 +128,7 @@ pub(super) fn at_seventy_percent(
     Ok(())
 }
 
-/// Row 4.
+/// Row 4: puts in a three-member cluster.
 pub(super) fn three_members(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let setup = Setup {
         members: 3,

@@ -39,7 +39,7 @@ fn figures_of(name: &str, result: &RunResult) -> LabResult<Vec<Figure>> {
     ])
 }
 
-/// More entries than any run writes.
+/// A `--snapshot-count` that no run reaches.
 const NEVER: &str = "1000000000";
 
 /// Row 8. By default both servers take a checkpoint (in etcd, a Raft snapshot) every 10,000 entries (`--snapshot-count`), which is
@@ -115,7 +115,7 @@ fn once_during_load(
     Ok(())
 }
 
-/// Row 15.
+/// Row 15: put latency while many small values are compacted.
 pub(super) fn while_compacted(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     make_garbage(lab, &server, SMALL_VALUE, 100_000)?;

@@ -17,9 +17,9 @@ const SIZES: &str = "--key-size 64 --val-size 256";
 const CLIENTS: &str = "--conns 20 --clients 200 --no-load";
 /// An equal mix of puts and gets.
 const MIX: &str = "perf/lab/puts-and-gets.toml";
-/// Large enough for 10 million keys and the history of a long run.
+/// The storage quota, large enough for 10 million keys and the history of a long run.
 const QUOTA: u64 = 32 << 30;
-/// From this many keys, the compaction interval doubles, because the slower server needs that long per compaction.
+/// With this many keys or more, the compaction interval doubles, because the slower server needs that long per compaction.
 const MANY_KEYS: u64 = 3_000_000;
 
 /// Seconds between two compactions.
@@ -138,8 +138,8 @@ impl Store<'_> {
         Ok(())
     }
 
-    /// Must run after [`Store::puts`], so that the server holds about as much unwritten data at the start as at the end, and it
-    /// cancels out of the byte count.
+    /// Measures puts and gets with periodic compactions. Must run after [`Store::puts`], so that the server has about as much
+    /// unwritten data at the start as at the end and the count of written bytes is not skewed.
     fn with_compactions(&self, figures: &mut Vec<Figure>) -> LabResult<()> {
         let pause = compaction_interval(&self.lab.scale, self.keys * self.lab.scale.store_divisor);
         let (seconds, data) = (self.lab.scale.compactions * pause, &self.data);

@@ -8,7 +8,7 @@ use crate::server::Kind;
 /// Puts per second of the watched key: with 1,000 watchers, 20,000 events per second.
 const PUTS: u64 = 20;
 
-/// Row 6.
+/// Row 6: delivers the events of one key to 1,000 watchers.
 pub(super) fn fan_out(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let seconds = lab.scale.seconds;
     let shapes = [

@@ -4,31 +4,35 @@
 
 use crate::{CheckpointOptions, CheckpointReason};
 
-/// The WAL interval is this fraction of the store's size, because a larger store has larger checkpoints.
+/// The WAL interval (the WAL growth between two checkpoints) is the store's size divided by this, because a larger store has larger
+/// checkpoints.
 const WAL_INTERVAL_DIVISOR: u64 = 6;
 
-/// Store size that does not lengthen the WAL interval. Up to here, a checkpoint writes little compared with the WAL.
+/// The part of the store's size that does not count for the WAL interval. Up to this size, a checkpoint writes little compared with
+/// the WAL.
 const SMALL_STORE_BYTES: u64 = 256 << 20;
 
-/// Above this many keys, nearly every replayed entry touches pages of its own, so the replay has to be shorter.
+/// Above this many keys, nearly every replayed entry touches different pages. That makes the replay slow, so less WAL may be left
+/// to replay.
 const MANY_KEYS: u64 = 4_000_000;
 
 /// With many keys, the WAL interval is at most this many tenths of `log_limit`.
 const MANY_KEYS_LIMIT_TENTHS: u64 = 3;
 
-/// When the WAL cannot allocate a segment, the interval is this fraction of `log_bytes`. Checkpoints free segments for reuse.
+/// When the WAL cannot allocate a segment, the interval is `log_bytes` divided by this. Checkpoints free segments for reuse.
 const FULL_WAL_DIVISOR: u64 = 16;
 
-/// Under client load, defragmentation moves this fraction of `dirty_bytes` between two checkpoints.
+/// Under client load, defragmentation moves at most `dirty_bytes` divided by this between two checkpoints.
 const MOVED_DIVISOR: u64 = 4;
 
-/// A thorough compaction sweep copies this fraction of the store between two checkpoints.
+/// Between two checkpoints, a thorough compaction sweep (one that removes all compacted rows) copies the store's size divided by
+/// this.
 const SWEPT_DIVISOR: u64 = 64;
 
-/// A checkpoint replaces an early write-back if it writes at most this many eighths more.
+/// A checkpoint is written instead of an early write-back if it is larger than the write-back by at most this many eighths.
 const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
 
-/// The node's state, as far as the policy depends on it. WAL and page counters run from the start of the last checkpoint.
+/// The node's state, as far as the policy depends on it. The WAL and page counters count from the start of the last checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "independent observations")]
 pub(super) struct Inputs {
@@ -58,7 +62,7 @@ pub(super) struct Inputs {
     pub(super) is_idle: bool,
     pub(super) is_wal_full: bool,
     pub(super) is_disk_full: bool,
-    /// The page file cannot grow, and it is using its reserve or a command waits for free pages.
+    /// The page file cannot grow, and either the store is using its reserve or a command waits for free pages.
     pub(super) needs_free_pages: bool,
     /// The two checkpoints and the current state are not all identical, so another checkpoint may free space.
     pub(super) can_free_space: bool,
@@ -86,7 +90,7 @@ pub(super) fn checkpoint_reason(
     } else if inputs.can_free_space
         && (inputs.needs_free_pages || (inputs.is_idle && inputs.is_disk_full))
     {
-        // The WAL is truncated at the older checkpoint, so on a full disk both should be recent.
+        // The WAL is truncated at the older checkpoint, so on a full disk both checkpoints should be recent.
         Some(CheckpointReason::DiskFull)
     } else if inputs.is_pass_finished || inputs.moved_bytes >= move_limit(options) {
         Some(CheckpointReason::Defragmentation)
@@ -97,7 +101,7 @@ pub(super) fn checkpoint_reason(
         && inputs.dirty_bytes <= settled + settled / 8 * WRITE_BACK_EXTRA_EIGHTHS
         && inputs.counted_wal_bytes >= options.log_bytes / 2
     {
-        // Unlike a write-back, a checkpoint truncates the WAL. That is only worthwhile if the WAL has grown.
+        // Unlike a write-back, a checkpoint truncates the WAL. Its extra cost is worthwhile only if the WAL has grown.
         Some(CheckpointReason::WriteBack)
     } else {
         None
@@ -131,14 +135,15 @@ pub(super) fn move_limit(options: &CheckpointOptions) -> u64 {
     (options.dirty_bytes / MOVED_DIVISOR).max(1)
 }
 
-/// Bytes that a thorough sweep may copy before it waits for a checkpoint. The sweep copies a whole leaf to remove one dead row,
-/// and the old leaf is freed two checkpoints later. Without a limit, the file would grow by the size of the history.
+/// Bytes that a thorough sweep may copy before it waits for a checkpoint. The sweep copies a whole leaf to remove one compacted
+/// row, and the old leaf is freed two checkpoints later. Without a limit, the file would grow by the size of the history.
 pub(super) fn sweep_limit(
     options: &CheckpointOptions,
     store_bytes: u64,
     unsettled_bytes: u64,
 ) -> u64 {
-    // Each checkpoint also writes the index pages that puts have dirtied. Those should not be most of it.
+    // Each checkpoint also writes the index pages that puts have dirtied. The sweep may copy at least as many bytes, so that those
+    // pages do not dominate the checkpoint.
     let limit = (store_bytes / SWEPT_DIVISOR).max(unsettled_bytes);
     limit.max(options.log_bytes).max(1)
 }

@@ -55,7 +55,8 @@ impl<D: Disk> Node<D> {
         policy::checkpoint_reason(&self.options.checkpoints, &inputs)
     }
 
-    /// Bytes that count towards [`policy::move_limit`]. The limit only protects the latency of client writes.
+    /// Bytes that count towards [`policy::move_limit`]; 0 while no client writes, because the limit exists only to protect write
+    /// latency.
     fn throttled_move_bytes(&self, now_ms: u64) -> u64 {
         if self.should_throttle(now_ms) {
             self.defragmentation.unwritten()
@@ -110,8 +111,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether applying is paused until the WAL catches up. Under constant load, a disk that is slower than the quorum's would
-    /// otherwise never catch up: no checkpoint could start, and the WAL would grow without bound.
+    /// Whether applying is paused until the WAL catches up with the applied index. Under constant load, a member whose disk is
+    /// slower than the quorum's would otherwise never catch up: no checkpoint could start, and the WAL would grow without bound.
     pub(in crate::node) fn awaits_wal(&self, now_ms: u64) -> bool {
         let since = self.checkpoints.ahead_since_ms;
         since.is_some_and(|since| now_ms >= since + WAL_LAG_TIMEOUT_MS)
@@ -120,7 +121,7 @@ impl<D: Disk> Node<D> {
             && self.wal.space() != Space::Full
     }
 
-    /// Bytes replayed at startup. They count only after the replay, which a checkpoint would slow down.
+    /// Bytes replayed at startup. This is 0 until the replay has finished, because a checkpoint would slow the replay down.
     pub(super) fn replayed_bytes(&self) -> u64 {
         let is_applied = self.pipeline.applier().state().applied_index >= self.recovered_index;
         if is_applied {
@@ -148,8 +149,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The counted WAL bytes, and the deadline of the running write-out in the same unit. A write-back or spill only has to end
-    /// before the next checkpoint is due.
+    /// The WAL bytes that count towards the next checkpoint, and the value of that count by which the running write-out should end.
+    /// A write-back or spill only has to end before the next checkpoint is due.
     pub(in crate::node) fn wal_deadline(&self) -> (u64, u64) {
         let options = &self.options.checkpoints;
         let (used, keys) = (self.store.used_bytes(), self.key_count());

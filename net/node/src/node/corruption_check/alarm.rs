@@ -1,8 +1,8 @@
 //! Turns the results of corruption checks into CORRUPT alarms, which are replicated and stay until an operator disarms them.
 //!
-//! Each diverged member gets an alarm with its ID. That alarm does not block writes, because the member has fenced itself and the
-//! others agree. If no digest has a majority, an alarm with member ID 0 blocks all writes; the leader disarms it when a later check
-//! finds a majority. [`AlarmTable`](reeve_engine::alarms::AlarmTable) enforces these rules.
+//! Each diverged member gets an alarm with its ID. That alarm does not block writes, because the diverged member has stopped itself
+//! and the others agree with each other. If no digest has a majority, an alarm with member ID 0 blocks all writes; the leader
+//! disarms that alarm when a later check finds a majority. [`AlarmTable`](reeve_engine::alarms::AlarmTable) enforces these rules.
 
 use super::{CHECK_TIMEOUT_TICKS, CheckResult, UNKNOWN_MEMBER};
 use crate::node::{Node, Turn};
@@ -23,8 +23,9 @@ impl<D: Disk> Node<D> {
         self.pipeline.applier().alarms()
     }
 
-    /// Keeps disarmed alarms from being raised again for earlier results. This leader also does not raise the alarm with ID 0 again
-    /// for the same members, because the operator has chosen to continue with them.
+    /// Forgets the check results behind disarmed alarms, so that those results do not raise the alarms again. If an operator has
+    /// disarmed the alarm with ID 0, this leader does not raise it again for the same set of members, because the operator has
+    /// chosen to continue with them.
     pub(super) fn note_ended_alarms(&mut self) {
         for alarm in self.pipeline.take_ended_alarms() {
             if alarm.kind != CORRUPT {
@@ -44,9 +45,9 @@ impl<D: Disk> Node<D> {
     /// members and proposes the missing alarms.
     pub(super) fn propose_alarms(&mut self, turn: &mut Turn) {
         let corruption_checks = &self.corruption_checks;
-        let may_have_news = !corruption_checks.differing.is_empty()
+        let has_results = !corruption_checks.differing.is_empty()
             || corruption_checks.result != CheckResult::Unknown;
-        if !may_have_news
+        if !has_results
             || corruption_checks.tick < corruption_checks.alarms_due
             || self.agreed_format() < ALARM_FORMAT
         {

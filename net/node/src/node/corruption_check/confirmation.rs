@@ -1,8 +1,8 @@
-//! A member that is reported as diverged confirms the report before it fences itself.
+//! A member that is reported as diverged confirms the report before it fences (stops) itself.
 //!
-//! It requests the voters' digests at the reported index, and fences itself once a majority agrees on a digest other than its own.
-//! If the majority has its digest, the report was wrong. Lost requests are resent. If the digests are no longer available, the next
-//! check reports the member again.
+//! The member requests the voters' digests at the reported index, and fences itself once a majority agrees on a digest other than
+//! its own. If the majority has the same digest as the member, the report was wrong. Lost requests are resent. If the digests are
+//! no longer available, the next check reports the member again.
 
 use super::wire::{DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, Report};
 use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, differ, majority, parcel};
@@ -36,10 +36,10 @@ impl Confirmation {
 }
 
 impl<D: Disk> Node<D> {
-    /// Starts confirming a report, unless this member's digest matches it or is no longer available.
+    /// Starts confirming a report, unless this member's digest equals the majority digest in the report or is no longer available.
     pub(super) fn begin_confirmation(&mut self, from: MemberId, report: &Report) {
         let tick = self.corruption_checks.tick;
-        // A new report does not replace a running confirmation. With frequent checks, none would ever finish.
+        // A new report does not replace a running confirmation. Otherwise, with frequent checks, no confirmation would ever finish.
         if self.corruption_checks.confirmation.is_some() {
             return;
         }

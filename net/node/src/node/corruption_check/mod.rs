@@ -1,9 +1,10 @@
-//! The periodic corruption check: detects members whose state has diverged, and fences them.
+//! The periodic corruption check: detects members whose state has diverged, and fences them (makes them stop with an error).
 //!
 //! Every applied entry updates a running [`Digest`]. The leader periodically requests all members' digests at its applied index; a
-//! lagging member responds when it reaches that index. The digest of a majority of voters is correct. The leader reports members
-//! with another digest to everyone. A reported member does not trust the report: it fences itself only after a majority of voters
-//! has sent it a different digest directly ([`confirmation`]). So only a quorum can fence a member.
+//! lagging member responds when it reaches that index. The digest that a majority of voters has is considered correct. The leader
+//! sends all members a report that lists the members with a different digest. A reported member does not trust the report: it
+//! fences itself only after a majority of voters has sent it a different digest directly ([`confirmation`]). So only a quorum can
+//! fence a member.
 //!
 //! An alarm records each reported member ([`alarm`]). If no digest has a majority, no member is fenced, but an alarm blocks writes
 //! until it is clear which members are correct.
@@ -62,7 +63,7 @@ pub(crate) struct CorruptionChecks {
     check: Option<Check>,
     /// The result of the last check.
     result: CheckResult,
-    /// Voters that differed from each other without a majority.
+    /// The voters whose digests differed from each other in a check in which no digest had a majority.
     split: BTreeSet<MemberId>,
     /// Voters of an earlier `split` whose alarm an operator has disarmed.
     accepted: BTreeSet<MemberId>,
@@ -115,8 +116,8 @@ fn differ(one: Digest, other: Digest) -> bool {
 }
 
 impl Check {
-    /// The voters that differ from each other, provided that a majority of voters has responded. Learners or a minority are not
-    /// enough to cast doubt on the rest.
+    /// The voters that differ from each other; empty unless a majority of voters has responded. Differences among learners or
+    /// within a minority must not block the cluster.
     fn split(&self, voters: &[MemberId]) -> BTreeSet<MemberId> {
         let known = |voter: &MemberId| Some((*voter, *self.digests.get(voter)?));
         let answered: Vec<(MemberId, Digest)> = voters.iter().filter_map(known).collect();
@@ -197,7 +198,7 @@ impl<D: Disk> Node<D> {
             self.advance_confirmation(turn);
             return;
         }
-        // A leader needs no confirmation, because its own check asks all members.
+        // A leader needs no separate confirmation, because its own check gets the digests directly from all members.
         corruption_checks.confirmation = None;
         if corruption_checks.check.is_some() {
             self.evaluate_check(turn);
@@ -297,10 +298,10 @@ impl<D: Disk> Node<D> {
             None => {}
         }
         if is_over {
-            let is_settled =
+            let is_conclusive =
                 self.corruption_checks.result != CheckResult::Undecided && check.named.is_empty();
-            if !is_settled {
-                // Check again soon: a silent member may come back, and a report may have been lost.
+            if !is_conclusive {
+                // Check again soon: an unresponsive member may come back, and a report may have been lost.
                 let soon = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
                 self.corruption_checks.due = self.corruption_checks.due.min(soon);
             }
@@ -327,7 +328,7 @@ impl<D: Disk> Node<D> {
         }
         corruption_checks.split = split;
         let was = std::mem::replace(&mut corruption_checks.result, CheckResult::Undecided);
-        // Log only once, although every check finds it again.
+        // Log the disagreement only once, although every check finds it again.
         if was != CheckResult::Undecided {
             turn.notices.push(format!(
                 "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
@@ -413,8 +414,8 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether a report is consistent and its agreeing members are a majority of the voters known here. A legacy report does not
-    /// list them and always passes.
+    /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows. A legacy report
+    /// does not list the agreeing members and always passes.
     fn names_majority(&self, report: &Report) -> bool {
         let Some(agreeing) = &report.agreeing else {
             return true;
@@ -426,9 +427,9 @@ impl<D: Disk> Node<D> {
             .iter()
             .any(|member| report.differing.contains(member));
         let known = self.own_digest(report.index);
-        let is_misled =
+        let misstates_own_digest =
             agreeing.contains(&own) && known.is_some_and(|known| known != report.digest);
-        named.count() > voters.len() / 2 && !contradicts && !is_misled
+        named.count() > voters.len() / 2 && !contradicts && !misstates_own_digest
     }
 
     /// Records and logs other members that a report lists as diverged.

@@ -4,8 +4,8 @@ use super::wire::DigestResponse;
 use reeve_engine::mvcc::Digest;
 use std::collections::VecDeque;
 
-/// Number of cached replies. Under load an index soon leaves the recent digests, but one check may request it twice: first from the
-/// leader, then from a member that was reported as diverged.
+/// Number of cached replies. Under load, an index is soon evicted from `RecentDigests`, but its digest may be requested twice in
+/// one check: first by the leader, then by a member that was reported as diverged.
 const MAX_REPLIES: usize = 8;
 
 /// The digests that this member most recently sent or started a check with.

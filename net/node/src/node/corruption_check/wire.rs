@@ -1,4 +1,4 @@
-//! The wire format of the corruption check: the bodies of four parcel kinds.
+//! The wire format of the corruption check: the bodies of four kinds of parcel (a peer message outside Raft).
 //!
 //! ```text
 //! request           response          report, from the leader
@@ -85,7 +85,7 @@ pub(crate) struct Report {
     pub(crate) index: u64,
     /// The majority's digest.
     pub(crate) digest: Digest,
-    /// The members that have it; `None` in a legacy report.
+    /// The members that have the majority's digest; `None` in a legacy report.
     pub(crate) agreeing: Option<Vec<MemberId>>,
     /// The members that have a different digest.
     pub(crate) differing: Vec<MemberId>,
@@ -204,11 +204,11 @@ mod tests {
                 agreeing: Some(vec![2, 3, 4]),
                 differing,
             };
-            let heard = Report::decode(report.encode().into());
-            assert_eq!(heard.as_ref(), Ok(&report));
-            let heard = Report::decode_legacy(report.encode_legacy().into());
+            let round_tripped = Report::decode(report.encode().into());
+            assert_eq!(round_tripped.as_ref(), Ok(&report));
+            let round_tripped = Report::decode_legacy(report.encode_legacy().into());
             report.agreeing = None;
-            assert_eq!(heard, Ok(report));
+            assert_eq!(round_tripped, Ok(report));
         }
     }
 
@@ -235,7 +235,7 @@ mod tests {
     /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
-        let bytes = |text: &str| crate::parcel::released(text);
+        let bytes = |text: &str| crate::parcel::from_hex(text);
         let request = DigestRequest { index: 7 };
         let reply = DigestResponse {
             index: 7,
@@ -247,24 +247,24 @@ mod tests {
             agreeing: Some(vec![1, 2]),
             differing: vec![5],
         };
-        let said = bytes("0700000000000000");
-        assert_eq!(request.encode(), said);
-        assert_eq!(DigestRequest::decode(said), Ok(request));
-        let said = bytes("07000000000000000300000000000000ffffffffffffffff");
-        assert_eq!(reply.encode(), said);
-        assert_eq!(DigestResponse::decode(said), Ok(reply));
-        let said = bytes(
+        let recorded = bytes("0700000000000000");
+        assert_eq!(request.encode(), recorded);
+        assert_eq!(DigestRequest::decode(recorded), Ok(request));
+        let recorded = bytes("07000000000000000300000000000000ffffffffffffffff");
+        assert_eq!(reply.encode(), recorded);
+        assert_eq!(DigestResponse::decode(recorded), Ok(reply));
+        let recorded = bytes(
             "07000000000000000300000000000000ffffffffffffffff0200000000000000\
              010000000000000002000000000000000500000000000000",
         );
-        assert_eq!(report.encode(), said);
-        assert_eq!(Report::decode(said), Ok(report.clone()));
-        let said = bytes("07000000000000000300000000000000ffffffffffffffff0500000000000000");
-        assert_eq!(report.encode_legacy(), said);
-        let verdict = Report {
+        assert_eq!(report.encode(), recorded);
+        assert_eq!(Report::decode(recorded), Ok(report.clone()));
+        let recorded = bytes("07000000000000000300000000000000ffffffffffffffff0500000000000000");
+        assert_eq!(report.encode_legacy(), recorded);
+        let legacy_report = Report {
             agreeing: None,
             ..report
         };
-        assert_eq!(Report::decode_legacy(said), Ok(verdict));
+        assert_eq!(Report::decode_legacy(recorded), Ok(legacy_report));
     }
 }

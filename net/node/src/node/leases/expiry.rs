@@ -1,7 +1,7 @@
 //! Lease expiry: the leader proposes a revoke for each lease whose deadline has passed.
 //!
-//! The rate is limited by a window of unapplied revokes rather than by a timer. A backlog drains as fast as the cluster
-//! commits, and a client's write never queues behind more than one window.
+//! The rate is limited by a cap on unapplied revokes (the window) rather than by a timer. A backlog drains as fast as the cluster
+//! commits, and a client's write never queues behind more than one window of revokes.
 
 use crate::apply::CommandResult;
 use crate::node::wal_space::Origin;
@@ -33,7 +33,7 @@ pub(in crate::node) struct Expiry {
 }
 
 impl Expiry {
-    /// Leadership has changed, so the revokes in the window may never be applied.
+    /// Empties the window after a leadership change, because its revokes may never be applied.
     pub(in crate::node) fn restart(&mut self) {
         self.proposed.clear();
     }
@@ -50,8 +50,8 @@ impl<D: Disk> Node<D> {
         proposed.len() + BATCH <= WINDOW
     }
 
-    /// Proposes a batch of revokes. Each carries the term, so that it has no effect if another leader has renewed the lease
-    /// in the meantime.
+    /// Proposes a batch of revokes. Each revoke carries the current term and has no effect if it is committed in another term,
+    /// whose leader may have renewed the lease.
     pub(in crate::node) fn expire_leases(&mut self, now_ms: u64) {
         if !self.can_expire_more(now_ms) {
             return;

@@ -1,9 +1,9 @@
 //! Lease keepalive and TTL requests. Any member accepts them, but only the leader can answer.
 //!
-//! A follower forwards requests in parcels, and resends them after a timeout or a leader change. The leader first renews the lease
-//! and then confirms its leadership with a ReadIndex round. Any later leader is elected after that round began, so it restarts the
-//! full TTL from a later time. When the round completes, all entries of earlier terms are applied too, so a lease revoked in one of
-//! them is not reported as alive.
+//! A follower forwards requests in parcels (peer messages outside Raft), and resends them after a timeout or a leader change. The
+//! leader first renews the lease and then confirms its leadership with a ReadIndex round. Any later leader is elected after that
+//! round began and gives every lease its full TTL again, so the renewal survives a leader change. When the round completes, all
+//! entries of earlier terms are applied too, so a lease that one of those entries revoked is not reported as alive.
 
 mod expiry;
 mod wire;
@@ -18,7 +18,7 @@ use reeve_engine::lease::Renewal;
 use reeve_raft::{MemberId, ReadId};
 use std::collections::BTreeMap;
 
-/// The host's read IDs are below this value. The IDs of lease rounds start here.
+/// The first ID of the ReadIndex rounds for lease requests. The host's own read IDs must be below this value.
 pub(crate) const FIRST_ROUND: ReadId = 1 << 63;
 
 /// Maximum number of pending local requests, and of requests that the leader holds per peer.
@@ -78,7 +78,7 @@ struct PendingRequest {
     name: u64,
     request: LeaseRequest,
     since: u64,
-    /// The tick at which it was last sent to the leader; `None` while it waits to be sent.
+    /// The tick at which the request was last sent to the leader; `None` while it waits to be sent.
     asked: Option<u64>,
 }
 
@@ -101,7 +101,7 @@ pub(crate) struct LeaseRequests {
     timeout_ticks: u64,
     /// Requests for the leader to process in the next turn.
     arrived: Vec<LeaderRequest>,
-    /// Requests that wait for a ReadIndex round, by its ID.
+    /// Requests that wait for a ReadIndex round, by the round's ID.
     rounds: BTreeMap<ReadId, Vec<LeaderRequest>>,
     next_round: ReadId,
     /// Keepalives for expired leases, which wait for the revoke to be applied.
@@ -358,7 +358,7 @@ impl<D: Disk> Node<D> {
             }
             LeaseRequest::KeepAlive(_) => match asked.renewed {
                 Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
-                // The lease was granted after the renewal attempt.
+                // The lease was granted only after the renewal attempt, so try the renewal again.
                 None => {
                     self.lease_requests.arrived.push(asked);
                     None
@@ -391,12 +391,12 @@ impl<D: Disk> Node<D> {
         {
             return Ok(());
         }
-        let mut room = MAX_WAITING.saturating_sub(self.lease_requests.count_of(from));
+        let mut free_slots = MAX_WAITING.saturating_sub(self.lease_requests.count_of(from));
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
             // A resent request may already be waiting for the revoke.
-            if room > 0 && !self.lease_requests.expiring.contains_key(&requester) {
-                room -= 1;
+            if free_slots > 0 && !self.lease_requests.expiring.contains_key(&requester) {
+                free_slots -= 1;
                 self.lease_requests.arrived.push(LeaderRequest {
                     requester,
                     request,

@@ -59,11 +59,11 @@ pub(super) fn decode_requests(
     Ok((term, requests))
 }
 
-pub(super) fn encode_responses(answers: &[(u64, LeaseResponse)]) -> BytesMut {
-    let mut out = BytesMut::with_capacity(25 * answers.len());
-    for (number, answer) in answers {
+pub(super) fn encode_responses(responses: &[(u64, LeaseResponse)]) -> BytesMut {
+    let mut out = BytesMut::with_capacity(25 * responses.len());
+    for (number, response) in responses {
         out.put_u64_le(*number);
-        let (kind, first, second) = match *answer {
+        let (kind, first, second) = match *response {
             LeaseResponse::KeptAlive(ttl) => (KEEP_ALIVE, ttl, 0),
             LeaseResponse::TimeToLive(Some((granted, left))) => (TIME_TO_LIVE, granted, left),
             LeaseResponse::TimeToLive(None) => (NO_SUCH_LEASE, 0, 0),
@@ -76,16 +76,16 @@ pub(super) fn encode_responses(answers: &[(u64, LeaseResponse)]) -> BytesMut {
 }
 
 pub(super) fn decode_responses(mut bytes: &[u8]) -> Result<Vec<(u64, LeaseResponse)>, ParcelError> {
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while bytes.has_remaining() {
-        if answers.len() == MAX_PER_PARCEL {
+        if responses.len() == MAX_PER_PARCEL {
             return Err(ParcelError::Malformed("too many items in a lease message"));
         }
         let number = bytes.try_get_u64_le().map_err(truncated)?;
         let kind = bytes.try_get_u8().map_err(truncated)?;
         let first = bytes.try_get_i64_le().map_err(truncated)?;
         let second = bytes.try_get_i64_le().map_err(truncated)?;
-        let answer = match kind {
+        let response = match kind {
             KEEP_ALIVE => LeaseResponse::KeptAlive(first),
             TIME_TO_LIVE => LeaseResponse::TimeToLive(Some((first, second))),
             NO_SUCH_LEASE => LeaseResponse::TimeToLive(None),
@@ -93,9 +93,9 @@ pub(super) fn decode_responses(mut bytes: &[u8]) -> Result<Vec<(u64, LeaseRespon
                 return Err(ParcelError::Malformed("unknown lease message type"));
             }
         };
-        answers.push((number, answer));
+        responses.push((number, response));
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 #[cfg(test)]
@@ -110,27 +110,27 @@ mod tests {
         ];
         let bytes = encode_requests(9, &requests);
         assert_eq!(decode_requests(&bytes[..]), Ok((9, requests.to_vec())));
-        let answers = [
+        let responses = [
             (1, LeaseResponse::KeptAlive(0)),
             (2, LeaseResponse::TimeToLive(Some((5, -3)))),
             (3, LeaseResponse::TimeToLive(None)),
         ];
-        let bytes = encode_responses(&answers);
-        assert_eq!(decode_responses(&bytes[..]), Ok(answers.to_vec()));
+        let bytes = encode_responses(&responses);
+        assert_eq!(decode_responses(&bytes[..]), Ok(responses.to_vec()));
     }
 
     #[test]
     fn malformed_messages_are_rejected() {
-        let whole = encode_requests(9, &[(7, LeaseRequest::KeepAlive(1))]);
-        for length in (0..8).chain(9..whole.len()) {
-            assert!(decode_requests(&whole[..length]).is_err());
+        let encoded = encode_requests(9, &[(7, LeaseRequest::KeepAlive(1))]);
+        for length in (0..8).chain(9..encoded.len()) {
+            assert!(decode_requests(&encoded[..length]).is_err());
         }
-        let mut unknown = whole.clone();
+        let mut unknown = encoded.clone();
         unknown[16] = 77;
         assert!(decode_requests(&unknown[..]).is_err());
-        let whole = encode_responses(&[(7, LeaseResponse::KeptAlive(1))]);
-        for length in 1..whole.len() {
-            assert!(decode_responses(&whole[..length]).is_err());
+        let encoded = encode_responses(&[(7, LeaseResponse::KeptAlive(1))]);
+        for length in 1..encoded.len() {
+            assert!(decode_responses(&encoded[..length]).is_err());
         }
     }
 
@@ -141,22 +141,22 @@ mod tests {
             (7, LeaseRequest::KeepAlive(-1)),
             (8, LeaseRequest::TimeToLive(5)),
         ];
-        let said = crate::parcel::released(
+        let recorded = crate::parcel::from_hex(
             "0900000000000000070000000000000001ffffffffffffffff080000000000000002050000000000\
                  0000",
         );
-        assert_eq!(encode_requests(9, &requests), said);
-        assert_eq!(decode_requests(&said), Ok((9, requests.to_vec())));
-        let answers = [
+        assert_eq!(encode_requests(9, &requests), recorded);
+        assert_eq!(decode_requests(&recorded), Ok((9, requests.to_vec())));
+        let responses = [
             (1, LeaseResponse::KeptAlive(60)),
             (2, LeaseResponse::TimeToLive(Some((60, 59)))),
             (3, LeaseResponse::TimeToLive(None)),
         ];
-        let said = crate::parcel::released(
+        let recorded = crate::parcel::from_hex(
             "0100000000000000013c0000000000000000000000000000000200000000000000023c0000000000\
                  00003b0000000000000003000000000000000300000000000000000000000000000000",
         );
-        assert_eq!(encode_responses(&answers), said);
-        assert_eq!(decode_responses(&said), Ok(answers.to_vec()));
+        assert_eq!(encode_responses(&responses), recorded);
+        assert_eq!(decode_responses(&recorded), Ok(responses.to_vec()));
     }
 }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// Leases loaded per turn.
 const LEASES_PER_TURN: u32 = 1024;
 
-/// Bytes that a buffered part counts for in addition to its data.
+/// The overhead in bytes that each buffered part adds to its data when it is counted against the buffer limit.
 const PART_OVERHEAD: usize = 64;
 
 #[derive(Debug, Default)]
@@ -47,13 +47,13 @@ pub(super) struct Receiving {
     pub(super) builder: SnapshotBuilder,
     pub(super) stage: Stage,
     /// Parts that were not yet fed to the builder, by sequence number.
-    early: BTreeMap<u64, Content>,
-    early_bytes: usize,
+    buffered: BTreeMap<u64, Content>,
+    buffered_bytes: usize,
     /// The sequence number of the next part to feed.
     next: u64,
     /// An acknowledgement is due.
     needs_ack: bool,
-    heard: u64,
+    last_part_tick: u64,
 }
 
 /// The stage of an incoming snapshot.
@@ -71,8 +71,8 @@ pub(super) enum Stage {
     Aborting,
 }
 
-/// The bytes that a buffered part counts for.
-fn weight(content: &Content) -> usize {
+/// The size of a part for the buffer limit.
+fn buffered_size(content: &Content) -> usize {
     PART_OVERHEAD
         + match content {
             Content::Middle(bytes) => bytes.len(),
@@ -88,30 +88,30 @@ impl Receiving {
     fn abort(&mut self) {
         self.builder.abandon();
         self.stage = Stage::Aborting;
-        self.early.clear();
+        self.buffered.clear();
     }
 
     /// Buffers a part. A part that would exceed `window` bytes is dropped, and the sender resends it.
     fn take(&mut self, sequence: u64, content: Content, window: usize) {
         self.needs_ack = true;
-        let bytes = weight(&content);
-        let fits = self.early_bytes + bytes <= window || sequence == self.next;
-        if sequence < self.next || !fits || self.early.contains_key(&sequence) {
+        let bytes = buffered_size(&content);
+        let fits = self.buffered_bytes + bytes <= window || sequence == self.next;
+        if sequence < self.next || !fits || self.buffered.contains_key(&sequence) {
             return;
         }
-        self.early_bytes += bytes;
-        self.early.insert(sequence, content);
+        self.buffered_bytes += bytes;
+        self.buffered.insert(sequence, content);
     }
 
     /// Feeds the next parts to the builder, in order.
     fn feed(&mut self) {
         while self.builder.needs_input() {
-            let Some(content) = self.early.remove(&self.next) else {
+            let Some(content) = self.buffered.remove(&self.next) else {
                 return;
             };
             self.next += 1;
             self.needs_ack = true;
-            self.early_bytes -= weight(&content);
+            self.buffered_bytes -= buffered_size(&content);
             match content {
                 Content::First(_) => {}
                 Content::Middle(bytes) => self.builder.feed(&bytes),
@@ -141,8 +141,8 @@ impl Incoming {
         receiving.builder.on_completion(completion);
     }
 
-    /// Whether Raft has accepted a snapshot that is not in use yet. Until it is, nothing may be applied or written to the page
-    /// file.
+    /// Whether Raft has accepted a snapshot that is not in use yet. Until the snapshot is in use, nothing may be applied or written
+    /// to the page file.
     pub(crate) fn is_installing(&self) -> bool {
         let stage = self.receiving.as_ref().map(|receiving| &receiving.stage);
         matches!(stage, Some(Stage::Installing(..)))
@@ -165,14 +165,10 @@ impl Incoming {
     }
 
     /// Records the final status of a transfer and sends it to the sender.
-    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, standing: AckStatus) {
-        self.last = Some((from, id, standing));
+    pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, status: AckStatus) {
+        self.last = Some((from, id, status));
         let taken = 0;
-        let ack = Ack {
-            id,
-            taken,
-            standing,
-        };
+        let ack = Ack { id, taken, status };
         self.send_ack(from, ack);
     }
 
@@ -185,7 +181,7 @@ impl Incoming {
             let ack = Ack {
                 id: receiving.id,
                 taken: receiving.next,
-                standing: AckStatus::Receiving,
+                status: AckStatus::Receiving,
             };
             let to = receiving.from;
             self.send_ack(to, ack);
@@ -207,31 +203,28 @@ impl<D: Disk> Node<D> {
             && (receiving.from, receiving.id) == (from, id)
             && !receiving.is_aborting()
         {
-            receiving.heard = self.incoming.tick;
+            receiving.last_part_tick = self.incoming.tick;
             let window = self.options.snapshots.window_bytes;
             return receiving.take(sequence, content, window.saturating_mul(2));
         }
-        if let Some((whose, last, standing)) = self.incoming.last
-            && (whose, last) == (from, id)
+        if let Some((last_sender, last, status)) = self.incoming.last
+            && (last_sender, last) == (from, id)
         {
-            return self.incoming.end(from, id, standing);
+            return self.incoming.end(from, id, status);
         }
         match content {
             Content::First(point) => self.begin_receiving(from, id, term, point),
-            // The sender sends later parts only after the first was acknowledged, so this member has lost the transfer's state.
+            // The sender sends later parts only after the first was acknowledged. A later part of an unknown transfer therefore
+            // means that this member has lost the transfer's state.
             Content::Middle(_) | Content::Last(_) => {
-                let (taken, standing) = (0, AckStatus::Unknown);
-                let ack = Ack {
-                    id,
-                    taken,
-                    standing,
-                };
+                let (taken, status) = (0, AckStatus::Unknown);
+                let ack = Ack { id, taken, status };
                 self.incoming.send_ack(from, ack);
             }
         }
     }
 
-    /// Fails the transfer of a part that cannot be decoded, for example one from a newer release.
+    /// Fails the transfer that an undecodable part belongs to. Such a part may come from a newer release.
     pub(crate) fn handle_unreadable_part(&mut self, from: MemberId, body: &[u8]) {
         let Some(id) = SnapshotId::of_body(body) else {
             return;
@@ -262,7 +255,8 @@ impl<D: Disk> Node<D> {
             return;
         }
         if !self.raft.wants_snapshot(&point) {
-            // Raft does not install it, but tells the leader this member's position.
+            // Pass the snapshot to Raft anyway: Raft does not install it, but responds to the leader with this member's log
+            // position.
             let _ = self.offer(from, term, point);
             return self.incoming.end(from, id, AckStatus::Unwanted);
         }
@@ -283,11 +277,11 @@ impl<D: Disk> Node<D> {
             builder: SnapshotBuilder::new(path, TOKEN_BUILDER, options),
             point,
             stage: Stage::Building,
-            early: BTreeMap::new(),
-            early_bytes: 0,
+            buffered: BTreeMap::new(),
+            buffered_bytes: 0,
             next: 1,
             needs_ack: true,
-            heard: self.incoming.tick,
+            last_part_tick: self.incoming.tick,
         });
         self.incoming.note(from, TransferStep::Begun);
     }
@@ -324,7 +318,7 @@ impl<D: Disk> Node<D> {
         if !matches!(receiving.stage, Stage::Building | Stage::Leases(_)) {
             return;
         }
-        let silent = self.incoming.tick - receiving.heard;
+        let silent = self.incoming.tick - receiving.last_part_tick;
         let is_building = matches!(receiving.stage, Stage::Building);
         if receiving.term != self.raft.term()
             || is_building && silent > self.options.snapshots.patience_ticks
@@ -348,7 +342,7 @@ impl<D: Disk> Node<D> {
             Ok(Building::Waiting) => {}
             Ok(Building::Hungry) => {
                 // The next part may already be buffered.
-                turn.work_left |= receiving.early.contains_key(&receiving.next);
+                turn.work_left |= receiving.buffered.contains_key(&receiving.next);
             }
             Ok(Building::Busy) => turn.work_left = true,
             Ok(Building::Durable) => {
@@ -376,7 +370,7 @@ impl<D: Disk> Node<D> {
         receiving.abort();
         turn.work_left = true;
         let (from, id) = (receiving.from, receiving.id);
-        let standing = match error {
+        let status = match error {
             BuildError::Disk(DiskError::NoSpace { .. }) => AckStatus::NoSpace,
             _ => AckStatus::Failed,
         };
@@ -384,7 +378,7 @@ impl<D: Disk> Node<D> {
             "a snapshot from member {from:x} {SNAPSHOT_NOT_STORED}: {error}. The member keeps its current state, and the leader \
              will retry later"
         ));
-        self.incoming.end(from, id, standing);
+        self.incoming.end(from, id, status);
     }
 
     /// Loads the new store's leases in advance, so that the installation is quick.
@@ -442,7 +436,7 @@ impl<D: Disk> Node<D> {
         })
     }
 
-    /// Aborts a snapshot that Raft did not accept because its log has advanced.
+    /// Aborts a snapshot that Raft did not accept because this member's log has advanced in the meantime.
     pub(crate) fn snapshot_refused(&mut self) {
         if let Some(receiving) = &mut self.incoming.receiving
             && matches!(receiving.stage, Stage::Offered(_))
@@ -483,11 +477,11 @@ mod tests {
             },
             builder: SnapshotBuilder::new("/pages".into(), TOKEN_BUILDER, options),
             stage: Stage::Building,
-            early: BTreeMap::new(),
-            early_bytes: 0,
+            buffered: BTreeMap::new(),
+            buffered_bytes: 0,
             next: 1,
             needs_ack: false,
-            heard: 0,
+            last_part_tick: 0,
         }
     }
 
@@ -497,10 +491,10 @@ mod tests {
         for sequence in 2..100_000 {
             receiving.take(sequence, Content::Middle(Bytes::new()), 1 << 16);
         }
-        assert_eq!(receiving.early.len(), (1 << 16) / PART_OVERHEAD);
+        assert_eq!(receiving.buffered.len(), (1 << 16) / PART_OVERHEAD);
         receiving.take(1, Content::Middle(Bytes::new()), 1 << 16);
         assert!(
-            receiving.early.contains_key(&1),
+            receiving.buffered.contains_key(&1),
             "the next part always fits"
         );
     }

@@ -23,9 +23,9 @@ use std::sync::Arc;
 pub(super) struct Installation {
     /// The WAL position of the snapshot's record.
     position: Position,
-    /// The remaining operations of the rename, in reverse order; `None` until the record is durable.
+    /// The remaining disk operations of the rename, in reverse order; `None` until the snapshot's WAL record is durable.
     rename_steps: Option<Vec<Operation>>,
-    /// One of those operations is in flight.
+    /// A disk operation of the rename is in flight.
     waits: bool,
 }
 
@@ -71,7 +71,8 @@ impl<D: Disk> Node<D> {
             self.incoming.built(completion);
             return Ok(());
         }
-        // The installation cannot be undone once its record is written. An error is fatal, and a restart retries.
+        // The installation cannot be undone once its WAL record is written. An error is therefore fatal, and the next startup
+        // retries the installation.
         completion.result?;
         if completion.token == TOKEN_RENAME
             && let Some(Receiving {

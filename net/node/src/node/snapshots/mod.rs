@@ -1,7 +1,8 @@
 //! Snapshot transfer to a member that needs entries which the leader's log no longer holds.
 //!
-//! The leader pins its published root and streams it in parcels ([`outgoing`]). The receiver builds a new page file while it keeps
-//! serving ([`incoming`]), and then installs it ([`install`]). Each step is durable before the next one starts:
+//! The leader pins its published root (a consistent version of its store) and streams it in parcels, which are peer messages
+//! outside Raft ([`outgoing`]). The receiver builds a new page file while it keeps serving ([`incoming`]), and then installs that
+//! file ([`install`]). Each step is durable before the next one starts:
 //!
 //! 1. Write the file under a temporary name.
 //! 2. Append a WAL record that names the file and discards all entries. From here on, a restart uses the new file.
@@ -47,9 +48,9 @@ pub struct SnapshotOptions {
     pub pause_ticks: u64,
     /// The maximum backoff in ticks. The pause doubles each time that the receiver cannot store the snapshot.
     pub longest_pause_ticks: u64,
-    /// Ticks after which a transfer is aborted, because its pinned root keeps pages from being reused.
+    /// The maximum duration of a transfer in ticks. A longer one is aborted, because its pinned root keeps pages from being reused.
     pub age_ticks: u64,
-    /// Maximum bytes of pages that the pinned root may hold back.
+    /// Maximum bytes of pages that the pinned root may keep from being reused.
     pub pinned_bytes: u64,
     /// Bytes by which the WAL may exceed [`CheckpointOptions::keep_bytes`](crate::CheckpointOptions::keep_bytes) to retain the
     /// entries that follow a snapshot in transfer.
@@ -62,8 +63,8 @@ const BYTES_PER_SECOND: u64 = 80 << 20;
 const MIN_TIMEOUT_TICKS: u64 = 5;
 
 impl SnapshotOptions {
-    /// The defaults for a tick of the given length: at most 80 MiB/s, a resend after 500 ms, a timeout after 10 s of silence or 30
-    /// minutes in total, a backoff from 2 s to 1 minute, and 4 GiB of pinned pages.
+    /// The defaults for a tick of the given length: at most 80 MiB/s, a resend after 500 ms, a timeout after 10 s of silence, a
+    /// maximum duration of 30 minutes, a backoff from 2 s to 1 minute, and 4 GiB of pinned pages.
     #[must_use]
     pub fn for_ticks_of(milliseconds: u64) -> Self {
         let tick_ms = milliseconds.max(1);
@@ -86,7 +87,7 @@ impl SnapshotOptions {
 }
 
 impl Default for SnapshotOptions {
-    /// For ticks of 100 ms.
+    /// The defaults for a tick of 100 ms.
     fn default() -> Self {
         SnapshotOptions::for_ticks_of(100)
     }

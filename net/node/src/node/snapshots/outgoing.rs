@@ -1,7 +1,8 @@
-//! The sending side of a snapshot transfer: streams a pinned root to a lagging member.
+//! The sending side of a snapshot transfer: streams a pinned version (root) of the store to a lagging member.
 //!
-//! Parts are numbered and pipelined within a byte window. Unacknowledged parts stay in memory and are resent after a few ticks.
-//! Later parts wait until the first is acknowledged, so a receiver that reports an unknown transfer has certainly lost its state.
+//! The stream is split into numbered parts, which are pipelined within a byte window. Unacknowledged parts stay in memory and are
+//! resent after a few ticks. Later parts wait until the first is acknowledged, so a receiver that reports an unknown transfer has
+//! certainly lost its state.
 
 use super::SnapshotOptions;
 use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
@@ -42,8 +43,8 @@ pub(crate) struct Outgoing {
     parcels: Vec<Parcel>,
     /// Transfers that the receiver reported as failed.
     failed: Vec<(MemberId, SnapshotId, AbortReason)>,
-    /// Members that have installed a snapshot and still need the entries after it: their match index, and the tick at which it last
-    /// advanced.
+    /// Members that have installed a snapshot and still need the entries after it. Each has its match index and the tick at which
+    /// that index last advanced.
     following: BTreeMap<MemberId, (u64, u64)>,
     /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
@@ -66,14 +67,14 @@ struct OutgoingSnapshot {
     /// The sequence number of the next part.
     next: u64,
     /// The last part was sent.
-    is_whole: bool,
+    is_last_part_sent: bool,
     /// Unacknowledged parcels, with their sequence numbers.
     unacknowledged: VecDeque<(u64, Bytes)>,
     unacknowledged_bytes: usize,
     begun: u64,
-    heard: u64,
+    last_ack_tick: u64,
     /// The tick of the last resend or acknowledged part.
-    moved: u64,
+    last_progress_tick: u64,
 }
 
 /// The backoff after failed transfers.
@@ -118,13 +119,13 @@ impl AbortReason {
 
 /// Why a transfer stopped sending in this turn.
 enum Sent {
-    /// It waits for an acknowledgement or the next tick.
+    /// The transfer waits for an acknowledgement or the next tick.
     Enough,
     /// There is more to send.
     More,
     /// These pages must be loaded first.
     Pages(Vec<reeve_engine::pages::PageFault>),
-    /// Its pin was released.
+    /// The pin on the transfer's root was released.
     Unpinned,
 }
 
@@ -162,13 +163,13 @@ impl OutgoingSnapshot {
         allowance: &mut u64,
         parcels: &mut Vec<Parcel>,
     ) -> Result<Sent, Stop> {
-        let is_first_under_way = self
+        let is_first_unacknowledged = self
             .unacknowledged
             .front()
             .is_some_and(|(sequence, _)| *sequence == 0);
         for _ in 0..PARTS_PER_TURN {
             let is_full = self.unacknowledged_bytes >= options.window_bytes;
-            if self.is_whole || is_first_under_way || is_full || *allowance == 0 {
+            if self.is_last_part_sent || is_first_unacknowledged || is_full || *allowance == 0 {
                 return Ok(Sent::Enough);
             }
             if self.rest.is_empty() && !self.is_read {
@@ -188,7 +189,7 @@ impl OutgoingSnapshot {
                 self.rest = bytes.into();
             }
             let sent = if self.rest.is_empty() {
-                self.is_whole = true;
+                self.is_last_part_sent = true;
                 self.send(Content::Last(self.stream.summary()), parcels)
             } else {
                 let bytes = self.rest.split_to(options.part_bytes.min(self.rest.len()));
@@ -216,7 +217,7 @@ impl OutgoingSnapshot {
             }
             self.unacknowledged_bytes -= bytes.len();
             self.unacknowledged.pop_front();
-            self.moved = tick;
+            self.last_progress_tick = tick;
         }
     }
 }
@@ -292,7 +293,7 @@ impl Outgoing {
         self.waiting.is_empty() && self.active.is_empty() && self.following.is_empty()
     }
 
-    /// The lowest index after which current and recent snapshot receivers need the log.
+    /// The lowest index after which members that are receiving a snapshot, or have just installed one, still need the Raft log.
     fn needed_log(&self) -> Option<u64> {
         let sent = self.active.iter().map(|sending| sending.point.index);
         let followed = self.following.values().map(|(matched, _)| *matched);
@@ -407,7 +408,7 @@ impl<D: Disk> Node<D> {
             .active
             .iter()
             .filter_map(|sending| {
-                let reason = if tick - sending.heard > options.patience_ticks {
+                let reason = if tick - sending.last_ack_tick > options.patience_ticks {
                     AbortReason::Silent
                 } else if tick - sending.begun > options.age_ticks {
                     AbortReason::TooLong
@@ -425,9 +426,9 @@ impl<D: Disk> Node<D> {
 
     /// Starts a transfer to the next waiting member. Returns whether there was one.
     fn begin_transfer(&mut self, turn: &mut Turn) -> bool {
-        // Only then do the published root and the configuration match the applied index.
-        let is_settled = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
-        if self.outgoing.active.len() >= MAX_CONCURRENT || !is_settled {
+        // The published root and the configuration match the applied index only while no entry is partly applied or unpublished.
+        let is_consistent = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
+        if self.outgoing.active.len() >= MAX_CONCURRENT || !is_consistent {
             return false;
         }
         let mut waiting = self.outgoing.waiting.iter().copied();
@@ -466,12 +467,12 @@ impl<D: Disk> Node<D> {
             is_read: false,
             rest: Bytes::new(),
             next: 0,
-            is_whole: false,
+            is_last_part_sent: false,
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
             begun: tick,
-            heard: tick,
-            moved: tick,
+            last_ack_tick: tick,
+            last_progress_tick: tick,
         };
         sending.send(Content::First(snapshot), &mut turn.parcels);
         self.outgoing.active.push(sending);
@@ -518,8 +519,8 @@ impl<D: Disk> Node<D> {
             active, parcels, ..
         } = &mut self.outgoing;
         for sending in active {
-            if tick - sending.moved >= options.resend_ticks {
-                sending.moved = tick;
+            if tick - sending.last_progress_tick >= options.resend_ticks {
+                sending.last_progress_tick = tick;
                 sending.resend(parcels);
             }
             let pin = pins.iter().find(|pin| pin.id == sending.pin.id());
@@ -536,8 +537,8 @@ impl<D: Disk> Node<D> {
             return;
         };
         let sending = &mut self.outgoing.active[sequence];
-        sending.heard = tick;
-        let reason = match ack.standing {
+        sending.last_ack_tick = tick;
+        let reason = match ack.status {
             AckStatus::Receiving => return sending.acknowledge(ack.taken, tick),
             // In both cases the receiver has everything up to the snapshot's index.
             AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),

@@ -61,8 +61,9 @@ pub(super) fn rename_steps(pages: &Path, installed: PathBuf) -> [Operation; 2] {
     ]
 }
 
-/// Cleans up snapshots that were incoming when the member stopped. The one that the WAL records as installed becomes the page file,
-/// and the others are removed. Call at startup, after opening the WAL and before opening the page file. Blocks.
+/// Cleans up snapshots that were being received when the member stopped. The snapshot that the WAL records as installed becomes the
+/// page file, and the others are removed. Call at startup, after opening the WAL and before opening the page file. This function
+/// blocks.
 ///
 /// Returns messages to log.
 ///

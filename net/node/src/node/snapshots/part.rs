@@ -1,4 +1,4 @@
-//! The wire format of snapshot transfers: the bodies of two parcel kinds.
+//! The wire format of snapshot transfers: the bodies of two kinds of parcel (a peer message outside Raft).
 //!
 //! ```text
 //! part, from the leader         acknowledgement, from the receiver
@@ -191,7 +191,7 @@ pub(crate) struct Ack {
     pub(crate) id: SnapshotId,
     /// The number of consecutive parts accepted, from the first.
     pub(crate) taken: u64,
-    pub(crate) standing: AckStatus,
+    pub(crate) status: AckStatus,
 }
 
 impl Ack {
@@ -200,7 +200,7 @@ impl Ack {
         body.put_u64_le(self.id.incarnation);
         body.put_u64_le(self.id.number);
         body.put_u64_le(self.taken);
-        body.put_u8(self.standing as u8);
+        body.put_u8(self.status as u8);
         body
     }
 
@@ -211,7 +211,7 @@ impl Ack {
             number: body.try_get_u64_le().map_err(short)?,
         };
         let taken = body.try_get_u64_le().map_err(short)?;
-        let standing = match body.try_get_u8().map_err(short)? {
+        let status = match body.try_get_u8().map_err(short)? {
             0 => AckStatus::Receiving,
             1 => AckStatus::Installed,
             2 => AckStatus::Unwanted,
@@ -229,11 +229,7 @@ impl Ack {
                 "snapshot acknowledgement is too long",
             ));
         }
-        Ok(Ack {
-            id,
-            taken,
-            standing,
-        })
+        Ok(Ack { id, taken, status })
     }
 }
 
@@ -275,11 +271,11 @@ mod tests {
         for part in parts() {
             assert_eq!(Part::decode(part.encode().into()), Ok(part));
         }
-        for standing in [AckStatus::Receiving, AckStatus::Unknown] {
+        for status in [AckStatus::Receiving, AckStatus::Unknown] {
             let ack = Ack {
                 id: ID,
                 taken: 5,
-                standing,
+                status,
             };
             assert_eq!(Ack::decode(ack.encode().into()), Ok(ack));
         }
@@ -328,24 +324,25 @@ mod tests {
                  000007000000000000006300000000000000ffffffffffffffff",
             ),
         ];
-        for (sequence, (content, said)) in (0..).zip(contents) {
+        for (sequence, (content, recorded)) in (0..).zip(contents) {
             let part = Part {
                 id: ID,
                 term: 2,
                 sequence,
                 content,
             };
-            let said = crate::parcel::released(said);
-            assert_eq!(Part::decode(said.clone()), Ok(part.clone()));
-            assert_eq!(part.encode(), said);
+            let recorded = crate::parcel::from_hex(recorded);
+            assert_eq!(Part::decode(recorded.clone()), Ok(part.clone()));
+            assert_eq!(part.encode(), recorded);
         }
         let ack = Ack {
             id: ID,
             taken: 3,
-            standing: AckStatus::Unknown,
+            status: AckStatus::Unknown,
         };
-        let said = crate::parcel::released("07000000000000000800000000000000030000000000000005");
-        assert_eq!(ack.encode(), said);
-        assert_eq!(Ack::decode(said), Ok(ack));
+        let recorded =
+            crate::parcel::from_hex("07000000000000000800000000000000030000000000000005");
+        assert_eq!(ack.encode(), recorded);
+        assert_eq!(Ack::decode(recorded), Ok(ack));
     }
 }

@@ -22,7 +22,7 @@ use crate::{run, scheduler};
 
 use requests::{AdminRequest, CALLERS, LEASES, Requests};
 
-/// None of these requests blocks on another client.
+/// Time limit for one request. None of these requests blocks on another client.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fields whose values legitimately differ between servers.
@@ -75,14 +75,14 @@ const ERRORS: &[&str] = &[
 const SINGLE_MEMBER_ERRORS: &[&str] =
     &["re-configuration failed due to not enough started members"];
 
-/// etcd or the server under test, with the state of all callers.
+/// One of the two clusters being compared (etcd or the server under test), with each user's token.
 struct Side {
     servers: Servers,
     /// A connection to each member, without a token.
     anonymous_clients: Vec<Client>,
     /// Each caller's token.
     tokens: Vec<Option<String>>,
-    /// Maps this side's IDs and ports to the placeholders used in requests and responses.
+    /// Maps this cluster's IDs and ports to the placeholders used in requests and responses.
     names: Vec<(String, String)>,
     learners: usize,
 }
@@ -139,7 +139,7 @@ impl Side {
         if as_json && gateway::has_path(self.servers.routes, method) {
             return gateway::call(&mut self.servers, token.as_deref(), method, request);
         }
-        let mut client = self.anonymous_clients[self.servers.asked()].clone();
+        let mut client = self.anonymous_clients[self.servers.selected()].clone();
         if let Some(token) = token {
             client = client.with("token", token);
         }
@@ -147,7 +147,7 @@ impl Side {
         match timeout(REQUEST_TIMEOUT, answer).await {
             Ok(Ok(answer)) => Ok(translate::to_json(method.response, answer)),
             Ok(Err(status)) => Err((status.code() as i32, status.message().to_owned())),
-            Err(_) => panic!("timed out: {path} {request} gets no answer"),
+            Err(_) => panic!("timed out: no response to {path} {request}"),
         }
     }
 
@@ -167,8 +167,8 @@ impl Side {
                 self.learn(step, result);
                 self.mask(result);
             }
-            // A member ID is derived from its URLs and the current second. Either server reports a duplicate ID if the same member
-            // is added twice within one second.
+            // A member ID is derived from its URLs and the current second, so either server reports a duplicate ID if the same
+            // member is added twice within one second. Treat that error like the one for duplicate URLs.
             Err((_, text)) => {
                 *text = text.replace("member ID already exist", "Peer URLs already exists");
             }
@@ -223,7 +223,7 @@ impl Side {
                         *value = json!("varies");
                     }
                     self.mask(value);
-                    // These lists are ordered by ID or unordered.
+                    // Sort these lists: their order depends on IDs, which differ between the clusters, or is undefined.
                     if let ("members" | "alarms" | "errors" | "keys", Some(items)) =
                         (name.as_str(), value.as_array_mut())
                     {
@@ -269,7 +269,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
         }
     }
     for step in requests.downgrade() {
-        let _said = pair.count(&step, false).await;
+        let _response = pair.count(&step, false).await;
     }
     let more = if members == 1 {
         SINGLE_MEMBER_ERRORS
@@ -279,7 +279,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
     pair.tally.finish(&[ERRORS, more].concat());
 }
 
-/// Both sides.
+/// The two clusters being compared.
 struct Pair {
     etcd: Side,
     own: Side,
@@ -289,7 +289,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Sends a request to both sides, counts it, and returns the common response.
+    /// Sends a request to both clusters, counts it, asserts that the responses are equal, and returns the response.
     async fn count(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
         let result = self.send(step, as_json).await;
         let error = result.as_ref().err().map(|(_, text)| text.as_str());

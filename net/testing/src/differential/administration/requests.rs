@@ -1,4 +1,4 @@
-//! Generates mostly valid administrative requests, over few names so that they interact.
+//! Generates mostly valid administrative requests. They use few distinct names, so that they interact.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,14 @@ const ROOT: usize = 1;
 /// The leases used for locks. They outlast the test.
 pub(super) const LEASES: [&str; 2] = ["11", "12"];
 
-/// `root` is frequent, so that auth can be enabled.
+/// The user names in requests. `root` is listed twice, so that it usually exists and auth can be enabled.
 const USERS: [&str; 7] = ["root", "root", "ann", "ann", "bob", "zoe", ""];
 const ROLES: [&str; 6] = ["root", "one", "one", "two", "three", ""];
 const PASSWORDS: [&str; 2] = ["first", "second"];
-/// These do not overlap with the keys of locks and elections.
+/// These keys do not overlap with the keys of locks and elections.
 const KEYS: [&str; 5] = ["a/01", "a/03", "b/01", "c", ""];
-/// No two ranges start at the same key, because Reeve intentionally differs from etcd there (docs/compatibility.md).
+/// The ranges of permissions. No two start at the same key, because Reeve intentionally differs from etcd in that case
+/// (docs/compatibility.md).
 const INTERVALS: [(&str, &str); 7] = [
     ("a", "b"),
     ("a/", "a0"),
@@ -110,13 +111,13 @@ impl Requests {
             self.random.below(CALLERS.len() as u64) as usize
         };
         let (path, request) = match self.random.below(40) {
-            0..18 => self.of_users(),
-            18..23 => self.of_members(),
-            23..28 => self.of_maintenance(),
-            28..33 => self.of_concurrency(),
-            _ => self.of_keys(),
+            0..18 => self.auth_request(),
+            18..23 => self.member_request(),
+            23..28 => self.maintenance_request(),
+            28..33 => self.concurrency_request(),
+            _ => self.key_or_lease_request(),
         };
-        // etcd validates a new member's URLs before it checks permissions.
+        // Send invalid URLs only as root, because etcd validates a new member's URLs before it checks permissions.
         let caller = if request["peerURLs"][0] == "nonsense" {
             ROOT
         } else {
@@ -133,7 +134,7 @@ impl Requests {
         from[self.random.below(from.len() as u64) as usize]
     }
 
-    fn of_users(&mut self) -> (&'static str, Value) {
+    fn auth_request(&mut self) -> (&'static str, Value) {
         let (user, role) = (self.text(&USERS), self.text(&ROLES));
         let (key, range_end) = *self.random.pick(&INTERVALS);
         match self.random.below(22) {
@@ -204,8 +205,8 @@ impl Requests {
         callers.collect()
     }
 
-    fn of_members(&mut self) -> (&'static str, Value) {
-        let one = match self.random.below(8) {
+    fn member_request(&mut self) -> (&'static str, Value) {
+        let member_id = match self.random.below(8) {
             0 => "@MEMBER-0".to_owned(),
             1 => "77".to_owned(),
             _ if self.learners == 0 => "77".to_owned(),
@@ -223,15 +224,16 @@ impl Requests {
                 let request = json!({"peerURLs": [url], "isLearner": is_learner});
                 (cluster::MEMBER_ADD, request)
             }
-            // In a larger cluster the removal would succeed and stop a running member.
-            1 if one != "@MEMBER-0" || self.members == 1 => {
-                (cluster::MEMBER_REMOVE, json!({"ID": one}))
+            // Try to remove member 0 only in a single-member cluster. In a larger cluster the removal would succeed and stop a
+            // running member.
+            1 if member_id != "@MEMBER-0" || self.members == 1 => {
+                (cluster::MEMBER_REMOVE, json!({"ID": member_id}))
             }
-            2 if one != "@MEMBER-0" => (
+            2 if member_id != "@MEMBER-0" => (
                 cluster::MEMBER_UPDATE,
-                json!({"ID": one, "peerURLs": [address(self.learners)]}),
+                json!({"ID": member_id, "peerURLs": [address(self.learners)]}),
             ),
-            1..4 => (cluster::MEMBER_PROMOTE, json!({"ID": one})),
+            1..4 => (cluster::MEMBER_PROMOTE, json!({"ID": member_id})),
             _ => (
                 cluster::MEMBER_LIST,
                 json!({"linearizable": self.random.chance(50)}),
@@ -239,7 +241,7 @@ impl Requests {
         }
     }
 
-    fn of_maintenance(&mut self) -> (&'static str, Value) {
+    fn maintenance_request(&mut self) -> (&'static str, Value) {
         match self.random.below(6) {
             0 => {
                 let alarm = self.text(&["NONE", "NOSPACE", "CORRUPT"]);
@@ -263,8 +265,9 @@ impl Requests {
         }
     }
 
-    /// A lock or election request. It never contends with another lease, because it would block forever.
-    fn of_concurrency(&mut self) -> (&'static str, Value) {
+    /// A lock or election request. It always uses the current holder's lease, because a request with another lease would block
+    /// forever.
+    fn concurrency_request(&mut self) -> (&'static str, Value) {
         let number = self.random.below(2);
         let (lock, election_name) = (format!("b/lock{number}"), format!("a/office{number}"));
         let mut holder = |name: &String| match self.held.get(name) {
@@ -298,7 +301,7 @@ impl Requests {
     }
 
     /// A key or lease request, which alarms or missing permissions may reject.
-    fn of_keys(&mut self) -> (&'static str, Value) {
+    fn key_or_lease_request(&mut self) -> (&'static str, Value) {
         let key = base64(self.text(&KEYS));
         let id = (1000 + self.random.below(5)).to_string();
         match self.random.below(8) {
