@@ -42,8 +42,9 @@ fn figures_of(name: &str, result: &RunResult) -> LabResult<Vec<Figure>> {
 /// A `--snapshot-count` that no run reaches.
 const NEVER: &str = "1000000000";
 
-/// Row 8. By default both servers take a checkpoint (in etcd, a Raft snapshot) every 10,000 entries (`--snapshot-count`), which is
-/// every 5 s at this rate. The "idle" phase disables them. Unsupported operations are reported after the rest has been measured.
+/// Row 8: put latency during maintenance. By default etcd takes a Raft snapshot every 10,000 entries (`--snapshot-count`), which is
+/// every 5 s at this rate. The "idle" phase disables those snapshots. Under load, Reeve ignores the default count and starts
+/// checkpoints on WAL growth or dirty pages, in both phases. Unsupported operations are reported after the rest has been measured.
 pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let without_checkpoints = Setup {
         flags: vec!["--snapshot-count".into(), NEVER.into()],
