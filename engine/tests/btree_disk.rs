@@ -1,8 +1,9 @@
 //! Tests of trees that are written to a file and read back.
 //!
-//! Goal: with checkpoints, spills, page-ins, evictions, pins and restarts at random moments, the trees still match the model, and a
-//! restart restores exactly the state of the checkpoint. Method: the simulated disk, a cache far smaller than the store, and seeded
-//! random operations.
+//! Goal: the trees match the model, and a restart restores exactly the state of a checkpoint. This must hold with checkpoints,
+//! spills (writes of all dirty pages without a checkpoint), page loads, evictions, pins and restarts at random moments.
+//!
+//! Method: the simulated disk, a cache far smaller than the store, and seeded random operations.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::rig::Rig;
@@ -12,7 +13,7 @@ use reeve_engine::btree::{Pinned, Reader, Store, TreeId, View};
 use reeve_engine::disk::Disk;
 use reeve_engine::pages::{CheckpointJob, Progress, blocking};
 
-/// A pin and the expected contents of its view.
+/// A pinned snapshot of the store and its expected contents.
 struct PinnedState {
     pinned: Pinned,
     model: Model,
@@ -25,7 +26,7 @@ struct Run {
     shape: Shape,
     model: Model,
     published: Model,
-    /// The last two checkpoints' applied indexes and models.
+    /// The applied index and expected contents of each recent checkpoint.
     checkpoints: Vec<(u64, Model)>,
     job: Option<(CheckpointJob, Option<(u64, Model)>)>,
     pins: Vec<PinnedState>,
@@ -88,7 +89,7 @@ impl Run {
         for PinnedState { pinned, model } in &self.pins {
             let look = |reader: &Reader| {
                 check_get(
-                    &reader.view_pinned(pinned).expect("not aborted"),
+                    &reader.view_pinned(pinned).expect("pin aborted"),
                     model,
                     &key,
                 )
@@ -103,13 +104,13 @@ impl Run {
         self.applied += 1;
     }
 
-    /// Starts a write-out, or continues the one in progress.
+    /// Starts a write-out (a job that writes dirty pages to the file), or continues the one in progress.
     fn write_out(&mut self) {
         if let Some((job, state)) = self.job.take() {
             let bytes = 8192 * self.random.below(40);
             match self.rig.advance(job, bytes) {
                 Some(job) => self.job = Some((job, state)),
-                None => self.note_checkpoint(state),
+                None => self.record_checkpoint(state),
             }
             return;
         }
@@ -124,9 +125,9 @@ impl Run {
         }
     }
 
-    fn note_checkpoint(&mut self, state: Option<(u64, Model)>) {
+    fn record_checkpoint(&mut self, state: Option<(u64, Model)>) {
         self.checkpoints.extend(state);
-        // Two checkpoints are on disk, and another may have completed unnoticed.
+        // The file holds two checkpoints. Keep a few more, because one that was interrupted may or may not have completed.
         let old = self.checkpoints.len().saturating_sub(4);
         self.checkpoints.drain(..old);
     }
@@ -137,13 +138,13 @@ impl Run {
             self.pins.push(PinnedState { pinned, model });
         } else if !self.pins.is_empty() {
             let which = self.random.below(self.pins.len() as u64) as usize;
-            let memory = self.pins.swap_remove(which);
+            let pin = self.pins.swap_remove(which);
             let view = self
                 .rig
                 .reader
-                .view_pinned(&memory.pinned)
-                .expect("not aborted");
-            check_all(&view, &memory.model, &self.rig.space);
+                .view_pinned(&pin.pinned)
+                .expect("pin aborted");
+            check_all(&view, &pin.model, &self.rig.space);
         }
     }
 
@@ -152,7 +153,7 @@ impl Run {
         self.pins.clear();
         if let Some((_, state)) = self.job.take() {
             // The checkpoint in progress may just have completed.
-            self.note_checkpoint(state);
+            self.record_checkpoint(state);
         }
         let medium = self.rig.medium.clone();
         let newest = self.random.below(4) > 0;
@@ -165,8 +166,8 @@ impl Run {
             .checkpoints
             .iter()
             .rposition(|(applied, _)| *applied == index);
-        let (_, model) = &self.checkpoints[found.expect("a checkpoint that was made")];
-        // The index keeps increasing, so that each checkpoint has a unique one.
+        let (_, model) = &self.checkpoints[found.expect("opened at an unknown checkpoint")];
+        // `self.applied` is not reset, so that each checkpoint gets a unique applied index.
         let model = model.clone();
         self.model.clone_from(&model);
         self.published = model;
@@ -224,7 +225,7 @@ fn small_records() {
 }
 
 #[test]
-fn long_keys_and_runs() {
+fn long_keys_and_overflow_pages() {
     let shape = Shape {
         keys: 1500,
         long_keys: true,
@@ -252,7 +253,7 @@ fn blobs_up_to_the_request_limit() {
 }
 
 #[test]
-fn an_unchanged_tree_survives_write_outs_of_others() {
+fn an_unchanged_tree_survives_write_outs_of_other_trees() {
     let mut rig = Rig::new(CACHE_BYTES);
     let insert = |store: &mut Store, tree, key: &[u8]| store.insert(tree, key, b"", None, true);
     rig.write(|store| insert(store, TreeId::Leases, b"lease"))
@@ -276,9 +277,10 @@ fn an_unchanged_tree_survives_write_outs_of_others() {
     assert_eq!(rig.store.verify().unwrap().records, 7);
 }
 
-/// A root that was replaced by its only child refers to a page written long ago, which no later page refers to.
+/// When a root page is replaced by its only child, the new root is a page that was written long ago and that no newer page refers
+/// to. It must stay readable while other trees are written out.
 #[test]
-fn a_root_that_has_collapsed_while_others_are_written_out() {
+fn a_collapsed_root_survives_write_outs_of_other_trees() {
     let mut rig = Rig::new(CACHE_BYTES);
     let insert =
         |store: &mut Store, tree, key: &[u8]| store.insert(tree, key, &[7; 900], None, true);
@@ -286,7 +288,7 @@ fn a_root_that_has_collapsed_while_others_are_written_out() {
         rig.write(|store| insert(store, TreeId::Keys, &[key]))
             .unwrap();
     }
-    // The root is copied while its children are being written, so the copy lacks the checksum of the right child.
+    // The root page is copied while its children are being written, so the copy lacks the checksum of its right-hand child.
     let plan = rig.plan();
     let mut job = rig.store.begin_spill(plan).unwrap();
     rig.write(|store| insert(store, TreeId::Keys, &[0]))
@@ -315,10 +317,11 @@ fn a_root_that_has_collapsed_while_others_are_written_out() {
     );
 }
 
-/// A batch larger than memory is spilled repeatedly before it is published, sometimes only in part. The checksums from a partial
-/// write-out must be kept until the next full one, however long ago the last publication was.
+/// A batch of changes that does not fit in memory is written out repeatedly before it is published. Some of these write-outs cover
+/// only part of the dirty pages. Their checksums must be kept until the next full write-out, even if nothing is published in
+/// between.
 #[test]
-fn a_long_batch_that_is_written_out_in_parts() {
+fn a_large_unpublished_batch_survives_partial_write_outs() {
     let mut rig = Rig::new(CACHE_BYTES);
     rig.store.publish();
     let mut inserted = 0_u8;
@@ -342,7 +345,8 @@ fn a_long_batch_that_is_written_out_in_parts() {
     assert_eq!(rig.store.verify().unwrap().records, u64::from(inserted));
 }
 
-/// Early releases must not open the file, even if the `facts` tree has become empty again.
+/// The flag must stay set even if the key metadata tree (`facts`) becomes empty again, because releases without prefix compression
+/// must not open the file.
 #[test]
 fn the_prefix_compression_flag_is_permanent() {
     let features = |rig: &Rig| {
@@ -370,8 +374,8 @@ fn the_prefix_compression_flag_is_permanent() {
     rig.write(|store| store.remove(TreeId::Facts, b"any"))
         .unwrap();
     assert_eq!(change(&mut rig), [2, 2]);
-    let mut again = Rig::open(&rig.medium.copy(), CACHE_BYTES, |_| true).unwrap();
-    assert_eq!(change(&mut again), [2, 2]);
+    let mut reopened = Rig::open(&rig.medium.copy(), CACHE_BYTES, |_| true).unwrap();
+    assert_eq!(change(&mut reopened), [2, 2]);
 }
 
 #[test]
@@ -390,7 +394,7 @@ fn an_urgent_checkpoint_submits_more_concurrent_writes() {
     rig.store.publish();
     let plan = rig.plan();
     let mut job = rig.store.begin_checkpoint((1, 1), plan).unwrap();
-    // Otherwise an fsync would be due after four writes.
+    // Disable intermediate fsyncs. Otherwise the job would pause for one after four writes.
     job.sync_after(u64::MAX);
     while job.step(&mut rig.disk, u64::MAX) == Progress::Paced {}
     assert_eq!(rig.disk.outstanding(), 4);

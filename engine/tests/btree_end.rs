@@ -9,9 +9,9 @@ fn key(number: u32) -> Vec<u8> {
     format!("{number:08}").into_bytes()
 }
 
-/// A failing node drops the store on its own thread, while reactors may be in the middle of a response.
+/// A node that fails drops the store on the node's thread, while other threads may still be building responses from it.
 #[test]
-fn a_view_outlives_the_store_whose_pages_were_just_written_out() {
+fn a_view_stays_readable_after_a_checkpoint_and_dropping_the_store() {
     let mut rig = Rig::new(1 << 20);
     let value = |number: u32| Value {
         inline: number.to_le_bytes().repeat(100),
@@ -28,10 +28,10 @@ fn a_view_outlives_the_store_whose_pages_were_just_written_out() {
     let records: Vec<_> = (0..1000).map(record).collect();
     rig.checkpoint(1);
     drop(rig);
-    // Reuse any memory that was freed.
-    let others: Vec<Vec<u8>> = (0..1000).map(|_| vec![0xAA; 8192]).collect();
+    // Allocate and fill memory, so that any page buffer that was freed too early is overwritten.
+    let filler: Vec<Vec<u8>> = (0..1000).map(|_| vec![0xAA; 8192]).collect();
     for (number, record) in (0..).zip(records) {
         assert_eq!(record.inline(), value(number).inline, "record {number}");
     }
-    drop(others);
+    drop(filler);
 }

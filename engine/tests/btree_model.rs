@@ -1,7 +1,7 @@
 //! Compares the trees with an in-memory ordered map.
 //!
 //! Goal: for any sequence of operations, the trees behave like `BTreeMap` and their structure is valid. Method: seeded random
-//! operations with key shapes that provoke splits, merges, long keys and overflow runs. Each operation is followed by a few reads,
+//! operations with keys and values that cause page splits, merges and overflow pages. Each operation is followed by a few reads,
 //! and occasionally by a full scan.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
@@ -19,7 +19,7 @@ fn run(seed: u64, shape: Shape, operations: u64) {
     let mut published = Model::new();
     for operation in 0..operations {
         let key = key(&mut random, shape);
-        // Phases of growth and of shrinking.
+        // Alternate between phases in which the tree grows and shrinks.
         let removes = if (operation / (operations / 6 + 1)).is_multiple_of(2) {
             3
         } else {
@@ -68,11 +68,11 @@ fn run(seed: u64, shape: Shape, operations: u64) {
     for key in model.keys().cloned().collect::<Vec<_>>() {
         assert!(store.remove(TreeId::Keys, &key).unwrap());
     }
-    let census = store.verify().unwrap();
+    let stats = store.verify().unwrap();
     assert_eq!(
-        census.tree_pages + census.run_pages,
+        stats.tree_pages + stats.run_pages,
         0,
-        "an empty tree has no page"
+        "an empty tree must not use any pages"
     );
 }
 
@@ -131,12 +131,12 @@ fn ascending_keys_fill_their_pages() {
             store.publish();
         }
     }
-    let census = store.verify().unwrap();
-    assert_eq!(census.records, 50_000);
-    let filled = census.leaf_bytes as f64 / (census.leaves * 8160) as f64;
+    let stats = store.verify().unwrap();
+    assert_eq!(stats.records, 50_000);
+    let filled = stats.leaf_bytes as f64 / (stats.leaves * 8160) as f64;
     assert!(
         filled > 0.97,
-        "leaves of an ascending tree are {filled} full"
+        "ascending inserts left a leaf fill factor of {filled}"
     );
 }
 

@@ -36,7 +36,7 @@ fn scattered() -> Rig {
 }
 
 #[test]
-fn large_values_fit_beside_scattered_free_pages() {
+fn large_values_can_be_stored_when_free_space_is_fragmented() {
     let mut rig = scattered();
     for number in 0..60 {
         rig.insert(&format!("large {number}").into_bytes(), &value(1 << 20))

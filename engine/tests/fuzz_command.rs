@@ -5,7 +5,10 @@
 //! Method: commands of every kind are encoded and then mutated repeatedly, by flipping bits, writing boundary values, and cutting,
 //! duplicating, moving or splicing ranges. It runs for `REEVE_FUZZ_SECONDS` (default 1) with the seed `REEVE_FUZZ_SEED`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
-#![allow(clippy::disallowed_methods, reason = "it runs for a time")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the fuzzer has a wall-clock time limit"
+)]
 
 use std::time::{Duration, Instant};
 
@@ -48,7 +51,7 @@ const RANGE: RangeRequest<'static> = RangeRequest {
     max_create_revision: 4,
 };
 
-#[allow(clippy::too_many_lines, reason = "a body of each kind")]
+#[allow(clippy::too_many_lines, reason = "a list with one body of each kind")]
 fn bodies() -> Vec<Body<'static>> {
     let put = Put {
         key: b"key",
@@ -205,7 +208,7 @@ fn mutate(random: &mut Random, bytes: &mut Vec<u8>, other: &[u8]) {
     bytes.truncate(1 << 16);
 }
 
-/// A lower bound on the number of tables in a body.
+/// A lower bound on the number of flatbuffer tables in a command body.
 fn operations(body: &Body<'_>) -> usize {
     fn of(txn: &Txn<'_>) -> usize {
         let operations = txn.success.iter().chain(&txn.failure);
@@ -221,7 +224,7 @@ fn operations(body: &Body<'_>) -> usize {
     }
 }
 
-/// Whether the bytes were accepted.
+/// Parses the bytes and checks that an accepted command survives a round trip. Returns whether the bytes were accepted.
 fn check_parse(encoder: &mut Encoder, bytes: &[u8]) -> bool {
     let command = match Command::parse(bytes) {
         Ok(command) => command,
@@ -232,8 +235,8 @@ fn check_parse(encoder: &mut Encoder, bytes: &[u8]) -> bool {
         Err(_) => return false,
     };
     assert!(operations(&command.body) <= bytes.len() / 8 + 1);
-    let again = encoder.encode(&command.header, &command.body).unwrap();
-    assert_eq!(Command::parse(&again).unwrap(), command);
+    let reencoded = encoder.encode(&command.header, &command.body).unwrap();
+    assert_eq!(Command::parse(&reencoded).unwrap(), command);
     if let Body::Txn(txn) = &command.body {
         let _ = check::txn(txn, 128);
     }

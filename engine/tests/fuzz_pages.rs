@@ -23,12 +23,12 @@ use reeve_engine::mvcc::{
 };
 use reeve_engine::pages::{OpenError, Outcome, PAGE_BYTES, PageSpace, Stop};
 
-/// Maximum entries per scan. Corrupt pages may refer to each other many times.
+/// The maximum number of entries per scan. A limit is needed because corrupt pages may refer to each other many times.
 const ENTRIES: usize = 2000;
 /// Maximum steps per task.
 const STEPS: usize = 300;
 
-/// The sample with this many puts has leaves with key prefixes.
+/// The sample store with this number of puts also gets prefix-compressed leaves.
 const WITH_KEY_PREFIXES: u8 = 25;
 
 /// The encodings used for large values.
@@ -111,17 +111,18 @@ fn sample(puts: u8) -> Vec<u8> {
     rig.medium.read_file(&path()).unwrap()
 }
 
-/// The tree pages and runs of a sample, in the order of the file.
+/// The tree pages and overflow pages of a sample file, in file order.
 fn pages(file: &[u8]) -> Vec<u8> {
     let pages = &file[FIRST * PAGE_BYTES..];
     let end = pages.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     pages[..end.next_multiple_of(PAGE_BYTES)].to_vec()
 }
 
-/// Runs a read. The code is 0 for success, 1 for corruption and 2 for a bad record.
-fn look<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> (u64, Option<T>) {
+/// Runs a read. Returns a result code, and the value on success. The code is 0 for success, 1 for a corrupt page and 2 for a bad
+/// record.
+fn try_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>) -> (u64, Option<T>) {
     for _ in 0..10_000 {
-        match look() {
+        match read() {
             Ok(found) => return (0, Some(found)),
             Err(Stop::NeedPages(faults)) => {
                 if space.bring_in(&faults).is_err() {
@@ -139,22 +140,22 @@ fn look<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> (u64, Opt
 fn walk(reader: &Reader, tree: TreeId) -> u64 {
     let (space, view) = (reader.space(), reader.view());
     let mut cursor = view.cursor(tree);
-    let (mut code, mut entry) = look(space, || cursor.first());
+    let (mut code, mut entry) = try_read(space, || cursor.first());
     for step in 0..ENTRIES {
-        let Some(Some(here)) = entry else { break };
-        let (key_code, key) = look(space, || here.key());
-        let (blob_code, _) = look(space, || here.record().blob());
+        let Some(Some(current)) = entry else { break };
+        let (key_code, key) = try_read(space, || current.key());
+        let (blob_code, _) = try_read(space, || current.record().blob());
         code |= key_code | blob_code;
         if let Some(key) = key.as_deref().filter(|_| step % 16 == 0) {
-            code |= look(space, || view.get(tree, key).map(|_| ())).0;
-            code |= look(space, || view.count_live(tree, b"", Some(key))).0;
+            code |= try_read(space, || view.get(tree, key).map(|_| ())).0;
+            code |= try_read(space, || view.count_live(tree, b"", Some(key))).0;
             let mut other = view.cursor(tree);
-            code |= look(space, || other.seek_at_or_before(key).map(|_| ())).0;
-            code |= look(space, || other.previous().map(|_| ())).0;
-            code |= look(space, || other.next_live().map(|_| ())).0;
+            code |= try_read(space, || other.seek_at_or_before(key).map(|_| ())).0;
+            code |= try_read(space, || other.previous().map(|_| ())).0;
+            code |= try_read(space, || other.next_live().map(|_| ())).0;
         }
         let next;
-        (next, entry) = look(space, || cursor.next());
+        (next, entry) = try_read(space, || cursor.next());
         code |= next;
     }
     code
@@ -163,7 +164,7 @@ fn walk(reader: &Reader, tree: TreeId) -> u64 {
 /// Steps a task until it finishes, fails or reaches the step limit.
 fn finish<T>(space: &PageSpace, mut step: impl FnMut(&mut Budget) -> Outcome<Step<T>>) -> u64 {
     for _ in 0..STEPS {
-        match look(space, || step(&mut Budget::new(50))) {
+        match try_read(space, || step(&mut Budget::new(50))) {
             (_, Some(Step::Yield)) => {}
             (code, Some(Step::Done(_))) => return code,
             (_, Some(Step::Refused(_))) => return 3,
@@ -177,11 +178,11 @@ fn finish<T>(space: &PageSpace, mut step: impl FnMut(&mut Budget) -> Outcome<Ste
 fn read_everything(rig: &Rig) -> u64 {
     let (reader, space) = (&rig.reader, &rig.space);
     let mut kind = 0;
-    let mut note = |code: u64| kind = kind * 4 + code;
+    let mut add_code = |code: u64| kind = kind * 4 + code;
     for tree in TreeId::ALL {
-        note(walk(reader, tree));
+        add_code(walk(reader, tree));
     }
-    note(look(space, || Applier::open(&reader.view()).map(|_| ())).0);
+    add_code(try_read(space, || Applier::open(&reader.view()).map(|_| ())).0);
     let everything = RangeRequest {
         key: b"\0",
         range_end: b"\0",
@@ -193,7 +194,7 @@ fn read_everything(rig: &Rig) -> u64 {
             ..everything
         };
         let mut task = RangeTask::new(request);
-        note(finish(space, |budget| {
+        add_code(finish(space, |budget| {
             task.step(&reader.view(), budget, &mut |_| {})
         }));
     }
@@ -202,17 +203,17 @@ fn read_everything(rig: &Rig) -> u64 {
         revision: 6,
         ..everything
     });
-    note(finish(space, |budget| {
+    add_code(finish(space, |budget| {
         task.step(&reader.view(), budget, &mut |_| {})
     }));
     let (mut hash, mut kv, mut keys) = (HashTask::new(), HashKvTask::new(0), LeaseKeysTask::new(7));
-    note(finish(space, |budget| hash.step(&reader.view(), budget)));
-    note(finish(space, |budget| kv.step(&reader.view(), budget)));
-    note(finish(space, |budget| {
+    add_code(finish(space, |budget| hash.step(&reader.view(), budget)));
+    add_code(finish(space, |budget| kv.step(&reader.view(), budget)));
+    add_code(finish(space, |budget| {
         keys.step(&reader.view(), budget, &mut |_| {})
     }));
     let mut scan = WatchScan::new(Interval::From(b"\0"), 5, 100, 50);
-    note(finish(space, |budget| {
+    add_code(finish(space, |budget| {
         scan.step(&reader.view(), budget, &mut |_| {})
     }));
     kind
@@ -233,8 +234,8 @@ fn open_and_read(file: &[u8]) -> u64 {
 #[test]
 fn mutated_tree_pages() {
     let seeds = [3, 24, WITH_KEY_PREFIXES, 90, 200].map(|puts| pages(&sample(puts)));
-    let whole = open_and_read(&forge(&seeds[1]));
-    assert_eq!(whole, 0, "intact pages are readable");
+    let code = open_and_read(&forge(&seeds[1]));
+    assert_eq!(code, 0, "intact pages must be readable");
     fuzz::run("tree pages", &seeds, |input| open_and_read(&forge(input)));
 }
 
@@ -251,7 +252,7 @@ fn mutated_meta_pages_and_maps() {
     });
 }
 
-/// Forging preserves valid pages, so the fuzzer's mutations reach the readers.
+/// Checks that `forge` keeps valid pages readable. Otherwise the fuzzer's mutations would never reach the parsers.
 #[test]
 fn forged_files_are_read() {
     for puts in [3, 24, 90, 200] {
@@ -265,7 +266,7 @@ fn forged_files_are_read() {
 }
 
 #[test]
-fn an_unfilled_reference_is_corruption() {
+fn a_reference_without_a_generation_is_corruption() {
     let mut pages = pages(&sample(200));
     let leaves = pages
         .chunks_mut(PAGE_BYTES)
@@ -273,7 +274,8 @@ fn an_unfilled_reference_is_corruption() {
     assert!(leaves.map(|page| page[8..16].fill(0)).count() > 1);
     assert_ne!(open_and_read(&forge(&pages)), 0);
     let mut file = sample(24);
-    // The newer meta page. Opening must not fall back to the other one.
+    // Clear the generation of a root reference in the newer meta page. Erase the other meta page, so that opening cannot fall back
+    // to it.
     file[128 + 4..128 + 10].fill(0);
     file[PAGE_BYTES..2 * PAGE_BYTES].fill(0);
     fix_checksums(&mut file);
@@ -282,7 +284,7 @@ fn an_unfilled_reference_is_corruption() {
 
 #[test]
 fn a_meta_page_with_impossible_numbers_is_refused() {
-    // The generation, and the stamp of the root.
+    // The offsets in a meta page of the checkpoint's generation and of the root's stamp (its sequence number).
     for at in [8, 16] {
         let mut file = sample(3);
         file[at..at + 8].fill(0xff);

@@ -18,8 +18,8 @@ mod pages_dropped;
 mod wal;
 mod writing_cost;
 
-/// The server's allocator. The C library's returns the simulated disks' memory to the OS at once, so most of the time would go to
-/// page faults.
+/// The allocator that the server uses. The C library's allocator returns the simulated disks' memory to the OS immediately, so the
+/// tests would spend most of their time in page faults.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,10 +1,10 @@
 //! Tests of pages that become corrupt while the store is open.
 //!
-//! Goal: a page that changes after it was verified is not served for long, is never copied into a page with a valid checksum, and
-//! is reported.
+//! Goal: if a page changes after it was verified, the change is detected at the next verification. The corrupt data is never copied
+//! into a page with a valid checksum, and persistent corruption is reported.
 //!
-//! Method: bytes are changed in the simulated mapping, as if the kernel had evicted and reread the page. For persistent corruption
-//! they are changed in the file too.
+//! Method: bytes are changed in the simulated memory mapping, as if the kernel had evicted the page and reread it with an error.
+//! For persistent corruption, the bytes are changed in the file too.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::rig::{Rig, path};
@@ -48,7 +48,7 @@ fn fill(rig: &mut Rig) {
     rig.store.unpin();
 }
 
-/// The same store, located after thousands of free pages.
+/// Like `rig`, but the store's pages come after thousands of free pages in the file.
 fn scattered() -> Rig {
     let mut rig = Rig::new(CACHE_BYTES);
     let blob = [b'f'; 20_000];
@@ -63,13 +63,13 @@ fn scattered() -> Rig {
         rig.write(|store| store.remove(TreeId::Revisions, &filler(number)))
             .unwrap();
     }
-    settle(&mut rig);
+    release_old_pages(&mut rig);
     rig.store.prefer_low_pages(true);
     rig
 }
 
-/// Frees the pages that only older checkpoints keep.
-fn settle(rig: &mut Rig) {
+/// Writes more checkpoints, which frees the pages that only older checkpoints refer to.
+fn release_old_pages(rig: &mut Rig) {
     for applied in 2..6 {
         rig.store.publish();
         rig.checkpoint(applied);
@@ -91,9 +91,9 @@ fn defragment(rig: &mut Rig) -> Result<u64, Stop> {
 /// The offset of the only occurrence of `bytes` in the file.
 fn offset_of(rig: &Rig, bytes: &[u8]) -> usize {
     let file = rig.medium.read_file(&path()).unwrap();
-    let mut places = file.windows(bytes.len()).enumerate();
-    let offset = places.find(|(_, window)| *window == bytes).unwrap().0;
-    assert!(places.all(|(_, window)| window != bytes));
+    let mut windows_left = file.windows(bytes.len()).enumerate();
+    let offset = windows_left.find(|(_, window)| *window == bytes).unwrap().0;
+    assert!(windows_left.all(|(_, window)| window != bytes));
     offset
 }
 
@@ -163,9 +163,9 @@ fn a_page_is_verified_again_after_checks_expire() {
 #[test]
 fn a_scrub_finds_corruption_in_unread_pages() {
     let blob = [b'b'; 50_000];
-    for what in [&key(1000)[..], &blob] {
+    for contents in [&key(1000)[..], &blob] {
         let mut rig = rig();
-        let offset = offset_of(&rig, what);
+        let offset = offset_of(&rig, contents);
         let mut scrub = Scrub::new(rig.store.reader());
         let mut round = || {
             let mut steps = 1;
@@ -191,12 +191,12 @@ fn a_scrub_finds_corruption_in_unread_pages() {
 #[test]
 fn defragmentation_does_not_copy_corrupt_data() {
     let blob = [b'b'; 50_000];
-    for what in [&key(1000)[..], &blob] {
+    for contents in [&key(1000)[..], &blob] {
         let mut rig = scattered();
-        let offset = offset_of(&rig, what);
+        let offset = offset_of(&rig, contents);
         rig.rot(offset + 40);
         assert!(defragment(&mut rig).unwrap() > 0);
-        settle(&mut rig);
+        release_old_pages(&mut rig);
         assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
         let found = rig.look(|reader: &Reader| {
             let view = reader.view();
@@ -214,7 +214,7 @@ fn defragmentation_does_not_copy_corrupt_data() {
     }
 }
 
-/// A reader faults on a page and goes away. The file is then truncated before the page is loaded.
+/// A reader gets a page fault and drops its view. The file is then truncated before the page is loaded.
 #[test]
 fn a_page_truncated_after_its_fault_is_not_corruption() {
     let medium = scattered().medium.clone();
@@ -223,8 +223,8 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
     let reader = rig.store.reader();
     let view = reader.view();
     assert!(defragment(&mut rig).unwrap() > 0);
-    settle(&mut rig);
-    // Evict everything, so that the view faults.
+    release_old_pages(&mut rig);
+    // Evict all pages, so that the next read through the view gets a page fault.
     rig.space.set_cache_bytes(0);
     for _ in 0..3 {
         rig.space.bring_in(&[]).unwrap();
@@ -234,16 +234,19 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
         panic!("the page is still in memory")
     };
     drop(view);
-    let length = rig.store.cut_file().expect("the end is free");
+    let length = rig.store.cut_file().expect("the file should shrink");
     let file = rig.file;
     blocking::perform(&mut rig.disk, Operation::Truncate { file, length }).unwrap();
-    assert!(faults[0].page.offset() >= length, "it was cut off");
+    assert!(
+        faults[0].page.offset() >= length,
+        "the page must be past EOF"
+    );
     rig.space.bring_in(&faults).unwrap();
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
 }
 
 #[test]
-fn a_scrub_keeps_its_rate_over_values_that_are_longer_than_a_step() {
+fn a_scrub_keeps_its_rate_when_values_exceed_the_step_budget() {
     const VALUES: u32 = 5;
     const PAGES: usize = 40;
     let mut rig = Rig::new(CACHE_BYTES);
@@ -276,7 +279,7 @@ fn a_scrub_stays_paced_when_few_pages_are_resident() {
     rig.checkpoint(1);
     let mut rig = Rig::open(&rig.medium.clone(), CACHE_BYTES, |_| true).unwrap();
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-    // Only one leaf and its path are resident, with references to hundreds of other leaves.
+    // Only one leaf and its ancestors are in memory. The ancestors refer to hundreds of other leaves.
     assert!(rig.page_ins < 10);
     let mut scrub = Scrub::new(rig.store.reader());
     let mut steps = 1;

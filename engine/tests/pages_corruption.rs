@@ -1,9 +1,10 @@
 //! Truncates a small page file at every length and corrupts every byte, or a sample of them (see `effort`).
 //!
-//! Goal: the store either opens with exactly the contents of a checkpoint, or names the corrupt page when opening or reading it. It
-//! never returns wrong data or panics, and verifying all trees finds every corrupt byte in a used page.
+//! Goal: either the store opens with exactly the contents of a checkpoint, or opening or reading it fails with an error that names
+//! the corrupt page. The store never returns wrong data or panics. Verifying all trees finds every corrupt byte in a used page.
 //!
-//! Method: each case runs on a copy of a file with two checkpoints and every kind of page, opened at each checkpoint.
+//! Method: each case runs on a copy of a file that has two checkpoints and every kind of page. The copy is opened once at each
+//! checkpoint.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::contents::{Contents, contents_of, get_each, read_all};
@@ -16,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CACHE_BYTES: u64 = 64 << 20;
 
-/// The two checkpoints, as applied index and contents.
+/// A page file, and the applied index and contents of each of its two checkpoints.
 struct Sample {
     file: Vec<u8>,
     older: (u64, Contents),
@@ -29,8 +30,8 @@ fn put(rig: &mut Rig, tree: TreeId, key: &[u8], inline: &[u8], blob: Option<&[u8
         .unwrap();
 }
 
-/// A file with leaves, an inner page, runs for long keys and blobs, and two checkpoints that share some pages. It ends at the last
-/// used page.
+/// A file with leaves, an inner page, overflow pages for long keys and values, and two checkpoints that share some pages. The file
+/// is truncated after its last used page.
 fn sample() -> Sample {
     let mut rig = Rig::open(&new_medium(), CACHE_BYTES, |_| true).unwrap();
     for number in 0..30_u8 {
@@ -85,25 +86,25 @@ fn sample() -> Sample {
 enum Found {
     Older,
     Newer,
-    /// Opening reports this page.
+    /// Opening the file fails and reports this page as corrupt.
     Refused(u32),
     /// The requested checkpoint is unavailable.
     NoCheckpoint,
-    /// Reading reports this page.
+    /// The file opens, but reading it reports this page as corrupt.
     Corrupt(u32),
 }
 
-/// The reported page. Checks that its number and offset agree.
-fn named(damage: &Corruption) -> u32 {
+/// The number of the reported page. Also checks that the reported offset is the offset of that page.
+fn reported_page(damage: &Corruption) -> u32 {
     assert_eq!(damage.offset, damage.page.offset(), "{damage}");
     damage.page.0
 }
 
-/// Opens the file at the newest checkpoint up to `limit` and reads everything in it.
+/// Opens the file at the newest checkpoint with an applied index of at most `limit`, and reads all records.
 fn read_file(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
     let rig = match Rig::open(medium, CACHE_BYTES, |applied| applied <= limit) {
         Ok(rig) => rig,
-        Err(OpenError::Damage { damage, .. }) => return Found::Refused(named(&damage)),
+        Err(OpenError::Damage { damage, .. }) => return Found::Refused(reported_page(&damage)),
         Err(OpenError::NoCheckpoint { .. } | OpenError::NotContinued { .. }) => {
             return Found::NoCheckpoint;
         }
@@ -114,32 +115,33 @@ fn read_file(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
         9 => (&sample.newer.1, Found::Newer),
         other => panic!("no checkpoint has the index {other}"),
     };
-    let walked = rig.store.verify();
+    let verified = rig.store.verify();
     let read = read_all(&rig.store, &rig.space, expected);
     get_each(&rig.store, &rig.space, expected);
-    match (walked, read) {
+    match (verified, read) {
         (Ok(_), Ok(())) => found,
-        (Err(walked), Err(read)) => {
-            assert_eq!(walked.page, read.page, "{walked}, but {read}");
-            Found::Corrupt(named(&read))
+        (Err(verified), Err(read)) => {
+            assert_eq!(verified.page, read.page, "{verified}, but {read}");
+            Found::Corrupt(reported_page(&read))
         }
-        (walked, read) => panic!("the walk says {walked:?}, reading says {read:?}"),
+        (verified, read) => panic!("verify returned {verified:?}, the scan {read:?}"),
     }
 }
 
 /// Reads the file at the newest checkpoint and at the previous one.
 fn read_both_checkpoints(sample: &Sample, medium: &SimulatedMedium) -> [Found; 2] {
-    // Opening at the older checkpoint erases the newer one.
+    // Use a copy, because opening a file at the older checkpoint erases the newer one.
     let newest = read_file(sample, &medium.copy(), u64::MAX);
     [newest, read_file(sample, medium, sample.older.0)]
 }
 
 /// How many of `0..numbers` are tested.
-fn tried(numbers: usize) -> u64 {
+fn tested_count(numbers: usize) -> u64 {
     numbers.div_ceil(effort::stride()) as u64
 }
 
-/// Runs `case` for the numbers up to `end` on all cores, each with its own sample, and counts the results.
+/// Runs `case` for the tested numbers below `end`, and counts how often each result occurs. The work is spread over one thread per
+/// core, and each thread builds its own sample.
 fn for_all<T: Ord + Send>(
     end: usize,
     case: impl Fn(&Sample, &SimulatedMedium, usize) -> T + Sync,
@@ -172,21 +174,22 @@ fn for_all<T: Ord + Send>(
     all
 }
 
-/// Finds a checkpoint's pages by corrupting one byte of each page in turn.
+/// Finds the pages that a checkpoint uses, by corrupting each page in turn. Returns the pages whose corruption is detected on
+/// opening (the used-page map), and those whose corruption is detected on reading (the trees).
 fn pages_of(sample: &Sample, limit: u64) -> (BTreeSet<u32>, BTreeSet<u32>) {
-    let (mut refused, mut damaged) = (BTreeSet::new(), BTreeSet::new());
+    let (mut refused, mut corrupt) = (BTreeSet::new(), BTreeSet::new());
     for page in 2..(sample.file.len() / PAGE_BYTES) as u32 {
         let medium = SimulatedMedium::new();
         medium.write_file(&path(), &sample.file);
         medium.flip_bit(&path(), u64::from(page) * PAGE_BYTES as u64 * 8);
         match read_file(sample, &medium, limit) {
-            Found::Refused(named) => assert!(named == page && refused.insert(page)),
-            // A run is reported by its first page.
-            Found::Corrupt(named) => assert!(named <= page && damaged.insert(page)),
+            Found::Refused(reported) => assert!(reported == page && refused.insert(page)),
+            // Corruption in a sequence of overflow pages is reported with the number of the first of them.
+            Found::Corrupt(reported) => assert!(reported <= page && corrupt.insert(page)),
             _ => {}
         }
     }
-    (refused, damaged)
+    (refused, corrupt)
 }
 
 #[test]
@@ -206,17 +209,18 @@ fn every_corrupt_byte_is_detected_or_harmless() {
     let sample = sample();
     let (maps, newer) = pages_of(&sample, u64::MAX);
     let (older_maps, older) = pages_of(&sample, sample.older.0);
-    let counts = for_all(sample.file.len(), |own, medium, at| {
+    let counts = for_all(sample.file.len(), |thread_sample, medium, at| {
         let change = 1 + (at % 255) as u8;
         medium.damage(&path(), at as u64, |byte| byte[0] ^= change);
         let page = (at / PAGE_BYTES) as u32;
-        let found = read_both_checkpoints(own, medium);
-        let expect =
-            |maps: &BTreeSet<u32>, trees: &BTreeSet<u32>, found: Found, whole: Found| match found {
-                Found::Refused(named) => assert!(maps.contains(&page) && named == page),
-                Found::Corrupt(named) => assert!(trees.contains(&page) && named <= page),
-                _ => assert!(found == whole && !maps.contains(&page) && !trees.contains(&page)),
-            };
+        let found = read_both_checkpoints(thread_sample, medium);
+        let expect = |maps: &BTreeSet<u32>, trees: &BTreeSet<u32>, found: Found, intact: Found| {
+            match found {
+                Found::Refused(reported) => assert!(maps.contains(&page) && reported == page),
+                Found::Corrupt(reported) => assert!(trees.contains(&page) && reported <= page),
+                _ => assert!(found == intact && !maps.contains(&page) && !trees.contains(&page)),
+            }
+        };
         match (page, found) {
             // If one meta page is lost, the other checkpoint remains.
             (0 | 1, [Found::Older, Found::Older] | [Found::Newer, Found::NoCheckpoint]) => {}
@@ -233,7 +237,7 @@ fn every_corrupt_byte_is_detected_or_harmless() {
         counts[&[Found::Newer, Found::NoCheckpoint]],
         counts[&[Found::Older, Found::Older]],
     );
-    assert_eq!(newer + older, tried(2 * PAGE_BYTES));
+    assert_eq!(newer + older, tested_count(2 * PAGE_BYTES));
     assert!(newer.abs_diff(older) <= 1);
 }
 
@@ -245,24 +249,27 @@ fn every_truncation_is_detected_or_harmless() {
         maps.into_iter().chain(trees).max().unwrap() as usize
     };
     let ends = [u64::MAX, sample.older.0].map(|limit| (last_of(limit) + 1) * PAGE_BYTES);
-    let counts = for_all(sample.file.len() + 1, |own, medium, length| {
+    let counts = for_all(sample.file.len() + 1, |thread_sample, medium, length| {
         medium.set_length(&path(), length as u64);
-        let found = read_both_checkpoints(own, medium);
-        for ((end, found), whole) in ends.iter().zip(found).zip([Found::Newer, Found::Older]) {
+        let found = read_both_checkpoints(thread_sample, medium);
+        for ((end, found), intact) in ends.iter().zip(found).zip([Found::Newer, Found::Older]) {
             match found {
                 Found::Refused(page) => {
                     assert!(length < *end && length < (page as usize + 1) * PAGE_BYTES)
                 }
                 _ => assert!(
-                    found == whole && length >= *end,
-                    "cut at {length}: {found:?}"
+                    found == intact && length >= *end,
+                    "truncated to {length} bytes: {found:?}"
                 ),
             }
         }
         found.map(|found| matches!(found, Found::Refused(_)))
     });
     println!("{counts:?}");
-    assert_eq!(counts[&[true, true]], tried(*ends.iter().min().unwrap()));
+    assert_eq!(
+        counts[&[true, true]],
+        tested_count(*ends.iter().min().unwrap())
+    );
 }
 
 #[test]
@@ -282,8 +289,8 @@ fn misplaced_pages_are_detected() {
             medium.write_file(&path(), &file);
             let found = read_file(&sample, &medium, u64::MAX);
             assert!(
-                matches!(found, Found::Corrupt(named) if named <= to),
-                "page {from} in the place of page {to}: {found:?}"
+                matches!(found, Found::Corrupt(reported) if reported <= to),
+                "page {from} copied over page {to}: {found:?}"
             );
         }
     }

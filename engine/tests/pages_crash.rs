@@ -1,10 +1,12 @@
-//! Crash and fault injection tests of the page file. Long scripts crash after every write, in every possible disk state. Every
-//! operation is also failed in turn, and every write is lost, misdirected or corrupted in turn.
+//! Crash and fault injection tests of the page file. Long workloads are interrupted by a simulated crash after every write, and
+//! every disk state that the crash could leave (a crash image) is opened. Other tests make each operation fail in turn, or lose,
+//! misdirect or corrupt each write in turn.
 //!
-//! Goal: the file then opens at exactly the newest checkpoint, or the one whose meta page was in flight. The previous checkpoint
-//! opens too while it is guaranteed, and silent corruption is reported with its page.
+//! Goal: after a crash or an error, the file opens at exactly the newest complete checkpoint, or at the one whose meta page was
+//! being written. The previous checkpoint also opens, unless its meta page was being overwritten. Silent corruption is reported
+//! with its page number.
 //!
-//! Method: small stores on the simulated disk, with checkpoints and plain write-outs run in small steps.
+//! Method: small stores on the simulated disk. Dirty pages are written in small steps, with and without checkpoints.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::rig::{Rig, new_medium, path};
@@ -17,14 +19,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// Crash images per crash point. It is large enough to cover all states of six changes at risk.
+/// The maximum number of crash images per crash point. It is large enough to cover all outcomes of six unsynced changes.
 const IMAGES: usize = 1000;
 
-/// Crash images after each injected failure, of which there are hundreds.
+/// The maximum number of crash images after each injected failure. It is lower because there are hundreds of failures.
 const FAILURE_IMAGES: usize = 64;
 
-/// A run stops after this many crash images.
-const ENOUGH_IMAGES: u64 = 6_000;
+/// The workload for one seed stops after this many crash images.
+const MAX_IMAGES_PER_SEED: u64 = 6_000;
 
 const SHAPE: Shape = Shape {
     keys: 70,
@@ -38,14 +40,14 @@ fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> Verdict {
     move |_: &Request<'_>| Verdict::after(1 + random.below(50))
 }
 
-/// The contents of an empty file.
-fn nothing() -> BTreeMap<u64, Model> {
+/// The checkpoints of an empty file: one without records, at index 0.
+fn empty_checkpoints() -> BTreeMap<u64, Model> {
     BTreeMap::from([(0, Model::new())])
 }
 
 fn begin(medium: &SimulatedMedium, seed: u64) -> Script {
     let rig = Rig::open(medium, CACHE_BYTES, |_| true).unwrap();
-    Script::new(rig, nothing(), seed, SHAPE)
+    Script::new(rig, empty_checkpoints(), seed, SHAPE)
 }
 
 /// Runs `part` for each seed on all cores, and sums the results.
@@ -74,13 +76,13 @@ fn on_all_cores(seeds: std::ops::Range<u64>, part: impl Fn(u64) -> u64 + Sync) -
 #[test]
 fn every_crash_leaves_a_checkpoint() {
     let seeds = effort::seeds(0, 1, 4);
-    let enough = 5_000 * (seeds.end - seeds.start);
+    let minimum = 5_000 * (seeds.end - seeds.start);
     let images = on_all_cores(seeds, |seed| {
         let mut script = begin(&new_medium(), seed);
         script.rig.medium.set_host(jitter(seed));
         let (mut images, mut seen) = (0, (0, 0));
-        while script.rig.medium.operations() < 600 && images < ENOUGH_IMAGES {
-            let looked = script.step(&mut |script| {
+        while script.rig.medium.operations() < 600 && images < MAX_IMAGES_PER_SEED {
+            let stepped = script.step(&mut |script| {
                 let medium = &script.rig.medium;
                 let now = (medium.operations(), medium.at_risk());
                 if std::mem::replace(&mut seen, now) != now {
@@ -90,12 +92,12 @@ fn every_crash_leaves_a_checkpoint() {
                     }
                 }
             });
-            looked.unwrap();
+            stepped.unwrap();
         }
         images
     });
     println!("{images} crash images opened");
-    assert!(images > enough, "{images} images");
+    assert!(images > minimum, "{images} images");
 }
 
 /// All crash images in which one block of an in-flight write is unreadable.
@@ -103,7 +105,7 @@ fn unreadable_images(medium: &SimulatedMedium) -> Vec<SimulatedMedium> {
     unreadable_among(medium, &Fate::Kept)
 }
 
-/// Like `unreadable_images`, with the fate `others` for all other writes.
+/// Like `unreadable_images`, but `others` says whether the other unsynced writes are kept or lost.
 fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMedium> {
     let mut writes = Vec::new();
     let _ = medium.crash_image(|unit| {
@@ -130,13 +132,13 @@ fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMed
 #[test]
 fn an_unreadable_block_after_a_crash_loses_no_checkpoint() {
     let seeds = effort::seeds(20, 1, 4);
-    let enough = 500 * (seeds.end - seeds.start);
+    let minimum = 500 * (seeds.end - seeds.start);
     let images = on_all_cores(seeds, |seed| {
         let mut script = begin(&new_medium(), seed);
         script.rig.medium.set_host(jitter(seed));
         let (mut images, mut seen) = (0, (0, 0));
         while script.rig.medium.operations() < 400 {
-            let looked = script.step(&mut |script| {
+            let stepped = script.step(&mut |script| {
                 let medium = &script.rig.medium;
                 let now = (medium.operations(), medium.at_risk());
                 if std::mem::replace(&mut seen, now) != now {
@@ -146,17 +148,17 @@ fn an_unreadable_block_after_a_crash_loses_no_checkpoint() {
                     }
                 }
             });
-            looked.unwrap();
+            stepped.unwrap();
         }
         images
     });
     println!("{images} crash images with an unreadable block opened");
-    assert!(images > enough, "{images} images");
+    assert!(images > minimum, "{images} images");
 }
 
-/// Cuts the power at each operation of a startup in turn, leaving a block that it was writing unreadable, and repeats this for
-/// `depth` consecutive startups. A checkpoint up to `limit` must be available each time.
-fn crash_starts(script: &Script, image: &SimulatedMedium, limit: u64, depth: u32) -> u64 {
+/// Cuts the power at each operation of a startup in turn, so that a block that the startup was writing becomes unreadable. Repeats
+/// this for `depth` consecutive startups. Each time, a checkpoint with an applied index of at most `limit` must open.
+fn crash_startups(script: &Script, image: &SimulatedMedium, limit: u64, depth: u32) -> u64 {
     let mut images = 0;
     for number in 0.. {
         let trial = image.copy();
@@ -164,14 +166,14 @@ fn crash_starts(script: &Script, image: &SimulatedMedium, limit: u64, depth: u32
         trial.set_host(FailNth { number, fault });
         match Rig::open(&trial, CACHE_BYTES, |applied| applied <= limit) {
             Ok(_) => break,
-            Err(error) => assert!(trial.operations() > number, "refused: {error}"),
+            Err(error) => assert!(trial.operations() > number, "open failed: {error}"),
         }
-        for left in unreadable_images(&trial) {
+        for after_crash in unreadable_images(&trial) {
             images += 1;
             if depth > 1 {
-                images += crash_starts(script, &left, limit, depth - 1);
+                images += crash_startups(script, &after_crash, limit, depth - 1);
             }
-            let found = script.open_as_it_was(&left, limit);
+            let found = script.open_as_it_was(&after_crash, limit);
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
             assert!(found.is_some_and(|index| index >= oldest), "{found:?}");
         }
@@ -189,24 +191,25 @@ fn a_crash_during_startup_loses_no_checkpoint() {
             for _ in 0..20 {
                 script.step(&mut |_| {}).unwrap();
             }
-            let left = unreadable_images(&script.rig.medium).pop();
-            for image in left.into_iter().chain([script.rig.medium.copy()]) {
-                images += crash_starts(&script, &image, u64::MAX, 2);
-                // The WAL may continue only from the older checkpoint.
+            let after_crash = unreadable_images(&script.rig.medium).pop();
+            for image in after_crash.into_iter().chain([script.rig.medium.copy()]) {
+                images += crash_startups(&script, &image, u64::MAX, 2);
+                // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
                 let oldest = script.rig.store.oldest_checkpoint().applied_index;
                 if script.open_as_it_was(&image.copy(), oldest).is_some() {
-                    images += crash_starts(&script, &image, oldest, 2);
+                    images += crash_startups(&script, &image, oldest, 2);
                 }
             }
         }
         images
     });
-    println!("{images} crash images of starts with an unreadable block");
+    println!("{images} crash images of startups with an unreadable block");
     assert!(images > 100, "{images}");
 }
 
-/// Kills a startup before it fsyncs a write, which stays visible. The next startup then loses power at each operation in turn.
-fn kill_starts(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
+/// Kills a startup between a write and its fsync, so that the write is visible but not durable. The next startup then loses power
+/// at each operation in turn.
+fn kill_startups(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
     let mut images = 0;
     for (killed, number) in (0..).flat_map(|killed| (0..40).map(move |number| (killed, number))) {
         let trial = image.copy();
@@ -227,9 +230,9 @@ fn kill_starts(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
         if Rig::open(&trial, CACHE_BYTES, |applied| applied <= limit).is_ok() {
             continue;
         }
-        for left in unreadable_among(&trial, &Fate::Lost) {
+        for after_crash in unreadable_among(&trial, &Fate::Lost) {
             images += 1;
-            assert!(script.open_as_it_was(&left, limit).is_some());
+            assert!(script.open_as_it_was(&after_crash, limit).is_some());
         }
     }
     images
@@ -245,10 +248,10 @@ fn a_killed_startup_followed_by_a_crash_loses_no_checkpoint() {
                 script.step(&mut |_| {}).unwrap();
             }
             let image = script.rig.medium.copy();
-            images += kill_starts(&script, &image, u64::MAX);
-            // The WAL may continue only from the older checkpoint.
+            images += kill_startups(&script, &image, u64::MAX);
+            // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
-            images += kill_starts(&script, &image, oldest);
+            images += kill_startups(&script, &image, oldest);
         }
         images
     });
@@ -258,12 +261,12 @@ fn a_killed_startup_followed_by_a_crash_loses_no_checkpoint() {
 #[test]
 fn a_store_keeps_working_after_a_crash() {
     let seeds = effort::seeds(100, 6, 30);
-    let enough = 50 * (seeds.end - seeds.start);
+    let minimum = 50 * (seeds.end - seeds.start);
     let checkpoints = on_all_cores(seeds, |seed| {
         let mut script = begin(&new_medium(), seed);
         let mut checkpoints = 0;
-        for life in 0..12 {
-            script.rig.medium.set_host(jitter(seed * 100 + life));
+        for restart in 0..12 {
+            script.rig.medium.set_host(jitter(seed * 100 + restart));
             for _ in 0..script.random.below(60) {
                 script.step(&mut |_| {}).unwrap();
             }
@@ -273,16 +276,16 @@ fn a_store_keeps_working_after_a_crash() {
             let chosen = script.random.below(images.len() as u64) as usize;
             let image = images.swap_remove(chosen);
             let index = script.check_image(&image.copy());
-            // Sometimes the WAL continues only from the previous checkpoint.
+            // Sometimes open the previous checkpoint, as a node does if its WAL cannot be replayed from the newest one.
             let limit = index.saturating_sub(u64::from(script.random.below(4) == 0));
             let rig = Rig::open(&image, CACHE_BYTES, |applied| applied <= limit)
                 .or_else(|_| Rig::open(&image, CACHE_BYTES, |_| true))
                 .unwrap();
-            script = Script::new(rig, script.states, seed * 1000 + life, SHAPE);
+            script = Script::new(rig, script.states, seed * 1000 + restart, SHAPE);
         }
         checkpoints
     });
-    assert!(checkpoints > enough, "{checkpoints} checkpoints");
+    assert!(checkpoints > minimum, "{checkpoints} checkpoints");
 }
 
 /// Runs a script in which operation `number` fails, and checks the result. Returns false if the script has fewer operations.
@@ -300,7 +303,7 @@ fn fail_one(number: u64, fault: Fault) -> bool {
         }
         return true;
     };
-    let mut script = Script::new(rig, nothing(), 5, SHAPE);
+    let mut script = Script::new(rig, empty_checkpoints(), 5, SHAPE);
     let mut end = Ok(());
     for _ in 0..250 {
         end = script.step(&mut |_| {});
@@ -314,7 +317,7 @@ fn fail_one(number: u64, fault: Fault) -> bool {
             let plan = script.rig.plan();
             assert!(
                 script.rig.store.begin_checkpoint((99, 1), plan).is_none(),
-                "nothing is written after a failure"
+                "no checkpoint may start after a failed write-out"
             );
             script.rig.store.publish();
             script.check_working_state().unwrap();
@@ -329,13 +332,14 @@ fn fail_one(number: u64, fault: Fault) -> bool {
 }
 
 #[test]
-fn every_operation_may_fail() {
+fn a_failure_of_any_operation_leaves_a_checkpoint() {
     let faults = [Fault::Error(libc::EIO), Fault::NoSpace, Fault::PowerLoss];
     let failed = on_all_cores(0..faults.len() as u64, |which| {
         let fault = faults[which as usize];
-        // Fail each early operation, which covers file creation, and then a sample of the repetitive ones.
-        let left_out = effort::amount(22, 8);
-        let numbers = (0..).map(|number: u64| number + left_out * number.saturating_sub(60));
+        // Fail each of the first 60 operations, which include growing the new file. Later operations are repetitive, so fail only a
+        // sample of them.
+        let skipped = effort::amount(22, 8);
+        let numbers = (0..).map(|number: u64| number + skipped * number.saturating_sub(60));
         numbers
             .take_while(|number| fail_one(*number, fault))
             .count() as u64
@@ -346,8 +350,8 @@ fn every_operation_may_fail() {
 
 /// Injects a fault into one write of the page file. The returned flag is set once that write happens.
 fn inject(medium: &SimulatedMedium, number: u64, fault: Fault) -> Rc<RefCell<bool>> {
-    let struck = Rc::new(RefCell::new(false));
-    let (seen, path) = (Rc::clone(&struck), path());
+    let injected = Rc::new(RefCell::new(false));
+    let (seen, path) = (Rc::clone(&injected), path());
     let mut writes = 0;
     medium.set_host(move |request: &Request<'_>| {
         if request.action != Action::Write || request.path != path {
@@ -360,13 +364,13 @@ fn inject(medium: &SimulatedMedium, number: u64, fault: Fault) -> Rc<RefCell<boo
         *seen.borrow_mut() = true;
         Verdict::fault(fault)
     });
-    struck
+    injected
 }
 
 /// Runs a script in which one write fails silently. Returns whether that write happened, and whether the fault was detected.
 fn run_with_silent_fault(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
     let mut script = begin(&new_medium(), seed);
-    let struck = inject(&script.rig.medium, number, fault);
+    let injected = inject(&script.rig.medium, number, fault);
     for _ in 0..120 {
         match script.step(&mut |_| {}) {
             Ok(()) => {}
@@ -387,7 +391,7 @@ fn run_with_silent_fault(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
             Err(_) => found = true,
         }
     }
-    (struck.take(), found)
+    (injected.take(), found)
 }
 
 #[test]
@@ -401,8 +405,8 @@ fn silent_write_faults_are_detected() {
     ];
     let found = on_all_cores(0..faults.len() as u64 * 2, |which| {
         let fault = faults[which as usize / 2];
-        let lies = (0..).map(|number| run_with_silent_fault(number, fault, 50 + which));
-        let found = lies.take_while(|(struck, _)| *struck);
+        let results = (0..).map(|number| run_with_silent_fault(number, fault, 50 + which));
+        let found = results.take_while(|(injected, _)| *injected);
         found.filter(|(_, found)| *found).count() as u64
     });
     println!("{found} silent faults were detected");

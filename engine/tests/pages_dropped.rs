@@ -1,6 +1,7 @@
 //! Tests of pages that the kernel has evicted from the page cache.
 //!
-//! Goal: no reader accesses such a page through the mapping, which would block its thread and all its clients on disk I/O.
+//! Goal: no reader accesses such a page through the memory mapping. That would block the reader's thread, and all clients that the
+//! thread serves, on disk I/O.
 #![allow(clippy::unwrap_used, unsafe_code)]
 
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
@@ -16,7 +17,7 @@ use std::sync::{Arc, Mutex};
 
 const KEYS: u32 = 2000;
 
-/// The pages reported as evicted.
+/// The pages that the test's page source reports as evicted.
 type Dropped = Arc<Mutex<BTreeSet<u32>>>;
 
 #[derive(Debug)]
@@ -52,7 +53,7 @@ unsafe impl PageSource for Dropping {
     }
 }
 
-/// A store that wrote all its pages itself and has never loaded one.
+/// A store that has written all its pages itself, and so has never had to load one from disk.
 fn new_store(path: &Path, dropped: &Dropped) -> Store {
     let mut disk = FileDisk::for_this_host().unwrap();
     create_page_file(&mut disk, path, [1, 2]).unwrap();
@@ -86,8 +87,8 @@ fn new_store(path: &Path, dropped: &Dropped) -> Store {
 
 #[test]
 fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
-    let (folder, dropped) = (tempfile::tempdir().unwrap(), Dropped::default());
-    let store = new_store(&folder.path().join("pages"), &dropped);
+    let (directory, dropped) = (tempfile::tempdir().unwrap(), Dropped::default());
+    let store = new_store(&directory.path().join("pages"), &dropped);
     let walk = || {
         let mut cursor = store.cursor(TreeId::Keys).for_long_walks();
         let mut rows = 0;
@@ -100,14 +101,14 @@ fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
 
     dropped.lock().unwrap().extend(0..8192);
     store.space().expire_checks();
-    let mut asked = Vec::new();
+    let mut batch_sizes = Vec::new();
     while let Err(stop) = walk() {
         let Stop::NeedPages(faults) = stop else {
             panic!("{stop}")
         };
-        asked.push(faults.len());
+        batch_sizes.push(faults.len());
         store.space().bring_in(&faults).unwrap();
     }
-    assert!(asked.iter().sum::<usize>() > 50, "{asked:?}");
-    assert!(asked.len() < 5, "{asked:?}");
+    assert!(batch_sizes.iter().sum::<usize>() > 50, "{batch_sizes:?}");
+    assert!(batch_sizes.len() < 5, "{batch_sizes:?}");
 }

@@ -50,7 +50,8 @@ impl Member {
         assert!(matches!(applied, Ok(Step::Done(_))));
     }
 
-    /// Puts keys at intervals of `distance`. Each key is written once if `distance` is coprime with the number of keys.
+    /// Puts the key `number * distance` (modulo the number of keys) for each of `numbers`. No key is written twice if `distance` is
+    /// coprime with the number of keys.
     fn put(&mut self, distance: u64, numbers: std::ops::Range<u64>) {
         for number in numbers {
             self.put_one(number * distance % KEYS);
@@ -69,8 +70,8 @@ impl Member {
         }));
     }
 
-    /// The number of pages that `puts` puts dirty.
-    fn pages_of_puts(&mut self, puts: u64) -> u64 {
+    /// The number of pages that become dirty through this many puts of scattered keys.
+    fn pages_dirtied_by_puts(&mut self, puts: u64) -> u64 {
         self.checkpoint();
         (0..puts).for_each(|number| self.put_one(number * 7919 % KEYS));
         self.rig.store.publish();
@@ -84,7 +85,8 @@ impl Member {
         self.rig.checkpoint(self.index);
     }
 
-    /// Compacts at the current revision. Returns whether dead rows remain, and the number of dirty pages.
+    /// Compacts at the current revision. Returns whether dead rows (compacted revisions that are still stored) remain, and the
+    /// number of pages that the compaction made dirty.
     fn compact(&mut self, thoroughness: Thoroughness) -> (bool, u64) {
         let revision = self.applier.state().revision;
         if self.applier.state().compacted < revision {
@@ -108,7 +110,7 @@ impl Member {
         (has_dead_rows, pages)
     }
 
-    /// Number of rows in the history.
+    /// The number of rows in the `revisions` tree.
     fn history(&mut self) -> u64 {
         let (store, space) = (&self.rig.store, &self.rig.space);
         let mut cursor = store.cursor(TreeId::Revisions);
@@ -122,18 +124,18 @@ impl Member {
 }
 
 #[test]
-fn a_compaction_writes_little_until_much_is_dead() {
+fn compaction_dirties_few_pages_until_many_rows_are_dead() {
     let mut member = Member::new();
-    // After this, the remaining history consists only of updates to existing keys.
+    // Write every key twice. After the compaction, the history then consists only of updates to existing keys.
     member.put(1, 0..KEYS);
     member.put(1, 0..KEYS);
     let (has_dead_rows, _) = member.compact(Thoroughness::Worthwhile);
-    assert!(!has_dead_rows, "all of the first round is dead");
+    assert!(!has_dead_rows, "the first round should be fully removed");
     assert_eq!(member.history(), KEYS);
     let loaded = member.rig.store.used_bytes();
-    let whole = loaded / PAGE_BYTES as u64;
+    let total_pages = loaded / PAGE_BYTES as u64;
 
-    // Supersede a tenth of the store, with a dead row on almost every page.
+    // Overwrite a tenth of the keys, which leaves a dead row on almost every page.
     let tenth = KEYS / 10;
     member.put(7919, 0..tenth);
     let (has_dead_rows, pages) = member.compact(Thoroughness::Worthwhile);
@@ -141,16 +143,19 @@ fn a_compaction_writes_little_until_much_is_dead() {
     assert!(pages < tenth / 50, "{pages} pages for {tenth} changes");
     assert_eq!(member.history(), KEYS + tenth);
 
-    // Once half is dead, it is swept, and each page is copied once.
+    // Once half of the rows are dead, compaction removes them, and copies each page at most once.
     member.put(7919, tenth..KEYS * 7 / 10);
     let (_, pages) = member.compact(Thoroughness::Worthwhile);
     let rows = member.history();
     assert!(rows < KEYS * 13 / 10, "{rows} rows are left");
-    assert!(pages < whole, "{pages} pages changed of {whole}");
+    assert!(
+        pages < total_pages,
+        "{pages} pages changed of {total_pages}"
+    );
     let used = member.rig.store.used_bytes();
     assert!(used < loaded * 5 / 4, "{used} bytes instead of {loaded}");
 
-    // The rest is swept when the member is idle.
+    // The remaining dead rows are removed by a thorough compaction, which a member runs when it is idle.
     let (has_dead_rows, _) = member.compact(Thoroughness::Everything);
     assert!(!has_dead_rows);
     assert_eq!(member.history(), KEYS);
@@ -163,13 +168,13 @@ fn a_compaction_writes_little_until_much_is_dead() {
 fn puts_dirty_few_pages_in_the_large_store_layout() {
     let mut member = Member::new();
     member.put(1, 0..KEYS);
-    let before = member.pages_of_puts(250);
+    let before = member.pages_dirtied_by_puts(250);
     let mut task = LayoutMigrationTask::new();
     let done = member
         .rig
         .write(|store| task.step(store, &mut Budget::unlimited()));
     assert!(matches!(done, Ok(Step::Done(()))), "{done:?}");
-    let after = member.pages_of_puts(250);
+    let after = member.pages_dirtied_by_puts(250);
     assert!(after < before / 3, "{after} pages instead of {before}");
     member.rig.store.verify().unwrap();
 }

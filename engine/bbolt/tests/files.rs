@@ -80,11 +80,11 @@ fn a_file_round_trips() {
 }
 
 #[test]
-fn one_meta_page_is_enough() {
-    let whole = file(&[("a", rows(100))]);
-    let expected = read(&whole).unwrap();
+fn one_intact_meta_page_is_enough() {
+    let intact = file(&[("a", rows(100))]);
+    let expected = read(&intact).unwrap();
     for page in [0, 1] {
-        let mut corrupt = whole.clone();
+        let mut corrupt = intact.clone();
         corrupt[page * PAGE_BYTES + 40] ^= 1;
         assert!(read(&corrupt).unwrap() == expected);
         corrupt[(1 - page) * PAGE_BYTES + 40] ^= 1;
@@ -94,27 +94,27 @@ fn one_meta_page_is_enough() {
 
 #[test]
 fn invalid_files_are_rejected_with_a_reason() {
-    let whole = file(&[("a", rows(3000))]);
+    let intact = file(&[("a", rows(3000))]);
     let refusal = |bytes: &[u8]| read(bytes).unwrap_err().to_string();
     for text in ["", "SQLite format 3", &"x".repeat(20_000)] {
         assert!(refusal(text.as_bytes()).contains("not a bbolt file"));
     }
-    for length in [whole.len() - 1, PAGE_BYTES * 3, PAGE_BYTES * 2] {
-        assert!(refusal(&whole[..length]).contains("truncated"));
+    for length in [intact.len() - 1, PAGE_BYTES * 3, PAGE_BYTES * 2] {
+        assert!(refusal(&intact[..length]).contains("truncated"));
     }
-    let mut later = whole.clone();
+    let mut newer_version = intact.clone();
     for page in [0, PAGE_BYTES] {
-        later[page + 20] = 3;
+        newer_version[page + 20] = 3;
     }
-    assert!(refusal(&later).contains("version 3"));
-    // Two pages are swapped.
-    let (mut swapped, at) = (whole.clone(), 5 * PAGE_BYTES);
-    swapped.copy_within(at..at + PAGE_BYTES, at + PAGE_BYTES);
-    assert!(refusal(&swapped).contains("page 6 has the wrong page number"));
+    assert!(refusal(&newer_version).contains("version 3"));
+    // Page 5 is copied over page 6.
+    let (mut misplaced, at) = (intact.clone(), 5 * PAGE_BYTES);
+    misplaced.copy_within(at..at + PAGE_BYTES, at + PAGE_BYTES);
+    assert!(refusal(&misplaced).contains("page 6 has the wrong page number"));
 }
 
 #[test]
-fn shared_elements_and_pages_are_rejected() {
+fn overlapping_elements_and_repeated_pages_are_rejected() {
     let put = |at: usize, number: u32, file: &mut Vec<u8>| {
         file[at..at + 4].copy_from_slice(&number.to_le_bytes());
     };
@@ -122,7 +122,7 @@ fn shared_elements_and_pages_are_rejected() {
         let row = |key: u8| (vec![key], vec![key; length]);
         (0..4).map(row).collect()
     };
-    // Page 3 is the leaf. The value length is the last field of an element.
+    // Page 3 is the leaf. Enlarge the value length of its first element, which is the element's last field.
     let mut overlapping = file(&[("a", rows(500))]);
     put(3 * PAGE_BYTES + 16 + 12, 3000, &mut overlapping);
     let refused = read(&overlapping).unwrap_err().to_string();

@@ -29,7 +29,7 @@ fn file() -> Vec<u8> {
     writer.take()
 }
 
-/// Reads the whole file, or fails at the first error.
+/// Reads the whole file and returns the number of buckets and records, or the first error.
 fn read(file: &[u8]) -> Result<u64, FileError> {
     let database = Database::open(file)?;
     let mut buckets = database.buckets();
@@ -49,10 +49,10 @@ fn read(file: &[u8]) -> Result<u64, FileError> {
 
 #[test]
 fn fuzz_bbolt() {
-    let whole = file();
-    assert_eq!(read(&whole).unwrap(), 402);
-    let pages = whole.len() / 4096;
-    fuzz::run("bbolt", &[whole], |input| match read(input) {
+    let intact = file();
+    assert_eq!(read(&intact).unwrap(), 402);
+    let pages = intact.len() / 4096;
+    fuzz::run("bbolt", &[intact], |input| match read(input) {
         Ok(count) => {
             assert!(count <= (input.len() / 16) as u64 * pages as u64);
             count

@@ -1,12 +1,13 @@
 //! Concurrency tests of the page layer under many thread interleavings.
 //!
-//! Goal: one thread writes, publishes and checkpoints while others read, pin, load and evict pages and expire verifications. Every
-//! reader must see one published state at a time, no thread may panic or deadlock, and the store must be consistent at the end.
+//! Goal: one thread writes, publishes and checkpoints. Meanwhile other threads read, pin roots, load and evict pages, and force
+//! cached pages to be verified again. Every reader must see one published state at a time, no thread may panic or deadlock, and the
+//! store must be consistent at the end.
 //!
 //! Method: the engine is built with shuttle's atomics and locks (`engine/src/sync.rs`). One thread runs at a time, and a seeded
-//! scheduler picks the next at each such operation. It switches either at random or only at a few points, which finds bugs that
-//! need one thread to stall for long. Crossbeam's epochs and the simulated disk are not instrumented, so each of their operations
-//! is one step.
+//! scheduler picks the next thread at each atomic or lock operation. One scheduler switches threads at random. The other switches
+//! only at a few points, which finds bugs that need one thread to stall for a long time. Crossbeam's epochs and the simulated disk
+//! are not instrumented, so each of their operations is one step.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use interleaved_engine::btree::{Reader, Scrub, Store, StoreOptions, TreeId, View};
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 const KEYS: u32 = 120;
 const RANGE_BYTES: u64 = 2 << 20;
-/// One block of pages, which is less than the trees need.
+/// A cache of eight pages, which is less than the trees need.
 const CACHE_BYTES: u64 = 64 << 10;
 
 fn path() -> &'static Path {
@@ -94,7 +95,7 @@ impl Writer {
     }
 }
 
-/// The initial file for each run, with all records at round 0.
+/// The initial page file for each test run. All its records have the value of round 0.
 fn file() -> Vec<u8> {
     let medium = SimulatedMedium::new();
     create_page_file(&mut medium.attach(), path(), [1, 2]).unwrap();
@@ -111,33 +112,33 @@ fn file() -> Vec<u8> {
     file
 }
 
-/// Reads the round of each record in `numbers` from one view.
+/// For each record in `numbers`, reads from one view the round in which the record was last written.
 fn rounds(view: &impl View, numbers: &[u32]) -> Outcome<Vec<u8>> {
     let round = |number: &u32| {
         let found = view.get(TreeId::Keys, &number.to_be_bytes())?;
-        let value = found.expect("no record is ever removed for good").inline();
+        let value = found.expect("every record should exist").inline();
         assert!(value.len() == 1200 && value.iter().all(|byte| *byte == value[0]));
         Ok(value[0])
     };
     numbers.iter().map(round).collect()
 }
 
-/// Reads pairs of records that always change together, from the newest root and from a pinned one.
+/// Reads pairs of records that always change together, both from the latest published state and from a pinned snapshot.
 fn read(reader: &Reader) {
     let space = Arc::clone(reader.space());
     let pin = reader.pin();
     for number in [3, 27, 51] {
         let pair = [number, KEYS - 1 - number];
         let seen = space.with_pages(|| rounds(&reader.view(), &pair)).unwrap();
-        assert_eq!(seen[0], seen[1], "one state at a time");
+        assert_eq!(seen[0], seen[1], "a view must not mix two states");
         let pinned = space
-            .with_pages(|| rounds(&reader.view_pinned(&pin).expect("it is alive"), &pair))
+            .with_pages(|| rounds(&reader.view_pinned(&pin).expect("pin aborted"), &pair))
             .unwrap();
         assert!(pinned[0] == pinned[1] && pinned[0] <= seen[0]);
     }
 }
 
-/// One run: a writer, two readers, and a thread that expires verifications.
+/// One test run: a writer, two readers, and a thread that invalidates earlier checksum verifications and scrubs the pages.
 fn run(file: &[u8]) {
     let medium = SimulatedMedium::new();
     medium.write_file(path(), file);
@@ -181,7 +182,7 @@ fn explore(scheduler: impl Scheduler + 'static, file: &Arc<Vec<u8>>) {
 }
 
 /// Builds the file inside a shuttle run, because the engine's atomics work only there.
-fn made_file() -> Arc<Vec<u8>> {
+fn initial_file() -> Arc<Vec<u8>> {
     let made = Arc::new(std::sync::Mutex::new(Vec::new()));
     let to = Arc::clone(&made);
     let mut config = Config::new();
@@ -196,24 +197,24 @@ fn made_file() -> Arc<Vec<u8>> {
 
 #[test]
 fn random_schedules() {
-    explore(RandomScheduler::new_from_seed(2, 100), &made_file());
+    explore(RandomScheduler::new_from_seed(2, 100), &initial_file());
 }
 
 #[test]
 fn schedules_with_stalled_threads() {
-    explore(PctScheduler::new_from_seed(3, 3, 200), &made_file());
+    explore(PctScheduler::new_from_seed(3, 3, 200), &initial_file());
 }
 
-/// The planted bug: the page that the writer copies has been evicted since it was staged.
+/// Checks that these tests find an injected bug: the writer fails if a page is evicted between being staged and being copied.
 #[test]
 fn a_planted_race_is_found() {
-    let file = made_file();
+    let file = initial_file();
     plant(Some(PlantedBug::SweptPageMissed));
     let found = std::panic::catch_unwind(|| {
         explore(PctScheduler::new_from_seed(3, 3, 5000), &file);
     });
     plant(None);
     let panic = found.expect_err("the planted bug was not found");
-    let message = panic.downcast_ref::<String>().expect("a text");
+    let message = panic.downcast_ref::<String>().expect("a String payload");
     assert!(message.contains("was staged before"), "{message}");
 }

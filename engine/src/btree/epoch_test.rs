@@ -6,7 +6,7 @@ use super::{Reader, Store, StoreOptions, TreeId};
 use crate::disk::{SimulatedDisk, SimulatedMedium};
 use crate::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
 
-/// Whether memory that is retired now gets reclaimed.
+/// Whether memory that is retired now would be reclaimed, which requires that no thread stays in the current epoch.
 fn is_reclaimed(store: &Store) -> bool {
     let participant = store.space().participant();
     // Each call advances the global epoch by one.
@@ -51,18 +51,18 @@ fn an_idle_writer_does_not_block_reclamation() {
             }
         }
         store.publish();
-        assert!(is_reclaimed(&store), "after publication {round}");
+        assert!(is_reclaimed(&store), "blocked after publication {round}");
         let mut job = match round % 3 {
             0 => store.begin_checkpoint((round, 1), plan),
             1 => store.begin_spill(plan),
             _ => continue,
         }
         .unwrap();
-        assert!(is_reclaimed(&store), "while a write-out is under way");
+        assert!(is_reclaimed(&store), "blocked during a write-out");
         blocking::run_job(&mut disk, &mut job);
         let view = reader.view();
         store.finish_write_out(job).unwrap();
         drop(view);
-        assert!(is_reclaimed(&store), "after a write-out");
+        assert!(is_reclaimed(&store), "blocked after a write-out");
     }
 }

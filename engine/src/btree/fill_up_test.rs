@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, bool)>;
 
-fn filled(model: &Model, has_stems: bool) -> Store {
+fn filled(model: &Model, compresses_prefixes: bool) -> Store {
     let mut store = Store::in_memory(StoreOptions::default());
-    if has_stems {
+    if compresses_prefixes {
         let inserted = store.insert(TreeId::Facts, b"any", b"", None, true);
         inserted.unwrap();
     }
@@ -22,42 +22,45 @@ fn filled(model: &Model, has_stems: bool) -> Store {
 }
 
 /// Removes the given percentage of the records.
-fn sweep(store: &mut Store, model: &mut Model, hundredths: u64, random: &mut SplitMix64) {
+fn sweep(store: &mut Store, model: &mut Model, percent: u64, random: &mut SplitMix64) {
     model.retain(|key, _| {
         if random.draw().is_multiple_of(50) {
             store.publish();
         }
-        random.draw() % 100 >= hundredths || !store.remove(TreeId::Revisions, key).unwrap()
+        random.draw() % 100 >= percent || !store.remove(TreeId::Revisions, key).unwrap()
     });
 }
 
 fn check(view: &impl View, model: &Model) {
     let mut cursor = view.cursor(TreeId::Revisions);
-    let mut lives = 0;
+    let mut live_count = 0;
     for (key, (blob, live)) in model {
         assert_eq!(&*cursor.next().unwrap().unwrap().key().unwrap(), &key[..]);
         let found = view.get(TreeId::Revisions, key).unwrap().unwrap();
         assert_eq!(found.blob().unwrap(), Some(&blob[..]));
         let before = view.count_live(TreeId::Revisions, &[], Some(key));
-        assert_eq!(before.unwrap(), lives);
-        lives += u64::from(*live);
+        assert_eq!(before.unwrap(), live_count);
+        live_count += u64::from(*live);
     }
     assert!(cursor.next().unwrap().is_none());
 }
 
 #[test]
-fn leaves_are_full_after_a_sweep_whatever_part_it_removes() {
+fn leaves_stay_full_after_removing_any_share_of_records() {
     let mut random = SplitMix64::new(1);
-    for (hundredths, has_stems) in [(10, false), (30, true), (45, false), (60, true)] {
+    for (percent, compresses_prefixes) in [(10, false), (30, true), (45, false), (60, true)] {
         let key = |main: u64| [main.to_be_bytes(), [0; 8]].concat();
         let rows = (0..20_000).map(|main| (key(main), (vec![7; 330], false)));
         let mut model: Model = rows.collect();
-        let mut store = filled(&model, has_stems);
-        sweep(&mut store, &mut model, hundredths, &mut random);
+        let mut store = filled(&model, compresses_prefixes);
+        sweep(&mut store, &mut model, percent, &mut random);
         check(&store, &model);
-        let census = store.verify().unwrap();
-        let full = census.leaf_bytes * 100 / (census.leaves * CAPACITY as u64);
-        assert!(full >= 92, "{full} % full without {hundredths} %");
+        let stats = store.verify().unwrap();
+        let full = stats.leaf_bytes * 100 / (stats.leaves * CAPACITY as u64);
+        assert!(
+            full >= 92,
+            "leaves are {full}% full after removing {percent}%"
+        );
     }
 }
 
@@ -74,15 +77,15 @@ fn a_sweep_preserves_other_records_and_earlier_roots() {
                 &vec![b'k'; shared],
                 &number.to_be_bytes(),
             ];
-            let most = [20, 400, 400, 3000, 9000][(random.draw() % 5) as usize];
-            let blob = vec![number as u8; (random.draw() % most) as usize];
+            let max_length = [20, 400, 400, 3000, 9000][(random.draw() % 5) as usize];
+            let blob = vec![number as u8; (random.draw() % max_length) as usize];
             model.insert(key.concat(), (blob, random.draw().is_multiple_of(2)));
         }
         let mut store = filled(&model, seed % 2 == 0);
         let (reader, before) = (store.reader(), model.clone());
         let view = reader.view();
-        for hundredths in [20, 50, 10, 90] {
-            sweep(&mut store, &mut model, hundredths, random);
+        for percent in [20, 50, 10, 90] {
+            sweep(&mut store, &mut model, percent, random);
             store.verify().unwrap();
             check(&store, &model);
         }

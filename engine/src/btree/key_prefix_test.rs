@@ -45,7 +45,7 @@ fn only_a_large_store_uses_prefix_compression() {
         assert_eq!(store.root.has_stems, is_large);
         leaves(&store)
     });
-    // A cell and its slot take 80 bytes, or 19 with prefix compression.
+    // A cell and its slot take 80 bytes without prefix compression, and 19 bytes with it.
     assert_eq!(small, 20_000_u64.div_ceil(CAPACITY as u64 / 80));
     assert!(large <= 20_000 * 21 / CAPACITY as u64, "{large}");
 }
@@ -71,7 +71,7 @@ fn keys_outside_the_prefix_of_a_full_leaf_do_not_get_a_page_each() {
 }
 
 #[test]
-fn leaves_whose_rows_have_become_short_are_packed() {
+fn leaves_are_merged_after_their_rows_shrink() {
     let mut store = store(false);
     (0..20_000).for_each(|number| put(&mut store, &numbered(number), &[7; 60]));
     let before = leaves(&store);
@@ -88,7 +88,8 @@ fn leaves_whose_rows_have_become_short_are_packed() {
     assert_eq!(store.count_live(TreeId::Keys, &[], None).unwrap(), 20_000);
 }
 
-/// A key made of one of a few nested long prefixes, cut at a random length, and a short suffix. Some keys need overflow pages.
+/// A key that consists of a repeated byte, to a random length, and a short suffix. Such keys share long prefixes, and some need
+/// overflow pages.
 fn related_key(random: &mut SplitMix64) -> Vec<u8> {
     let filler = [0, b'k', 0xff][(random.draw() % 3) as usize];
     let length = match random.draw() % 40 {
@@ -157,7 +158,7 @@ fn compressed_leaves_split_without_the_feature_flag() {
     assert!(leaves(&store) > 1);
 }
 
-/// A corrupt file may have leaves that are valid individually but out of order.
+/// A corrupt file may have leaves that are each valid, but whose key ranges overlap.
 #[test]
 fn leaves_that_are_not_in_order_are_not_merged() {
     let mut store = store(true);

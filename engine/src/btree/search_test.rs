@@ -21,7 +21,7 @@ fn cell(key: &[u8]) -> Vec<u8> {
 
 /// An inner page with only its first child has no separator keys, and so no common prefix.
 #[test]
-fn an_inner_page_with_one_child_left_leads_to_it() {
+fn searching_an_inner_page_with_one_child_finds_that_child() {
     let store = Store::in_memory(StoreOptions::default());
     let keys: [&[u8]; 4] = [b"", b"prefix 1", b"prefix 2", b"prefix 3"];
     let mut page = Box::new([0; PAGE_BYTES]);

@@ -70,7 +70,7 @@ fn empty_keys_are_refused_everywhere() {
 }
 
 #[test]
-fn sort_options_must_exist() {
+fn unknown_sort_options_are_refused() {
     let mut range = RangeRequest {
         key: b"a",
         ..RangeRequest::default()
@@ -110,7 +110,7 @@ fn ignore_flags_conflict_with_explicit_values() {
 }
 
 #[test]
-fn the_longest_list_counts_against_the_limit() {
+fn the_operation_limit_applies_to_compares_and_each_branch_separately() {
     let gets = |count: usize| (0..count).map(|_| get("a")).collect::<Vec<_>>();
     let compare = Compare {
         key: b"a",
@@ -131,7 +131,7 @@ fn the_longest_list_counts_against_the_limit() {
 }
 
 #[test]
-fn a_nested_transaction_gets_what_is_left() {
+fn a_nested_transaction_gets_the_rest_of_the_operation_limit() {
     let nested = |outer: usize, inner: usize| {
         let mut operations: Vec<_> = (1..outer).map(|_| get("a")).collect();
         operations.push(branches((0..inner).map(|_| get("a")).collect(), vec![]));
@@ -139,7 +139,7 @@ fn a_nested_transaction_gets_what_is_left() {
     };
     assert_eq!(nested(100, 28), Ok(()));
     assert_eq!(nested(100, 29), Err(Refusal::TooManyOperations));
-    // Siblings do not share the budget: each gets all of it.
+    // Sibling transactions do not share the remaining operation limit: each may use all of it.
     let sibling = || branches((0..126).map(|_| get("a")).collect(), vec![]);
     assert_eq!(check_txn(vec![sibling(), sibling()]), Ok(()));
 }
@@ -172,7 +172,7 @@ fn puts_and_deletes_of_one_branch_must_not_overlap() {
     assert_eq!(check_txn(vec![delete("c", "a"), put("b")]), Ok(()));
     // An etcd quirk: an open-ended delete does not conflict with a put.
     assert_eq!(check_txn(vec![delete("a", "\0"), put("b")]), Ok(()));
-    // Only one of the branches runs.
+    // The two branches may write the same key, because only one of them runs.
     let txn = Txn {
         compares: vec![],
         success: vec![put("a")],
@@ -189,15 +189,15 @@ fn nested_branches_conflict_with_outer_operations() {
     assert_eq!(check_txn(vec![put("a"), both()]), duplicate);
     assert_eq!(check_txn(vec![both(), both()]), duplicate);
     assert_eq!(check_txn(vec![both(), delete("a", "b")]), duplicate);
-    // A delete in a nested transaction conflicts with the puts of this level and of later siblings.
+    // A delete in a nested transaction conflicts with the puts of the parent and of later sibling transactions.
     let deleting = || branches(vec![], vec![delete("a", "b")]);
     assert_eq!(check_txn(vec![put("a"), deleting()]), duplicate);
     assert_eq!(check_txn(vec![deleting(), both()]), duplicate);
-    // It does not conflict with those of earlier siblings, or of its own other branch.
+    // A nested delete does not conflict with the puts of earlier siblings, or of the other branch of its own transaction.
     assert_eq!(check_txn(vec![both(), deleting()]), Ok(()));
     let exclusive = branches(vec![put("a")], vec![delete("a", "")]);
     assert_eq!(check_txn(vec![exclusive]), Ok(()));
-    // Two levels down.
+    // A put that is nested two levels deep still conflicts with a top-level delete.
     let deep = branches(vec![branches(vec![put("x")], vec![])], vec![]);
     assert_eq!(check_txn(vec![deep, delete("w", "y")]), duplicate);
 }

@@ -177,7 +177,7 @@ fn auth_commands() -> [AuthCommand<'static>; 14] {
 }
 
 #[test]
-fn neither_passwords_nor_tokens_are_shown() {
+fn debug_output_hides_passwords_and_tokens() {
     for command in auth_commands() {
         let shown = format!("{:?}", Body::Auth(command));
         let bytes = format!("{:?}", b"$2a$10$hash");
@@ -200,7 +200,7 @@ fn every_command_round_trips() {
 }
 
 #[test]
-fn large_values_round_trip_and_leave_the_encoder_small() {
+fn large_values_round_trip_with_little_overhead() {
     let mut encoder = Encoder::new();
     for length in [100, 16_000, 17_000, 1 << 20, 200] {
         let value = vec![7; length];
@@ -220,14 +220,14 @@ fn a_truncated_command_is_refused() {
     let mut encoder = Encoder::new();
     for body in bodies() {
         let bytes = encoder.encode(&HEADER, &body).unwrap();
-        let mut whole = 0;
+        let mut accepted = 0;
         for length in 0..bytes.len() {
-            // Alignment may leave a few bytes of padding at the end.
+            // A prefix can be valid if only the alignment padding at the end is cut off.
             if Command::parse(&bytes[..length]).is_ok() {
-                whole += 1;
+                accepted += 1;
             }
         }
-        assert!(whole < 8, "{whole} proper prefixes were accepted");
+        assert!(accepted < 8, "{accepted} proper prefixes were accepted");
     }
 }
 
@@ -250,7 +250,7 @@ fn flipped_bits_never_panic() {
 fn with_byte_changed(one: &[u8], other: &[u8], to: u8) -> Vec<u8> {
     assert_eq!(one.len(), other.len());
     let differing: Vec<_> = (0..one.len()).filter(|&at| one[at] != other[at]).collect();
-    assert_eq!(differing.len(), 1, "the encodings differ in one byte");
+    assert_eq!(differing.len(), 1, "expected exactly one differing byte");
     let mut changed = one.to_vec();
     changed[differing[0]] = to;
     changed
@@ -299,7 +299,7 @@ fn unknown_values_from_a_later_release_are_reported() {
 }
 
 #[test]
-fn must_understand_bits_stop_the_reader() {
+fn unknown_must_understand_bits_are_rejected() {
     use flatbuffers::FlatBufferBuilder;
     let mut builder = FlatBufferBuilder::new();
     let start = builder.start_table();
@@ -325,8 +325,8 @@ fn foreign_bytes_are_not_a_command() {
 
 #[test]
 fn shared_tables_cannot_amplify_a_command() {
-    // A transaction whose branch refers to the same operation a thousand times, which in turn refers to one transaction, and so on.
-    // These few kilobytes would expand exponentially.
+    // Build a transaction whose branch refers to the same operation a thousand times. That operation refers to another such
+    // transaction, and so on. The command takes a few kilobytes, but would expand exponentially when parsed.
     use flatbuffers::FlatBufferBuilder;
     let mut builder = FlatBufferBuilder::new();
     let start = builder.start_table();
@@ -375,7 +375,7 @@ fn nesting_has_a_limit() {
 }
 
 #[test]
-fn quota_costs_are_those_of_etcd() {
+fn quota_costs_match_etcd() {
     let put = |length: usize| {
         Operation::Put(Put {
             key: b"key",
@@ -404,7 +404,7 @@ fn quota_costs_are_those_of_etcd() {
 }
 
 #[test]
-fn request_lengths_are_those_of_the_protobuf_messages() {
+fn request_lengths_match_the_protobuf_encoding() {
     let put = |length: usize| {
         size::message_bytes(&Body::Put(Put {
             key: b"key",
@@ -416,7 +416,7 @@ fn request_lengths_are_those_of_the_protobuf_messages() {
     assert_eq!(put(100), 5 + 2 + 100);
     assert_eq!(put(128), 5 + 3 + 128);
     assert_eq!(put(1 << 20), 5 + 4 + (1 << 20));
-    // Key 5, value 7, lease -5 as a tag and ten bytes, and three flags of two bytes each.
+    // The key takes 5 bytes, the value 7, the lease (-5) a tag and 10 bytes, and the three flags 2 bytes each.
     assert_eq!(size::message_bytes(&Body::Put(full_put())), 5 + 7 + 11 + 6);
     let body = Body::LeaseGrant(LeaseGrant { id: 128, ttl: 127 });
     assert_eq!(size::message_bytes(&body), 3 + 2);
@@ -432,7 +432,7 @@ fn request_lengths_are_those_of_the_protobuf_messages() {
         success: vec![Operation::Unset],
         failure: vec![],
     });
-    // result 2, target 2, key 3, value 2 (written though empty), range_end 4; the operation is an
-    // empty message.
+    // In the compare, `result` takes 2 bytes, `target` 2, `key` 3, `value` 2 (it is written although it is empty) and `range_end`
+    // 4. The operation is an empty message.
     assert_eq!(size::message_bytes(&txn), (2 + 13) + 2);
 }

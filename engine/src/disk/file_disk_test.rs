@@ -1,4 +1,4 @@
-//! Tests of both backends against real files.
+//! Tests of both I/O backends (io_uring and the thread pool) against real files.
 #![allow(unsafe_code)]
 
 use std::fs;
@@ -123,8 +123,8 @@ fn durable_direct_writes_are_read_back(access: Access) {
     assert_eq!(open(&mut disk, &path, OpenOptions::default()).1, 65536);
 }
 
-/// Whether a durable write needs a separate fsync depends on the writes before it. It must be durable either way, also when it
-/// extends the file.
+/// Whether a durable write needs a separate fsync depends on the writes before it. The write must be durable in both cases, even if
+/// it extends the file.
 fn durable_and_plain_writes_can_be_mixed(access: Access) {
     let (mut disk, _directory, path) = setup(access);
     let options = OpenOptions::read_write().create_new().direct();
@@ -285,7 +285,7 @@ fn errors_name_the_file_and_the_cause(access: Access) {
         completion.result,
         Err(DiskError::NotOpen { handle: 99, .. })
     ));
-    assert!(completion.buffer.is_some(), "the buffer is always returned");
+    assert!(completion.buffer.is_some(), "the buffer must be returned");
 }
 
 fn a_full_device_is_reported_as_such(access: Access) {
@@ -303,7 +303,7 @@ fn open_falls_back_to_buffered_io(access: Access) {
     let mut disk = FileDisk::new(access).unwrap();
     let options = OpenOptions::default().direct();
     let (file, _, direct) = open(&mut disk, Path::new("/proc/version"), options);
-    assert!(!direct, "procfs refuses O_DIRECT");
+    assert!(!direct, "procfs should refuse O_DIRECT");
     let read = Operation::Read {
         file,
         offset: 0,

@@ -17,7 +17,7 @@ fn expired(lessor: &mut Lessor, now_ms: u64) -> Vec<i64> {
 }
 
 #[test]
-fn the_minimum_follows_the_election_timeout() {
+fn the_minimum_ttl_depends_on_the_election_timeout() {
     assert_eq!(minimum_ttl(100, 1000), 2);
     assert_eq!(minimum_ttl(100, 5000), 8);
     assert_eq!(minimum_ttl(10, 100), 1);
@@ -75,10 +75,10 @@ fn a_keepalive_extends_the_deadline() {
 }
 
 #[test]
-fn a_revoked_lease_leaves_nothing_behind() {
+fn a_revoked_lease_leaves_no_deadline_behind() {
     let mut lessor = primary();
     for (id, now) in (1..1000).flat_map(|id| [(id, START), (id, START + 1)]) {
-        // Repeatedly grant and revoke a lease long before its deadline, sometimes renewing it or polling for expiry in between.
+        // Repeatedly grant a lease, renew it, and revoke it long before its deadline.
         lessor.granted(id, 1_000_000, now);
         lessor.renew(id, now + 1);
         lessor.revoked(id);
@@ -91,7 +91,7 @@ fn a_revoked_lease_leaves_nothing_behind() {
 }
 
 #[test]
-fn short_leases_get_the_minimum() {
+fn short_ttls_are_raised_to_the_minimum() {
     let mut lessor = primary();
     lessor.granted(1, -5, START);
     assert_eq!(lessor.granted_ttl(1), Some(2));
@@ -117,12 +117,12 @@ fn leases_expire_only_on_the_leader() {
     assert_eq!(lessor.renew(7, START), Renewal::NotPrimary);
     assert_eq!(lessor.remaining_ttl(7, START), Some(super::FOREVER_SECONDS));
     // A new leader gives every lease its full TTL plus one election timeout.
-    let led = START + 1_000_000;
-    lessor.promote(1_000, led);
-    assert_eq!(expired(&mut lessor, led + 10_999), []);
-    assert_eq!(expired(&mut lessor, led + 11_000), [7]);
+    let elected_at = START + 1_000_000;
+    lessor.promote(1_000, elected_at);
+    assert_eq!(expired(&mut lessor, elected_at + 10_999), []);
+    assert_eq!(expired(&mut lessor, elected_at + 11_000), [7]);
     lessor.demote();
-    assert_eq!(expired(&mut lessor, led + 99_000), []);
+    assert_eq!(expired(&mut lessor, elected_at + 99_000), []);
 }
 
 #[test]
@@ -151,22 +151,22 @@ fn expired_leases_are_reported_in_limited_batches() {
 }
 
 #[test]
-fn a_new_leader_does_not_delay_expiry_however_many_leases_there_are() {
+fn a_new_leader_does_not_spread_out_the_expiry_of_many_leases() {
     let mut lessor = Lessor::new(LessorOptions::default());
     for id in 1..=10_000 {
         lessor.granted(id, 5, START);
     }
     lessor.promote(1_000, START);
     let now = START + 6_000;
-    let mut named = Vec::new();
-    lessor.expired(now - 1, usize::MAX, &mut named);
-    assert_eq!(named, []);
-    lessor.expired(now, usize::MAX, &mut named);
-    assert_eq!(named.len(), 10_000);
+    let mut expired_ids = Vec::new();
+    lessor.expired(now - 1, usize::MAX, &mut expired_ids);
+    assert_eq!(expired_ids, []);
+    lessor.expired(now, usize::MAX, &mut expired_ids);
+    assert_eq!(expired_ids.len(), 10_000);
 }
 
 #[test]
-fn ids_come_in_order() {
+fn lease_ids_are_listed_in_order() {
     let mut lessor = primary();
     for id in [5, -3, 9, 1] {
         lessor.granted(id, 10, START);

@@ -65,12 +65,12 @@ fn publishing_attributes_leaves_other_fields_unchanged() {
         format: 1,
         ..record(2)
     };
-    let told = set_attributes(&mut store, &attributes).unwrap();
-    assert_eq!(told, Ok(expected.clone()));
+    let result = set_attributes(&mut store, &attributes).unwrap();
+    assert_eq!(result, Ok(expected.clone()));
     assert_eq!(MemberTable::load(&store).unwrap().members[&2], expected);
     attributes.member = 3;
-    let told = set_attributes(&mut store, &attributes).unwrap();
-    assert_eq!(told, Err(Refusal::MemberNotFound));
+    let result = set_attributes(&mut store, &attributes).unwrap();
+    assert_eq!(result, Err(Refusal::MemberNotFound));
     assert_eq!(MemberTable::load(&store).unwrap().members.len(), 1);
 }
 
@@ -91,12 +91,12 @@ fn a_downgrade_is_stored_until_it_ends() {
     let mut store = store();
     let before = MemberTable::load(&store).unwrap();
     for target in ["", "3.6.0", "3.6.0", "", ""] {
-        let noted = (!target.is_empty()).then(|| target.to_owned());
+        let expected = (!target.is_empty()).then(|| target.to_owned());
         let downgrade = Downgrade {
             target: target.as_bytes(),
         };
-        assert_eq!(set_downgrade(&mut store, &downgrade).unwrap(), noted);
-        assert_eq!(load_downgrade(&store).unwrap(), noted);
+        assert_eq!(set_downgrade(&mut store, &downgrade).unwrap(), expected);
+        assert_eq!(load_downgrade(&store).unwrap(), expected);
         // Loading the member table skips the downgrade row.
         assert_eq!(MemberTable::load(&store).unwrap(), before);
     }

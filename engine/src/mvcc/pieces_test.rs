@@ -1,4 +1,5 @@
-//! Tests of the space that packed values use and of how corrupt ones are handled. The model test covers their semantics.
+//! Tests of packed values (large values, which may be compressed and split into pieces): the space that they use, and how corrupt
+//! ones are handled. The model test covers their semantics.
 
 use super::*;
 use crate::apply::{Applier, ApplyTask};
@@ -78,7 +79,7 @@ fn random(length: usize) -> Vec<u8> {
 }
 
 #[test]
-fn an_incompressible_value_of_any_size_takes_about_its_own_bytes() {
+fn incompressible_values_of_any_size_have_little_space_overhead() {
     let sizes = [1000, 2200, 2800, 4200, 6000, 8100, 8300, 10_000, 17_000];
     for length in sizes.into_iter().chain([70_000, 1 << 20]) {
         let (mut member, value) = (Member::new(), random(length));
@@ -108,7 +109,11 @@ fn compaction_frees_all_pieces() {
     let (all, budget) = (Thoroughness::Everything, &mut Budget::unlimited());
     let step = CompactTask::new().step(&mut member.store, revision, all, budget);
     assert_eq!(step.unwrap(), Step::Done(false));
-    assert_eq!(member.store.used_tree_pages(), 3, "keys, revisions, meta");
+    assert_eq!(
+        member.store.used_tree_pages(),
+        3,
+        "expected one page each for keys, revisions and meta"
+    );
 }
 
 #[test]
@@ -134,7 +139,7 @@ fn a_value_that_does_not_decompress_is_corruption_for_readers_and_watchers() {
     let frame = command
         .windows(4)
         .position(|bytes| bytes == b"\x28\xb5\x2f\xfd");
-    // The last byte of the checksum.
+    // Corrupt the last byte of the checksum, which precedes the zstd frame.
     command[frame.unwrap() - 1] ^= 1;
     let mut member = Member::new();
     member.apply(&put(b"good", &value, ValueEncoding::Compressed));
@@ -154,7 +159,7 @@ fn a_missing_piece_is_corruption() {
 }
 
 #[test]
-fn tiny_commands_cannot_make_a_batch_of_events_large() {
+fn highly_compressed_puts_cannot_inflate_a_batch_of_events() {
     let command = put(b"key", &vec![0; 1 << 20], ValueEncoding::Compressed);
     assert!(command.len() < 300);
     let mut member = Member::new();

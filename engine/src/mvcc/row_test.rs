@@ -1,4 +1,5 @@
-//! Tests that rows round-trip, that malformed rows are rejected, and that the skip chain is short.
+//! Tests that rows round-trip, that malformed rows are rejected, and that a key's version index (its spine) reaches any version in
+//! a few hops.
 
 use super::ChangeKind;
 use super::key_row::{KeyRow, LiveFields, NewKeyRow, decode_slot, encode_slot, without_slot};
@@ -29,7 +30,7 @@ fn varints_round_trip_with_the_predicted_length() {
 }
 
 #[test]
-fn revisions_sort_as_their_keys() {
+fn revision_keys_sort_in_revision_order() {
     let revisions = [
         (0, 0),
         (1, 0),
@@ -154,7 +155,7 @@ fn revision_rows_round_trip() {
             for length in 0..bytes.len() {
                 assert!(RevisionRow::decode(new.revision, &bytes[..length]).is_none());
             }
-            // A pointer must lead to an earlier revision.
+            // A row is malformed unless its links point to earlier revisions.
             assert!(RevisionRow::decode(Revision::new(0, 0), &bytes).is_none());
         }
     }
@@ -167,7 +168,7 @@ struct Versions {
     jump: Vec<Option<usize>>,
 }
 
-/// Pushes `count` versions. Version `n` has main revision `n`.
+/// Builds the version index of a key with `count` versions. Version `n` has main revision `n`.
 fn versions(count: i64, compacted: i64) -> Versions {
     let first = VersionTree {
         rank: 1,
@@ -236,7 +237,7 @@ fn any_version_is_a_few_hops_away() {
 }
 
 #[test]
-fn trees_before_the_compacted_revision_are_left_out() {
+fn compacted_version_trees_are_dropped() {
     let versions = versions(1000, 900);
     assert!(versions.trees.iter().all(|tree| tree.root.main >= 900));
     for wanted in 900..1000 {

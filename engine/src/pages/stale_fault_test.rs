@@ -1,5 +1,5 @@
 #![allow(unsafe_code)]
-//! Tests of stale faults, whose page has since been reused.
+//! Tests of stale page faults: requests to load a page that has been freed and reused since the fault occurred.
 
 use super::cell::{CellBlob, CellKey, LeafCell, RunShape};
 use super::fault::{CorruptionKind, PageFault};
@@ -46,7 +46,7 @@ unsafe impl PageSource for Memory {
     }
 }
 
-/// A leaf in its on-disk form, full of blob references.
+/// A leaf in its on-disk form, filled with references to overflow pages.
 fn leaf() -> PageBytes {
     let mut page = [0; PAGE_BYTES];
     NodeEdit::format(&mut page, 1, 0);
@@ -78,7 +78,7 @@ fn leaf() -> PageBytes {
     page
 }
 
-/// The page has been reallocated, and a client's value is being written to it while the loader verifies it.
+/// The faulted page has been reallocated. A client's value is written to it while the loader verifies its checksum.
 #[test]
 fn overwriting_a_page_during_verification_does_not_panic() {
     let memory = Memory(
@@ -100,12 +100,15 @@ fn overwriting_a_page_during_verification_does_not_panic() {
     };
     let write = |bytes: &PageBytes| {
         let address = std::ptr::with_exposed_provenance_mut::<u8>(address);
-        // SAFETY: the address is inside the memory, which lives as long as the space. The race with readers is intended.
+        // SAFETY: the address is inside the mapping, which lives as long as the `PageSpace`. The race with readers is intended.
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), address, PAGE_BYTES) }
     };
     write(&leaf);
     space.bring_in(&[fault]).unwrap();
-    assert!(space.resident_bytes() > 0, "the page matches the fault");
+    assert!(
+        space.resident_bytes() > 0,
+        "the intact page should be loaded"
+    );
     space.residency.clear_run(PAGE, 1);
     space.write_outs.store(1, Ordering::Release);
     let (mut value, has_ended) = ([0xFF; PAGE_BYTES], AtomicBool::new(false));
@@ -129,6 +132,6 @@ fn overwriting_a_page_during_verification_does_not_panic() {
     assert_eq!(
         space.resident_bytes(),
         0,
-        "a stale fault marks nothing as resident"
+        "a stale fault must not mark any page as resident"
     );
 }

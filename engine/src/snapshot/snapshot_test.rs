@@ -24,7 +24,7 @@ const STATE: State = State {
     },
 };
 
-/// A store with rows in several trees, long keys and large blobs among them.
+/// A store with rows in several trees, including long keys and large blobs.
 fn store(rows: u64) -> Store {
     let mut store = Store::in_memory(StoreOptions::default());
     for number in 0..rows {
@@ -42,7 +42,7 @@ fn store(rows: u64) -> Store {
             rest => Some(vec![8; rest as usize]),
         };
         let mut inline = key[..(number % 8) as usize].to_vec();
-        // In a row of `keys`, this bit would refer to a metadata slot.
+        // Clear the bit that would mark a row of `keys` as having a key metadata slot.
         inline.iter_mut().for_each(|byte| *byte &= !32);
         store
             .insert(tree, key, &inline, blob.as_deref(), number % 3 > 0)
@@ -56,17 +56,17 @@ fn store(rows: u64) -> Store {
     store
 }
 
-/// The stream of a store, in chunks of about `piece` bytes.
-fn stream(reader: &Reader, piece: usize) -> (Vec<Vec<u8>>, StreamSummary) {
+/// The snapshot stream of a store, in chunks of about `chunk` bytes.
+fn stream(reader: &Reader, chunk: usize) -> (Vec<Vec<u8>>, StreamSummary) {
     let pin = reader.pin();
     let mut walk = SnapshotReader::new();
     let mut pieces = Vec::new();
     loop {
         let mut bytes = Vec::new();
         let view = reader.view_pinned(&pin).unwrap();
-        let is_whole = walk.step(&view, piece, &mut bytes).unwrap();
+        let is_complete = walk.step(&view, chunk, &mut bytes).unwrap();
         pieces.push(bytes);
-        if is_whole {
+        if is_complete {
             return (pieces, walk.summary());
         }
     }
@@ -98,7 +98,7 @@ fn build(
     loop {
         match run_builder(medium, disk, builder)? {
             Building::Hungry => match pieces.next() {
-                Some(piece) => builder.feed(piece),
+                Some(chunk) => builder.feed(chunk),
                 None => builder.finish(summary, (STATE.applied_index, STATE.applied_term)),
             },
             Building::Durable => return Ok(()),
@@ -165,9 +165,9 @@ type Row = (TreeId, Vec<u8>, Vec<u8>, Option<Vec<u8>>, bool);
 
 #[test]
 fn a_built_file_matches_its_source_and_survives_power_loss() {
-    for (count, piece) in [(0, 100), (1, 1), (300, 1), (3000, 50_000)] {
+    for (count, chunk) in [(0, 100), (1, 1), (300, 1), (3000, 50_000)] {
         let original = store(count);
-        let (pieces, summary) = stream(&original.reader(), piece);
+        let (pieces, summary) = stream(&original.reader(), chunk);
         let bytes = pieces.concat();
         assert_eq!(bytes.len() as u64, summary.bytes);
         let medium = SimulatedMedium::new();
@@ -190,12 +190,12 @@ fn a_built_file_matches_its_source_and_survives_power_loss() {
         })
         .unwrap();
         opened.store.verify().unwrap();
-        let again = opened.store;
+        let reopened = opened.store;
         assert_eq!(
-            rows(&again, again.space()),
+            rows(&reopened, reopened.space()),
             rows(&original, original.space())
         );
-        assert_eq!(State::load(&again).unwrap(), STATE);
+        assert_eq!(State::load(&reopened).unwrap(), STATE);
     }
 }
 
@@ -208,7 +208,7 @@ fn refusal(bytes: &[u8], summary: StreamSummary) -> BuildError {
     builder.abandon();
     while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
     assert_eq!(disk.outstanding(), 0);
-    assert!(medium.files().is_empty(), "nothing is left");
+    assert!(medium.files().is_empty(), "the builder left a file behind");
     refusal
 }
 
@@ -285,18 +285,21 @@ fn a_build_can_be_abandoned_at_any_step() {
     let original = store(400);
     let (pieces, _) = stream(&original.reader(), 1000);
     let bytes = pieces.concat();
-    for moment in 0..60 {
+    for steps in 0..60 {
         let medium = SimulatedMedium::new();
         let mut disk = medium.attach();
         let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
         let mut pieces = bytes.chunks(2000);
-        for _ in 0..moment {
+        for _ in 0..steps {
             if run_builder(&medium, &mut disk, &mut builder).unwrap() == Building::Hungry {
                 builder.feed(pieces.next().unwrap_or_default());
             }
         }
         builder.abandon();
         while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
-        assert!(medium.files().is_empty(), "after {moment} steps");
+        assert!(
+            medium.files().is_empty(),
+            "a file was left after {steps} steps"
+        );
     }
 }

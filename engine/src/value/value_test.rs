@@ -1,4 +1,4 @@
-//! Packing and unpacking values, including corrupt ones.
+//! Tests of packing and unpacking values, including corrupt ones.
 
 use super::*;
 use reeve_random::SplitMix64;
@@ -40,29 +40,32 @@ fn only_compressible_values_within_the_limits_are_compressed() {
 }
 
 #[test]
-fn the_allowance_bounds_the_work_of_one_command() {
+fn the_allowance_limits_the_bytes_that_one_command_compresses() {
     let (mut packer, mut allowance) = (Packer::default(), 25_000);
     let mut shrinks = |value: &[u8]| packer.pack(value, &mut allowance).len() < value.len();
-    assert!(!shrinks(&random(20_000)), "and uses none of the allowance");
+    assert!(
+        !shrinks(&random(20_000)),
+        "an incompressible value must stay uncompressed"
+    );
     assert!(shrinks(&text(10_000)) && shrinks(&text(10_000)));
     assert!(!shrinks(&text(10_000)));
     assert!(shrinks(&text(5_000)));
 }
 
 #[test]
-fn a_value_that_saves_little_is_not_compressed() {
+fn a_poorly_compressible_value_is_stored_uncompressed() {
     let seven_bits: Vec<u8> = random(10_000).iter().map(|byte| byte >> 1).collect();
     assert_eq!(pack(&seven_bits)[0], UNCOMPRESSED);
 }
 
 #[test]
-fn no_flipped_bit_and_no_truncation_gives_a_wrong_value() {
+fn corruption_never_yields_a_wrong_value() {
     let value = text(3000);
     let packed = pack(&value);
     for length in 0..packed.len() {
         assert_eq!(unpack(&packed[..length]), None, "{length}");
     }
-    // The codec byte is covered by the checksums of the WAL and of the pages alone.
+    // Skip the first byte, which names the codec: only the WAL and page checksums cover it.
     for bit in 8..packed.len() * 8 {
         let mut flipped = packed.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
@@ -78,10 +81,14 @@ fn decompression_stops_at_the_declared_length_and_at_the_limit() {
     assert_eq!(unpack(&packed), None);
     packed[1..5].copy_from_slice(&(MAX_COMPRESSED_BYTES as u32 + 1).to_le_bytes());
     assert_eq!(PackedValue::parse(&packed), None);
-    assert_eq!(PackedValue::parse(&[2; 20]), None, "an unknown codec");
+    assert_eq!(
+        PackedValue::parse(&[2; 20]),
+        None,
+        "an unknown codec must be rejected"
+    );
 }
 
-/// Stored data depends on both.
+/// Changing the dictionary or the format would make stored values unreadable.
 #[test]
 fn the_dictionary_and_the_format_never_change() {
     assert_eq!(

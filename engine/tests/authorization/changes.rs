@@ -66,8 +66,8 @@ fn ann(server: &Server) -> Principal {
 const DENIED: Refusal = Refusal::Auth(AuthRefusal::Denied);
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "a row for each change")]
-fn the_revision_counts_changes_and_nothing_else() {
+#[allow(clippy::too_many_lines, reason = "a table with one row per command")]
+fn only_changes_increment_the_auth_revision() {
     let mut server = Server::new();
     let root = server.root();
     let mut expected = 1;
@@ -78,7 +78,7 @@ fn the_revision_counts_changes_and_nothing_else() {
         (add(b"root"), Err(AuthRefusal::UserExists), 0),
         (add(b""), Err(AuthRefusal::UserEmpty), 0),
         (AuthCommand::Enable, Err(AuthRefusal::NoRootRole), 0),
-        // The role root need not exist.
+        // The root role can be granted without being created first.
         (
             AuthCommand::UserGrantRole {
                 user: b"root",
@@ -177,9 +177,9 @@ fn the_revision_counts_changes_and_nothing_else() {
         ),
         (AuthCommand::Disable, Ok(()), 1),
     ];
-    for (command, said, raised) in steps {
-        assert_eq!(server.change(&root, command), said, "{command:?}");
-        expected += raised;
+    for (command, outcome, increment) in steps {
+        assert_eq!(server.change(&root, command), outcome, "{command:?}");
+        expected += increment;
         assert_eq!(server.state().revision, expected, "{command:?}");
     }
 }
@@ -192,13 +192,13 @@ fn granting_a_permission_again_changes_its_access_type() {
         (Access::Read, b"a", b"c"),
     ]);
     let role = load_role(&server.store, b"r").unwrap().unwrap();
-    let shown: Vec<_> = role
+    let stored: Vec<_> = role
         .permissions
         .iter()
         .map(|permission| (permission.access, permission.range_end.as_slice()))
         .collect();
     assert_eq!(
-        shown,
+        stored,
         [(Access::ReadWrite, &b"b"[..]), (Access::Read, b"c")]
     );
     let ann = ann(&server);
@@ -246,17 +246,18 @@ fn a_deleted_role_is_revoked_from_all_users() {
 }
 
 #[test]
-fn tokens_are_issued_and_revoked_with_their_users() {
+fn tokens_are_issued_on_login_and_revoked_on_auth_changes() {
     let mut server = server_with_ann(&[]);
     let anonymous = Principal {
         name: Vec::new(),
         ..server.root()
     };
-    let early = Principal {
+    let outdated = Principal {
         name: Vec::new(),
         revision: anonymous.revision - 1,
     };
-    let mut tokens = |who: &Principal, command| match server.apply(who, &Body::Auth(command)) {
+    let mut tokens = |caller: &Principal, command| match server.apply(caller, &Body::Auth(command))
+    {
         Ok(Applied::Auth { tokens, .. }) => Ok(tokens),
         Ok(other) => panic!("{other:?}"),
         Err(refusal) => Err(refusal),
@@ -265,8 +266,8 @@ fn tokens_are_issued_and_revoked_with_their_users() {
         user,
         token: Secret(b"abcdefgh"),
     };
-    // The password may have changed since it was checked.
-    let refused = tokens(&early, log_in(b"ann"));
+    // A login with an old auth revision is refused, because the password may have changed since it was checked.
+    let refused = tokens(&outdated, log_in(b"ann"));
     assert_eq!(refused, Err(Refusal::Auth(AuthRefusal::OldRevision)));
     let issued = tokens(&anonymous, log_in(b"ann")).unwrap();
     let Some(TokenChange::Issued { user, token }) = issued else {
@@ -321,17 +322,17 @@ fn permissions_survive_a_restart_and_affect_the_digest() {
 }
 
 #[test]
-fn a_record_has_a_limit() {
+fn the_size_of_a_role_record_is_limited() {
     let mut server = server_with_ann(&[]);
     let root = server.root();
     let mut key = vec![b'k'; 3 << 20];
-    let mut said = Vec::new();
+    let mut outcome = Vec::new();
     for letter in b"abcd" {
         key[0] = *letter;
-        said.push(server.change(&root, grant(b"r", Access::Read, &key, b"")));
+        outcome.push(server.change(&root, grant(b"r", Access::Read, &key, b"")));
     }
     let too_large = Err(AuthRefusal::TooLarge);
-    assert_eq!(said, [Ok(()), Ok(()), too_large, too_large]);
+    assert_eq!(outcome, [Ok(()), Ok(()), too_large, too_large]);
 }
 
 fn txn(success: Vec<Operation<'_>>) -> Txn<'_> {
@@ -357,18 +358,18 @@ fn cve_2026_33343_ranges_in_nested_transactions_need_permission() {
             ..Put::default()
         })
     };
-    for (key, said) in [(b"a", None), (b"x", Some(DENIED))] {
+    for (key, outcome) in [(b"a", None), (b"x", Some(DENIED))] {
         let mut nested = txn(vec![put(), range(key)]);
         for _ in 0..100 {
             nested = txn(vec![Operation::Txn(nested)]);
         }
-        // A branch that does not run counts as well.
+        // Permissions are also required for the branch that does not run.
         let other = Txn {
             failure: vec![Operation::Txn(nested.clone())],
             ..Txn::default()
         };
         for body in [Body::Txn(nested), Body::Txn(other)] {
-            assert_eq!(server.apply(&ann, &body).err(), said);
+            assert_eq!(server.apply(&ann, &body).err(), outcome);
         }
     }
 }
@@ -397,10 +398,10 @@ fn cve_2026_44283_prev_kv_and_leases_in_transactions_need_permission() {
         (put(b"a", 1, false), Some(DENIED)),
         (put(b"a", 2, false), None),
     ];
-    for (put, said) in cases {
+    for (put, outcome) in cases {
         let nested = txn(vec![Operation::Txn(txn(vec![Operation::Put(put)]))]);
         for body in [Body::Put(put), Body::Txn(nested)] {
-            assert_eq!(server.apply(&ann, &body).err(), said, "{body:?}");
+            assert_eq!(server.apply(&ann, &body).err(), outcome, "{body:?}");
         }
     }
     let delete = DeleteRange {

@@ -1,4 +1,4 @@
-//! Random users, grants and requests. They use only a few keys, so that they often overlap.
+//! Random users, grants and requests. All are built from a few keys, so that their key ranges often overlap.
 
 use super::oracle::{LETTERS, Principal, Reading};
 use reeve_engine::auth::{Access, Permission, Secret};
@@ -14,7 +14,7 @@ pub(crate) const LEASES: i64 = 3;
 pub(crate) const USERS: [&[u8]; 6] = [b"root", b"ann", b"bob", b"cid", b"dan", b"eve"];
 pub(crate) const ROLES: [&[u8]; 5] = [b"root", b"r1", b"r2", b"r3", b"r4"];
 
-/// The source of a run's random choices.
+/// The random number generator of a test run.
 pub(crate) struct Random(SplitMix64);
 
 impl Random {
@@ -170,7 +170,8 @@ impl Keys {
     }
 }
 
-/// A random caller: an existing user, an unknown user or an anonymous client. The credentials are usually current.
+/// A random caller: an existing user, an unknown user or an anonymous client. Its credentials usually have the current auth
+/// revision.
 pub(crate) fn principal(random: &mut Random, revision: u64) -> Principal {
     if random.chance(20) {
         return Principal {

@@ -1,4 +1,5 @@
-//! Compares a million authorization decisions for random users, grants and requests with an independent oracle.
+//! Compares the engine's authorization decisions for random users, grants and requests with those of an independent reference
+//! implementation, the oracle. A thorough run makes a million decisions.
 //!
 //! `REEVE_SEED` repeats a run, and `REEVE_AUTH_DECISIONS` sets the number of decisions.
 
@@ -40,10 +41,14 @@ impl Server {
         }
     }
 
-    pub(crate) fn apply(&mut self, who: &Principal, body: &Body<'_>) -> Result<Applied, Refusal> {
+    pub(crate) fn apply(
+        &mut self,
+        identity: &Principal,
+        body: &Body<'_>,
+    ) -> Result<Applied, Refusal> {
         let header = Header {
-            user: &who.name,
-            auth_revision: who.revision,
+            user: &identity.name,
+            auth_revision: identity.revision,
             ..Header::default()
         };
         let command = self.encoder.encode(&header, body).unwrap();
@@ -51,7 +56,7 @@ impl Server {
         let mut task = ApplyTask::new(self.index, 1, &command, Answer::Unwanted).unwrap();
         let mut events = Events::new();
         loop {
-            // Small slices check that pausing does not affect the result.
+            // A tiny budget makes the task yield often, which must not affect the result.
             let budget = &mut Budget::new(2);
             match task.step(&mut self.applier, &mut self.store, budget, &mut events) {
                 Ok(Step::Done(applied)) => return Ok(applied),
@@ -64,10 +69,10 @@ impl Server {
 
     pub(crate) fn change(
         &mut self,
-        who: &Principal,
+        identity: &Principal,
         command: AuthCommand<'_>,
     ) -> Result<(), AuthRefusal> {
-        match self.apply(who, &Body::Auth(command)) {
+        match self.apply(identity, &Body::Auth(command)) {
             Ok(_) => Ok(()),
             Err(Refusal::Auth(refusal)) => Err(refusal),
             Err(other) => panic!("{other}"),
@@ -88,7 +93,7 @@ impl Server {
 
     /// Enables authentication.
     pub(crate) fn enable(&mut self) {
-        let who = Principal {
+        let identity = Principal {
             name: Vec::new(),
             revision: 0,
         };
@@ -104,7 +109,7 @@ impl Server {
             },
             AuthCommand::Enable,
         ] {
-            self.change(&who, command).unwrap();
+            self.change(&identity, command).unwrap();
         }
     }
 
@@ -118,7 +123,7 @@ impl Server {
     }
 
     /// Builds the oracle from the store's rows.
-    fn known(&self) -> Oracle {
+    fn oracle(&self) -> Oracle {
         let (mut users, mut roles) = (Vec::new(), Vec::new());
         user_names(&self.store, &mut users, &mut Budget::unlimited()).unwrap();
         role_names(&self.store, &mut roles, &mut Budget::unlimited()).unwrap();
@@ -142,12 +147,12 @@ impl Server {
     fn authorize(
         &self,
         cache: &mut PermissionCache,
-        who: &Principal,
+        identity: &Principal,
         needs: &[Need<'_>],
     ) -> Option<AuthRefusal> {
         let caller = Caller {
-            user: &who.name,
-            revision: who.revision,
+            user: &identity.name,
+            revision: identity.revision,
         };
         let mut check = PermissionCheck::default();
         loop {
@@ -162,48 +167,48 @@ impl Server {
     }
 }
 
-fn number(variable: &str, otherwise: u64) -> u64 {
+fn env_number(variable: &str, otherwise: u64) -> u64 {
     std::env::var(variable).map_or(otherwise, |text| text.parse().unwrap())
 }
 
 #[test]
 fn decisions_match_the_oracle() {
-    let seed = number("REEVE_SEED", 7);
-    let decisions = number("REEVE_AUTH_DECISIONS", effort::amount(200_000, 1_000_000));
+    let seed = env_number("REEVE_SEED", 7);
+    let decisions = env_number("REEVE_AUTH_DECISIONS", effort::amount(200_000, 1_000_000));
     eprintln!("REEVE_SEED={seed}");
     let (mut random, keys) = (Random::new(seed), Keys::default());
     let mut server = Server::new();
     for id in 1..=LEASES {
-        let who = principal(&mut Random::new(0), 1);
+        let identity = principal(&mut Random::new(0), 1);
         let grant = Body::LeaseGrant(LeaseGrant { id, ttl: 60 });
-        server.apply(&who, &grant).unwrap();
+        server.apply(&identity, &grant).unwrap();
     }
     server.enable();
-    let (mut cache, mut oracle) = (PermissionCache::default(), server.known());
+    let (mut cache, mut oracle) = (PermissionCache::default(), server.oracle());
     let (mut allowed, mut refused) = (0_u64, 0_u64);
     for decision in 0..decisions {
         if random.chance(200) {
             let root = server.root();
             let _ = server.change(&root, keys.change(&mut random));
-            oracle = server.known();
+            oracle = server.oracle();
         }
-        let who = principal(&mut random, oracle.revision);
-        let (expected, actual, shown) = match keys.request(&mut random) {
+        let identity = principal(&mut random, oracle.revision);
+        let (expected, actual, description) = match keys.request(&mut random) {
             Request::Reading(reading, key, end) => {
                 let needs = match reading {
                     Reading::Keys => [Need::Read(Interval::new(key, end))],
                     Reading::LeaseKeys(id) => [Need::ReadLease(id)],
                     Reading::KeepAlive(id) => [Need::WriteLease(id)],
                 };
-                let actual = server.authorize(&mut cache, &who, &needs);
-                let expected = oracle.authorize_read(&who, reading, key, end);
+                let actual = server.authorize(&mut cache, &identity, &needs);
+                let expected = oracle.authorize_read(&identity, reading, key, end);
                 (expected, actual, format!("{reading:?} {key:?} {end:?}"))
             }
             Request::Command(body) => {
-                let expected = oracle.authorize(&who, &body);
-                // Some commands are really applied, which also attaches keys to leases.
+                let expected = oracle.authorize(&identity, &body);
+                // Some commands are applied and not only authorized. Applying puts also attaches keys to leases.
                 let actual = if random.chance(8) {
-                    match server.apply(&who, &body) {
+                    match server.apply(&identity, &body) {
                         Err(Refusal::Auth(AuthRefusal::UserNotFound))
                             if expected != Some(AuthRefusal::UserNotFound) =>
                         {
@@ -215,7 +220,7 @@ fn decisions_match_the_oracle() {
                             if let Body::LeaseRevoke(revoke) = body {
                                 let id = revoke.id;
                                 let grant = LeaseGrant { id, ttl: 60 };
-                                server.apply(&who, &Body::LeaseGrant(grant)).unwrap();
+                                server.apply(&identity, &Body::LeaseGrant(grant)).unwrap();
                             }
                             oracle.attached =
                                 (1..=LEASES).map(|id| (id, server.attached(id))).collect();
@@ -223,14 +228,14 @@ fn decisions_match_the_oracle() {
                         }
                     }
                 } else {
-                    server.authorize(&mut cache, &who, &Need::of(&body))
+                    server.authorize(&mut cache, &identity, &Need::of(&body))
                 };
                 (expected, actual, format!("{body:?}"))
             }
         };
         assert_eq!(
             actual, expected,
-            "decision {decision}: {who:?}: {shown}\n{oracle:#?}"
+            "decision {decision}: {identity:?}: {description}\n{oracle:#?}"
         );
         match actual {
             None => allowed += 1,

@@ -1,13 +1,13 @@
 //! A reference implementation of authorization, which checks key ranges one key at a time.
 //!
-//! It shares only the request types with the engine. All keys and range ends in the test start with one of [`LETTERS`], so checking
-//! a few [`landmarks`] is enough to decide whether a range is covered.
+//! It shares only the request types with the engine. All keys and range ends in the test are built from [`LETTERS`], so checking a
+//! few [`sample_keys`] is enough to decide whether permissions cover a range.
 
 use reeve_engine::auth::{Access, AuthRefusal, Permission};
 use reeve_engine::command::{Body, Operation, Put, Txn};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first letters of all keys.
+/// The letters from which keys are built.
 pub(crate) const LETTERS: &[u8] = b"abcd";
 
 type Key = Vec<u8>;
@@ -28,7 +28,7 @@ pub(crate) struct Principal {
     pub revision: u64,
 }
 
-/// A request that is not a command.
+/// A request that does not go through the Raft log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reading {
     /// Range or Watch.
@@ -40,7 +40,7 @@ pub(crate) enum Reading {
 }
 
 /// Sample keys, chosen so that no range of the test starts or ends between two consecutive ones.
-fn landmarks() -> Vec<Key> {
+fn sample_keys() -> Vec<Key> {
     let mut all = vec![vec![0], vec![0, 0]];
     for &first in LETTERS {
         all.push(vec![first]);
@@ -53,11 +53,11 @@ fn landmarks() -> Vec<Key> {
     all
 }
 
-fn holds(key: &[u8], end: &[u8], one: &[u8]) -> bool {
+fn range_contains(key: &[u8], end: &[u8], candidate: &[u8]) -> bool {
     match end {
-        b"" => one == key,
-        b"\0" => one >= key,
-        end => key <= one && one < end,
+        b"" => candidate == key,
+        b"\0" => candidate >= key,
+        end => key <= candidate && candidate < end,
     }
 }
 
@@ -82,23 +82,25 @@ impl Oracle {
         if roles.contains(&b"root"[..]) {
             return None;
         }
-        let granted = |one: &[u8]| {
+        let granted = |candidate: &[u8]| {
             let mut all = roles
                 .iter()
                 .filter_map(|role| self.roles.get(role))
                 .flatten();
             all.any(|permission| {
-                let fits = match permission.access {
+                let has_access = match permission.access {
                     Access::Read => !writes,
                     Access::Write => writes,
                     Access::ReadWrite => true,
                 };
-                fits && holds(&permission.key, &permission.range_end, one)
+                has_access && range_contains(&permission.key, &permission.range_end, candidate)
             })
         };
-        let inside = landmarks().into_iter().filter(|one| holds(key, end, one));
-        let may = granted(key) && inside.into_iter().all(|one| granted(&one));
-        (!may).then_some(AuthRefusal::Denied)
+        let inside = sample_keys()
+            .into_iter()
+            .filter(|candidate| range_contains(key, end, candidate));
+        let is_allowed = granted(key) && inside.into_iter().all(|candidate| granted(&candidate));
+        (!is_allowed).then_some(AuthRefusal::Denied)
     }
 
     fn lease(&self, principal: &Principal, writes: bool, id: i64) -> Option<AuthRefusal> {

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 /// The records of all trees.
 pub type Contents = BTreeMap<(u8, Vec<u8>), Value>;
 
-/// Retries a read with the same view until its pages are loaded or one of them proves corrupt.
+/// Retries a read with the same view until the pages that it needs are loaded or one of them turns out to be corrupt.
 pub fn try_blocking_read<T>(
     space: &PageSpace,
-    mut look: impl FnMut() -> Outcome<T>,
+    mut read: impl FnMut() -> Outcome<T>,
 ) -> Result<T, Corruption> {
     loop {
-        match look() {
+        match read() {
             Ok(found) => return Ok(found),
             Err(Stop::NeedPages(faults)) => {
                 super::rig::check_known(&faults);
@@ -35,9 +35,9 @@ fn walk_tree(
 ) -> Result<(), Corruption> {
     let mut cursor = view.cursor(tree);
     let mut entry = try_blocking_read(space, || cursor.first())?;
-    while let Some(here) = entry {
-        let key = try_blocking_read(space, || here.key())?;
-        let value = try_blocking_read(space, || value_of(&here.record()))?;
+    while let Some(current) = entry {
+        let key = try_blocking_read(space, || current.key())?;
+        let value = try_blocking_read(space, || value_of(&current.record()))?;
         each(&key, value);
         entry = try_blocking_read(space, || cursor.next())?;
     }
@@ -75,7 +75,7 @@ pub fn contents_of(view: &impl View, space: &PageSpace) -> Contents {
     contents
 }
 
-/// Scans all trees and checks that everything up to the first corruption matches `expected`.
+/// Scans all trees and checks that all records before the first corrupt page match `expected`.
 pub fn read_all(
     view: &impl View,
     space: &PageSpace,

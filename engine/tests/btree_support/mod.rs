@@ -16,7 +16,7 @@ use reeve_engine::pages::{Outcome, PageSpace, Stop};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// A small generator (xorshift64*), so that a seed alone repeats a run.
+/// A small random number generator (xorshift64*). A test run is reproducible from its seed.
 pub struct Random(pub u64);
 
 impl Random {
@@ -42,7 +42,7 @@ pub struct Value {
 /// The expected contents of a tree. Cheap to clone.
 pub type Model = BTreeMap<Rc<[u8]>, Rc<Value>>;
 
-/// The kinds of keys that a run draws from.
+/// The number and kinds of keys and values that a test generates.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub keys: u64,
@@ -106,7 +106,7 @@ pub fn value(random: &mut Random, shape: Shape) -> Value {
     }
 }
 
-/// Enables prefix compression in a store.
+/// Enables prefix compression in a store, by inserting a row into the key metadata tree (`facts`).
 pub fn enable_prefix_compression(store: &mut reeve_engine::btree::Store) -> Outcome<()> {
     store.insert(TreeId::Facts, b"any", b"", None, true)
 }
@@ -158,7 +158,7 @@ fn same_key(entry: Option<Entry<'_>>, expected: Option<&Rc<[u8]>>) -> Outcome<()
     Ok(())
 }
 
-/// Checks short scans from `from`: forward and backward, over all records and over live ones.
+/// Checks short scans that start at `from`: forward and backward, over all records and over only those that are marked live.
 pub fn check_walk(view: &impl View, model: &Model, from: &[u8], steps: usize) -> Outcome<()> {
     let mut cursor = view.cursor(TreeId::Keys);
     let mut expected = model.range(Rc::from(from)..);
@@ -193,10 +193,10 @@ pub fn check_walk(view: &impl View, model: &Model, from: &[u8], steps: usize) ->
     Ok(())
 }
 
-/// Retries a read with the same view until its pages are loaded.
-pub fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
+/// Retries a read with the same view until the pages that it needs are loaded.
+pub fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>) -> T {
     loop {
-        match look() {
+        match read() {
             Err(Stop::NeedPages(faults)) => {
                 rig::check_known(&faults);
                 space.bring_in(&faults).unwrap();
@@ -211,16 +211,19 @@ pub fn check_all(view: &impl View, model: &Model, space: &PageSpace) {
     let mut cursor = view.cursor(TreeId::Keys);
     let mut entry = blocking_read(space, || cursor.first());
     for (key, value) in model {
-        let here = entry.expect("the tree has as many records");
-        assert_eq!(blocking_read(space, || here.key()), &key[..]);
-        assert_eq!(blocking_read(space, || value_of(&here.record())), **value);
+        let current = entry.expect("the forward scan is missing a record");
+        assert_eq!(blocking_read(space, || current.key()), &key[..]);
+        assert_eq!(
+            blocking_read(space, || value_of(&current.record())),
+            **value
+        );
         entry = blocking_read(space, || cursor.next());
     }
     assert!(entry.is_none());
     let mut entry = blocking_read(space, || cursor.last());
     for key in model.keys().rev() {
-        let here = entry.expect("the tree has as many records backwards");
-        assert_eq!(blocking_read(space, || here.key()), &key[..]);
+        let current = entry.expect("the backward scan is missing a record");
+        assert_eq!(blocking_read(space, || current.key()), &key[..]);
         entry = blocking_read(space, || cursor.previous());
     }
     assert!(entry.is_none());

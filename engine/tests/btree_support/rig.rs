@@ -1,4 +1,4 @@
-//! A store on a simulated disk, with a host that loads pages and allocates space for it.
+//! A store on a simulated disk, with helpers that load pages and allocate file space when the store asks for them.
 
 use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId};
 use reeve_engine::disk::{FileHandle, Operation, SimulatedDisk, SimulatedMedium};
@@ -21,12 +21,12 @@ const RANGE_BYTES: u64 = 256 << 20;
 /// The number of retries after which an operation is considered stuck.
 const ATTEMPTS: u64 = 2000;
 
-/// Checks that each fault from a fresh view says what the page must contain.
+/// Checks that each page fault carries the page's expected generation, as it must if it comes from a new view.
 pub fn check_known(faults: &[PageFault]) {
     for fault in faults {
         assert!(
             fault.generation != Generation::NONE,
-            "nothing is known of {fault:?}"
+            "{fault:?} has no expected generation"
         );
     }
 }
@@ -47,7 +47,7 @@ pub struct Rig {
     pub opened_at: u64,
 }
 
-/// Small sizes, so that tests reach the limits.
+/// Store options with a small reserve, so that tests reach the limits.
 pub fn options(cache_bytes: u64) -> StoreOptions {
     StoreOptions {
         reserve_bytes: 1 << 20,
@@ -55,7 +55,7 @@ pub fn options(cache_bytes: u64) -> StoreOptions {
     }
 }
 
-/// A medium with an empty page file.
+/// A simulated storage medium with an empty page file.
 pub fn new_medium() -> SimulatedMedium {
     let medium = SimulatedMedium::new();
     medium.make_directory(Path::new("/data"));
@@ -64,7 +64,7 @@ pub fn new_medium() -> SimulatedMedium {
 }
 
 impl Rig {
-    /// Opens the page file on `medium`, at the newest checkpoint for which `usable` holds.
+    /// Opens the page file on `medium`, at the newest checkpoint whose applied index `usable` accepts.
     pub fn open(
         medium: &SimulatedMedium,
         cache_bytes: u64,
@@ -109,10 +109,10 @@ impl Rig {
         Rig::open(&new_medium(), cache_bytes, |_| true).unwrap()
     }
 
-    /// Retries a write until it no longer needs pages or space.
+    /// Retries a write, loading pages and allocating space as it requests them.
     pub fn write<T>(&mut self, mut act: impl FnMut(&mut Store) -> Outcome<T>) -> Outcome<T> {
         for attempt in 0.. {
-            assert!(attempt < ATTEMPTS, "a write makes no progress");
+            assert!(attempt < ATTEMPTS, "the write is stuck retrying");
             match act(&mut self.store) {
                 Err(Stop::NeedPages(faults)) => {
                     check_known(&faults);
@@ -131,7 +131,7 @@ impl Rig {
         unreachable!("attempts are bounded")
     }
 
-    /// Allocates space if the store requests any. Returns whether it got some.
+    /// Allocates file space if the store requests any. Returns whether space was allocated.
     pub fn allocate(&mut self) -> bool {
         let Some(request) = self.store.space_wanted() else {
             return false;
@@ -149,10 +149,10 @@ impl Rig {
         granted
     }
 
-    /// Retries a read of the published root until it no longer needs pages.
+    /// Retries a read of the published state, loading pages as it requests them.
     pub fn look<T>(&mut self, mut act: impl FnMut(&Reader) -> Outcome<T>) -> Outcome<T> {
         for attempt in 0.. {
-            assert!(attempt < ATTEMPTS, "a read makes no progress");
+            assert!(attempt < ATTEMPTS, "the read is stuck retrying");
             match act(&self.reader) {
                 Err(Stop::NeedPages(faults)) => {
                     check_known(&faults);
@@ -230,7 +230,7 @@ impl Rig {
         self.store.finish_write_out(job).unwrap();
     }
 
-    /// Advances a job by a few steps. Once it has finished, passes it to the store and returns `None`.
+    /// Advances a write-out job by one step. If the job has finished, passes it to the store and returns `None`.
     pub fn advance(&mut self, mut job: CheckpointJob, bytes: u64) -> Option<CheckpointJob> {
         use reeve_engine::disk::Disk;
         use reeve_engine::pages::Progress;

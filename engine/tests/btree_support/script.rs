@@ -1,4 +1,5 @@
-//! A random workload for a file-backed store: changes, checkpoints and spills. It tracks what the file must contain at each moment.
+//! A random workload for a file-backed store: changes, checkpoints and spills (writes of all dirty pages without a checkpoint). The
+//! script tracks what the file must contain at each moment.
 
 use super::contents::{try_blocking_read, walk_keys};
 use super::rig::Rig;
@@ -19,7 +20,7 @@ const ALLOCATION: u64 = 7;
 /// Why a script cannot continue.
 #[derive(Debug)]
 pub enum End {
-    /// A write-out has failed.
+    /// A write-out (a job that writes dirty pages to the file) has failed.
     WriteOut,
     /// The disk is full.
     NoRoom,
@@ -27,7 +28,7 @@ pub enum End {
     Damage(Corruption),
 }
 
-/// A store, the model, and what its checkpoints hold.
+/// A store, its model, and the expected contents of its checkpoints.
 pub struct Script {
     pub rig: Rig,
     pub random: Random,
@@ -38,21 +39,21 @@ pub struct Script {
     published: Model,
     /// Contents of all checkpoints begun so far, by applied index.
     pub states: BTreeMap<u64, Model>,
-    /// The newest complete checkpoint.
+    /// The applied index of the newest complete checkpoint.
     pub newest: u64,
     /// The write-out in progress, with its applied index if it is a checkpoint.
     pub job: Option<(CheckpointJob, Option<u64>)>,
-    /// A checkpoint whose meta page may or may not have been written before it failed.
-    doubtful: Option<u64>,
+    /// The applied index of a failed checkpoint whose meta page may or may not have reached the disk.
+    maybe_durable: Option<u64>,
     applied: u64,
 }
 
 impl Script {
-    /// A script on a store just opened, at one of the checkpoints in `states`.
+    /// Creates a script for a store that was just opened at one of the checkpoints in `states`.
     pub fn new(rig: Rig, states: BTreeMap<u64, Model>, seed: u64, shape: Shape) -> Script {
         let newest = rig.opened_at;
         let model = states[&newest].clone();
-        // Each checkpoint gets a unique index, even after an abandoned one.
+        // Continue after the highest index used so far, so that the index of an abandoned checkpoint is not reused.
         let applied = states.keys().next_back().copied().unwrap_or(0);
         Script {
             rig,
@@ -64,22 +65,22 @@ impl Script {
             model,
             newest,
             job: None,
-            doubtful: None,
+            maybe_durable: None,
             applied,
         }
     }
 
     /// The applied index of the checkpoint whose meta page is being written.
     pub fn in_flight(&self) -> Option<u64> {
-        let under_way = self
+        let writing_meta = self
             .job
             .as_ref()
             .and_then(|(job, index)| index.filter(|_| job.written_bytes() == job.total_bytes()));
-        under_way.or(self.doubtful)
+        writing_meta.or(self.maybe_durable)
     }
 
-    /// Makes some changes and advances the write-out.
-    pub fn step(&mut self, look: &mut dyn FnMut(&Script)) -> Result<(), End> {
+    /// Makes some changes and advances the write-out. Calls `inspect` at each point where a crash could occur.
+    pub fn step(&mut self, inspect: &mut dyn FnMut(&Script)) -> Result<(), End> {
         for _ in 0..self.random.below(6) {
             self.change()?;
         }
@@ -89,7 +90,7 @@ impl Script {
         }
         self.begin();
         for _ in 0..self.random.below(4) {
-            self.advance(look)?;
+            self.advance(inspect)?;
         }
         Ok(())
     }
@@ -180,25 +181,25 @@ impl Script {
     }
 
     /// Advances the write-out by one completion.
-    fn advance(&mut self, look: &mut dyn FnMut(&Script)) -> Result<(), End> {
+    fn advance(&mut self, inspect: &mut dyn FnMut(&Script)) -> Result<(), End> {
         let bytes = 8192 * self.random.below(20);
         let Some((job, _)) = &mut self.job else {
             return Ok(());
         };
         let progress = job.step(&mut self.rig.disk, bytes);
-        look(self);
+        inspect(self);
         if progress == Progress::Finished {
             return self.finish();
         }
         if let Some(due) = self.rig.medium.next_due() {
             self.rig.medium.advance_to(due);
-            look(self);
+            inspect(self);
         }
         let mut completions = Vec::new();
         self.rig.disk.reap(&mut completions);
         for completion in completions {
             let Some((job, _)) = &mut self.job else {
-                unreachable!("a job is taken when it has nothing under way")
+                unreachable!("a job is removed only when it has no I/O in flight")
             };
             job.on_completion(completion);
         }
@@ -208,10 +209,10 @@ impl Script {
     fn finish(&mut self) -> Result<(), End> {
         let in_flight = self.in_flight();
         let Some((job, index)) = self.job.take() else {
-            unreachable!("only what was begun is finished")
+            unreachable!("finish is called only while a job exists")
         };
         let Ok(WriteOutSummary { checkpoint, .. }) = self.rig.store.finish_write_out(job) else {
-            self.doubtful = in_flight;
+            self.maybe_durable = in_flight;
             return Err(End::WriteOut);
         };
         assert_eq!(checkpoint.map(|summary| summary.applied_index), index);
@@ -221,17 +222,17 @@ impl Script {
         Ok(())
     }
 
-    /// Checks the working state against the model, reading from memory and the file.
+    /// Checks the store, including its unpublished changes, against the model.
     pub fn check_working_state(&self) -> Result<(), Corruption> {
         compare(&self.rig, &self.model)
     }
 
-    /// Opens the file on `medium` and returns the index of its checkpoint. That must be this script's newest complete checkpoint or
-    /// the one in flight, with the expected contents. The previous checkpoint must also be usable.
+    /// Opens the file on `medium` and returns the applied index of its checkpoint. That checkpoint must be the script's newest
+    /// complete one or the one in flight, and must have the expected contents. The previous checkpoint must also be usable.
     pub fn check_image(&self, medium: &SimulatedMedium) -> u64 {
         let in_flight = self.in_flight();
         let (index, copy) = (self.open_as_it_was(medium, u64::MAX), medium.copy());
-        let index = index.expect("the newest checkpoint opens");
+        let index = index.expect("the newest checkpoint should open");
         assert!(
             index == self.newest || Some(index) == in_flight,
             "newest complete checkpoint {}, in flight {in_flight:?}, but found {index}",
@@ -250,7 +251,7 @@ impl Script {
         index
     }
 
-    /// Opens the file at the newest checkpoint up to `limit`, if there is one, and checks its contents.
+    /// Opens the file at the newest checkpoint with an applied index of at most `limit`, if there is one, and checks its contents.
     pub fn open_as_it_was(&self, medium: &SimulatedMedium, limit: u64) -> Option<u64> {
         let rig = match Rig::open(medium, u64::MAX, |applied| applied <= limit) {
             Ok(rig) => rig,

@@ -1,4 +1,4 @@
-//! Scales the long tests: a sample by default, and everything if `REEVE_THOROUGH` is set, as in CI.
+//! Scales the long tests. They run a sample of their cases by default, and all cases if `REEVE_THOROUGH` is set, as in CI.
 #![allow(dead_code, unreachable_pub)]
 
 use std::ops::Range;
@@ -18,7 +18,8 @@ pub fn amount(few: u64, many: u64) -> u64 {
     if is_thorough() { many } else { few }
 }
 
-/// A test's seeds, starting at `first`. Coverage thresholds should scale with their number.
+/// The range of seeds for a test, starting at `first`. A test that asserts a minimum coverage should scale it with the number of
+/// seeds.
 pub fn seeds(first: u64, few: u64, many: u64) -> Range<u64> {
     first..first + amount(few, many)
 }

@@ -1,4 +1,4 @@
-//! Forges page files with valid checksums from arbitrary bytes. It uses the raw offsets documented in `engine/src/pages`.
+//! Builds page files from arbitrary bytes and gives them valid checksums. It uses the raw offsets documented in `engine/src/pages`.
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The first page after the fixed pages.
+/// The first data page. The pages before it hold the meta pages and the used-page map.
 pub const FIRST: usize = 8;
 
-/// Number of pages in a forged file after the fixed pages.
+/// The maximum number of data pages in a forged file.
 const PAGES: usize = 24;
 
 const KIND: usize = 4;
@@ -37,15 +37,15 @@ fn u16_at(bytes: &[u8], at: usize) -> usize {
     usize::from(u16::from_le_bytes([bytes[at], bytes[at + 1]]))
 }
 
-/// Builds a file with `input` as its pages from [`FIRST`] on, and sets each page's number. Each tree's root is its first page of
-/// the highest level.
+/// Builds a file whose pages from [`FIRST`] on hold `input`, and writes the correct page number into each header. For each tree,
+/// one of its pages with the highest level becomes the root.
 pub fn forge(input: &[u8]) -> Vec<u8> {
     let mut file = EMPTY.clone();
     let count = input.len().div_ceil(PAGE_BYTES).clamp(1, PAGES);
     file.resize((FIRST + count) * PAGE_BYTES, 0);
     let length = input.len().min(count * PAGE_BYTES);
     file[FIRST * PAGE_BYTES..][..length].copy_from_slice(&input[..length]);
-    // Only the first page of a run has a header.
+    // In a run (the contiguous pages of one large key or value), only the first page has a header.
     let (mut order, mut number) = (Vec::new(), FIRST);
     while number < FIRST + count {
         page(&mut file, number)[..4].copy_from_slice(&(number as u32).to_le_bytes());
@@ -58,7 +58,7 @@ pub fn forge(input: &[u8]) -> Vec<u8> {
         };
         number += run.max(1);
     }
-    // Runs before leaves before inner pages.
+    // A reference holds the checksum of its target, so process runs first, then leaves, then inner pages.
     order.sort_by_key(|number| file[number * PAGE_BYTES + KIND].wrapping_add(0x10));
     for number in &order {
         complete_references(&mut file, *number, count);
@@ -109,40 +109,40 @@ fn complete(file: &mut [u8], reference: &mut [u8], pages: usize) {
 
 /// Fills in all references in a tree page.
 fn complete_references(file: &mut [u8], number: usize, count: usize) {
-    let own = page(file, number).to_vec();
-    if own[KIND] >= 16 {
+    let copy = page(file, number).to_vec();
+    if copy[KIND] >= 16 {
         return;
     }
-    for slot in 0..u16_at(&own, CELLS).min((PAGE_BYTES - HEADER) / 8) {
+    for slot in 0..u16_at(&copy, CELLS).min((PAGE_BYTES - HEADER) / 8) {
         let at = HEADER + slot * 8;
-        let (start, length) = (u16_at(&own, at + 4), u16_at(&own, at + 6) & 0x7fff);
+        let (start, length) = (u16_at(&copy, at + 4), u16_at(&copy, at + 6) & 0x7fff);
         let end = start + length;
-        let Some([flags, rest @ ..]) = own.get(start..end) else {
+        let Some([flags, rest @ ..]) = copy.get(start..end) else {
             continue;
         };
-        let is_inner = own[KIND] > 0;
-        let mut places = Vec::new();
+        let is_inner = copy[KIND] > 0;
+        let mut positions = Vec::new();
         if is_inner {
-            places.push((start + 1, true));
+            positions.push((start + 1, true));
         } else if flags & 1 != 0 && rest.len() >= 4 {
-            places.push((start + 5 + u16_at(rest, 0) + u16_at(rest, 2), false));
+            positions.push((start + 5 + u16_at(rest, 0) + u16_at(rest, 2), false));
         }
         if flags & (if is_inner { 1 } else { 4 }) != 0 {
-            places.push((end.saturating_sub(24), false));
+            positions.push((end.saturating_sub(24), false));
         }
-        for (place, is_child) in places {
-            let Some(reference) = own.get(place..place + 24) else {
+        for (position, is_child) in positions {
+            let Some(reference) = copy.get(position..position + 24) else {
                 continue;
             };
             let mut reference = reference.to_vec();
             let pages = if is_child { 1 } else { u16_at(&reference, 14) };
             complete(file, &mut reference, pages.min(count));
-            page(file, number)[place..place + 24].copy_from_slice(&reference);
+            page(file, number)[position..position + 24].copy_from_slice(&reference);
         }
     }
 }
 
-/// Recomputes the checksums of the map, its directory and both meta pages.
+/// Recomputes the checksums of the used-page map, the map's directory page and both meta pages.
 pub fn fix_checksums(file: &mut [u8]) {
     for meta in [0, 1] {
         let directory = 5 + usize::from(file[meta * PAGE_BYTES + LOCATIONS + 14]) % 3;

@@ -68,8 +68,8 @@ fn a_corrupt_alarm_from_a_client_blocks_all_writes() {
         assert_eq!(server.apply(&write), Err(Refusal::Corrupt), "{write:?}");
     }
     assert_eq!(server.applier.state().revision, revision);
-    let elsewhere = server.apply(&end(CORRUPT, 6));
-    assert_eq!(elsewhere, Ok(Applied::AlarmEnded(None)));
+    let other_member = server.apply(&end(CORRUPT, 6));
+    assert_eq!(other_member, Ok(Applied::AlarmEnded(None)));
     let ended = server.apply(&end(CORRUPT, 5));
     assert_eq!(ended, Ok(Applied::AlarmEnded(Some(alarm))));
     assert_eq!(
@@ -91,13 +91,13 @@ fn a_member_identified_by_a_corruption_check_does_not_block_writes() {
     assert_eq!(server.apply(&put()), Err(Refusal::Corrupt));
     server.apply(&found(0, true)).unwrap();
     server.apply(&put()).unwrap();
-    let left: Vec<u64> = server
+    let remaining: Vec<u64> = server
         .applier
         .alarms()
         .iter()
-        .map(|(it, _)| it.member)
+        .map(|(alarm, _)| alarm.member)
         .collect();
-    assert_eq!(left, [5]);
+    assert_eq!(remaining, [5]);
 }
 
 #[test]

@@ -5,8 +5,8 @@ use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, DeleteRange, Refusal, Txn};
 use reeve_engine::mvcc::{ANSWER_BYTES, Budget, ReadTxnTask, Step};
 
-/// A store whose key `large` holds a megabyte, and the number of such values that exceeds the response limit.
-fn with_a_megabyte() -> (Server, usize) {
+/// Returns a store in which the key `large` has a 1 MiB value, and how many such values it takes to exceed the response limit.
+fn server_with_large_value() -> (Server, usize) {
     let mut server = Server::new();
     let value = "x".repeat(1 << 20);
     server.put("large", &value);
@@ -15,7 +15,7 @@ fn with_a_megabyte() -> (Server, usize) {
 
 #[test]
 fn a_transaction_is_applied_even_if_its_response_is_too_large() {
-    let (mut server, too_many) = with_a_megabyte();
+    let (mut server, too_many) = server_with_large_value();
     let mut success = vec![get("large", ""); too_many];
     success.push(put("after", "1"));
     let txn = Body::Txn(Txn {
@@ -29,7 +29,7 @@ fn a_transaction_is_applied_even_if_its_response_is_too_large() {
 
 #[test]
 fn a_transaction_that_reads_too_much_is_refused() {
-    let (server, too_many) = with_a_megabyte();
+    let (server, too_many) = server_with_large_value();
     let txn = |count| Txn {
         success: vec![get("large", ""); count],
         ..Txn::default()
@@ -44,7 +44,7 @@ fn a_transaction_that_reads_too_much_is_refused() {
 
 #[test]
 fn keys_are_deleted_even_if_the_response_is_too_large() {
-    let (mut server, too_many) = with_a_megabyte();
+    let (mut server, too_many) = server_with_large_value();
     let value = "x".repeat(1 << 20);
     for number in 0..too_many {
         server.put(&format!("more {number:03}"), &value);

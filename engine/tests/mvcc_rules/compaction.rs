@@ -1,4 +1,4 @@
-//! Compaction and hashes.
+//! Tests of compaction and of HashKV.
 
 use super::server::*;
 use reeve_engine::apply::Applied;
@@ -14,10 +14,10 @@ fn compaction_validates_its_revision() {
             physical: true,
         })
     };
-    let again = |compacted| Err(Refusal::Compacted { compacted });
-    assert_eq!(server.compact(-1), again(-1));
+    let already_compacted = |compacted| Err(Refusal::Compacted { compacted });
+    assert_eq!(server.compact(-1), already_compacted(-1));
     assert_eq!(server.compact(0), compacted(1, 0));
-    assert_eq!(server.compact(0), again(0));
+    assert_eq!(server.compact(0), already_compacted(0));
     assert_eq!(
         server.compact(2),
         Err(Refusal::FutureRevision { current: 1 })
@@ -25,8 +25,8 @@ fn compaction_validates_its_revision() {
     server.put("a", "");
     server.put("a", "");
     assert_eq!(server.compact(3), compacted(3, 3));
-    assert_eq!(server.compact(2), again(3));
-    assert_eq!(server.compact(3), again(3));
+    assert_eq!(server.compact(2), already_compacted(3));
+    assert_eq!(server.compact(3), already_compacted(3));
     assert_eq!(server.revision(), 3);
 }
 
@@ -58,7 +58,7 @@ fn compaction_keeps_what_can_still_be_read() {
 }
 
 #[test]
-fn hashes_are_those_of_etcd() {
+fn hash_kv_matches_etcd() {
     const EMPTY: (u32, i64) = (1_084_519_789, -1);
     let mut server = Server::new();
     assert_eq!(server.hash_kv(0), Ok(EMPTY));

@@ -1,4 +1,4 @@
-//! Tests of the engine's own interface, as opposed to etcd's rules.
+//! Tests of engine behavior that has no counterpart in etcd: prefetching, and commands that are applied in several steps.
 
 use super::server::*;
 use reeve_engine::apply::{Applied, ApplyTask};
@@ -8,7 +8,7 @@ use reeve_engine::command::{
 use reeve_engine::mvcc::{Answer, Budget, RangeTask, Step, prefetch_keys};
 
 #[test]
-fn rows_to_prefetch_are_those_that_are_read_first() {
+fn prefetch_lists_the_rows_that_a_command_reads_first() {
     let mut encoder = Encoder::new();
     let mut rows = |body: &Body<'_>| {
         let command = encoder.encode(&Header::default(), body).unwrap();
@@ -39,7 +39,7 @@ fn rows_to_prefetch_are_those_that_are_read_first() {
 }
 
 #[test]
-fn a_delete_of_everything_yields_and_is_one_revision() {
+fn deleting_all_keys_takes_several_steps_but_one_revision() {
     let mut server = Server::new();
     for number in 0..1000 {
         server.put(&format!("{number:04}"), "v");

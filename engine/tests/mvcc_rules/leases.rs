@@ -41,7 +41,7 @@ fn a_revoke_deletes_the_attached_keys_in_order_as_one_revision() {
     for key in [&b"c"[..], b"a", b"\xff", b"b", b"\0"] {
         server.put_as(leased(key)).unwrap();
     }
-    // Detached by a put without the lease, and by a delete.
+    // A put without the lease detaches its key, and so does a delete.
     server.put("b", "");
     server.delete("c", "");
     assert_eq!(server.attached(7), [&b"\0"[..], b"a", b"\xff"]);
@@ -61,7 +61,7 @@ fn a_revoke_deletes_the_attached_keys_in_order_as_one_revision() {
 }
 
 #[test]
-fn an_expiry_counts_only_in_its_own_term() {
+fn an_expiry_from_an_earlier_term_is_refused() {
     let mut server = Server::new();
     server.grant(7, 60).unwrap();
     let expiry = Body::LeaseRevoke(LeaseRevoke {

@@ -1,4 +1,4 @@
-//! Ranges, puts and deletes.
+//! Tests of range, put and delete requests.
 
 use super::server::*;
 use reeve_engine::command::{Put, RangeRequest, Refusal, SortOrder, SortTarget};
@@ -25,7 +25,7 @@ fn range_ends_follow_etcd() {
 }
 
 #[test]
-fn revisions_that_can_and_cannot_be_read() {
+fn compacted_and_future_revisions_cannot_be_read() {
     let mut server = Server::new();
     for value in ["1", "2", "3", "4"] {
         server.put("a", value);
@@ -36,7 +36,7 @@ fn revisions_that_can_and_cannot_be_read() {
             ..key_range("a", "")
         };
         let (summary, pairs) = server.range(request)?;
-        assert_eq!(summary.revision, 5, "the header shows the current revision");
+        assert_eq!(summary.revision, 5, "expected the current revision");
         Ok(pairs.iter().next().map(|pair| pair.value.to_vec()))
     };
     assert_eq!(at(&server, 1), Ok(None));
@@ -45,8 +45,8 @@ fn revisions_that_can_and_cannot_be_read() {
     let future = Refusal::FutureRevision { current: 5 };
     assert_eq!(at(&server, 6), Err(future));
     server.compact(3).unwrap();
-    let gone = Refusal::Compacted { compacted: 3 };
-    assert_eq!(at(&server, 2), Err(gone));
+    let compacted_error = Refusal::Compacted { compacted: 3 };
+    assert_eq!(at(&server, 2), Err(compacted_error));
     assert_eq!(at(&server, 3), Ok(Some(b"2".to_vec())));
     assert_eq!(at(&server, 0), Ok(Some(b"4".to_vec())));
 }
@@ -86,7 +86,7 @@ fn counts_ignore_limit_and_filters() {
 }
 
 #[test]
-fn an_order_of_none_sorts_only_what_the_limit_leaves() {
+fn without_a_sort_order_the_limit_applies_before_sorting() {
     let mut server = Server::new();
     for (key, value) in [("a", "9"), ("b", "8"), ("c", "7"), ("d", "6"), ("e", "5")] {
         server.put(key, value);
@@ -118,7 +118,7 @@ fn an_order_of_none_sorts_only_what_the_limit_leaves() {
 }
 
 #[test]
-fn keys_only_leaves_the_value_out_and_nothing_else() {
+fn keys_only_omits_only_the_value() {
     let mut server = Server::new();
     server.grant(7, 60).unwrap();
     let leased = Put {
@@ -201,7 +201,7 @@ fn deleted_key_values_are_returned_in_key_order() {
     assert_eq!(keys_of(previous), "a b c");
 }
 
-/// The request that `WithLastKey` in etcd's client sends, after many keys with the prefix were deleted.
+/// Sends the same request as `WithLastKey` in etcd's client, after many keys with the prefix were deleted.
 #[test]
 fn finding_the_last_key_of_a_prefix_skips_tombstones() {
     let mut server = Server::new();
@@ -226,7 +226,7 @@ fn finding_the_last_key_of_a_prefix_skips_tombstones() {
     assert_eq!(keys_of(&found), "p/0");
 }
 
-/// The requests of a client that paginates a list while others keep writing.
+/// Reads one page of a list at a fixed revision, after other clients have written many newer revisions.
 #[test]
 fn later_updates_do_not_slow_down_a_paginated_list() {
     let mut server = Server::new();

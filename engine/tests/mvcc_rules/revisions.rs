@@ -6,7 +6,7 @@ use reeve_engine::command::{Put, Refusal};
 use reeve_engine::mvcc::ChangeKind;
 
 #[test]
-fn the_first_write_makes_revision_two() {
+fn the_first_write_gets_revision_two() {
     let mut server = Server::new();
     assert_eq!(server.revision(), 1);
     assert_eq!(server.put("a", "1"), 2);

@@ -28,7 +28,7 @@ pub(crate) fn response<T>(step: Outcome<Step<T>>) -> Response<T> {
     match step.unwrap() {
         Step::Done(done) => Ok(done),
         Step::Refused(refusal) => Err(refusal),
-        Step::Yield => panic!("the budget is unlimited"),
+        Step::Yield => panic!("the task yielded despite an unlimited budget"),
     }
 }
 
@@ -105,7 +105,7 @@ impl Server {
         })
     }
 
-    /// Whether the condition holds now.
+    /// Whether a transaction with only this compare succeeds.
     pub(crate) fn holds(&mut self, compare: Compare<'_>) -> bool {
         let compares = vec![compare];
         let (_, result) = self
@@ -157,7 +157,7 @@ impl Server {
     /// Create revision, mod revision, version and lease of a key.
     pub(crate) fn numbers(&self, key: &str) -> (i64, i64, i64, i64) {
         let (_, pairs) = self.range(key_range(key, "")).unwrap();
-        let pair = pairs.iter().next().expect("the key exists");
+        let pair = pairs.iter().next().expect("the key should exist");
         (
             pair.create_revision,
             pair.mod_revision,

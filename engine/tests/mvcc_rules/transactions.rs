@@ -1,4 +1,4 @@
-//! Transactions.
+//! Tests of transactions.
 
 use super::server::*;
 use reeve_engine::command::{
@@ -7,7 +7,7 @@ use reeve_engine::command::{
 use reeve_engine::mvcc::{Budget, OperationResult, ReadTxnTask, with_previous_pair};
 
 #[test]
-fn every_target_and_relation_compares() {
+fn compares_support_every_target_and_relation() {
     use CompareTarget::{Create, Lease, Mod, Unknown, Value, Version};
     let mut server = Server::new();
     server.grant(7, 60).unwrap();
@@ -19,7 +19,7 @@ fn every_target_and_relation_compares() {
         ..Put::default()
     };
     server.put_as(leased).unwrap();
-    // The store's create revision is 2, mod revision 3, version 2, lease 7, value m.
+    // Key `a` now has create revision 2, mod revision 3, version 2, lease 7 and value `m`.
     let targets = [
         (Version(1), Version(2), Version(3)),
         (Create(1), Create(2), Create(3)),
@@ -46,7 +46,7 @@ fn every_target_and_relation_compares() {
 }
 
 #[test]
-fn an_absent_key_reads_as_zeros_but_has_no_value() {
+fn an_absent_key_compares_as_zero_and_fails_value_compares() {
     use CompareTarget::{Create, Lease, Mod, Value, Version};
     let mut server = Server::new();
     server.put("a", "");
@@ -79,7 +79,7 @@ fn a_compare_over_an_interval_must_hold_for_all_its_keys() {
     assert!(!server.holds(over(Version(1), Relation::Equal, b"c")));
     assert!(server.holds(over(Version(1), Relation::Equal, b"b")));
     assert!(server.holds(over(Value(b"1"), Relation::Equal, b"\0")));
-    // An empty interval counts as one absent key.
+    // A range that contains no keys is compared like a single absent key.
     let empty = Compare {
         key: b"x",
         ..over(Version(0), Relation::Equal, b"z")
@@ -135,7 +135,7 @@ fn the_failure_branch_runs_if_any_compare_fails() {
 }
 
 #[test]
-fn one_bad_operation_refuses_the_whole_transaction() {
+fn one_invalid_operation_fails_the_whole_transaction() {
     let mut server = Server::new();
     server.put("a", "");
     let leased = Operation::Put(Put {
@@ -143,7 +143,7 @@ fn one_bad_operation_refuses_the_whole_transaction() {
         lease: 9,
         ..Put::default()
     });
-    let kept = Operation::Put(Put {
+    let ignores_lease = Operation::Put(Put {
         key: b"b",
         ignore_lease: true,
         ..Put::default()
@@ -154,7 +154,7 @@ fn one_bad_operation_refuses_the_whole_transaction() {
     });
     let refusals = [
         (leased, Refusal::LeaseNotFound),
-        (kept, Refusal::KeyNotFound),
+        (ignores_lease, Refusal::KeyNotFound),
         (future, Refusal::FutureRevision { current: 2 }),
     ];
     for (bad, refusal) in refusals {
@@ -162,8 +162,8 @@ fn one_bad_operation_refuses_the_whole_transaction() {
             success: vec![bad.clone()],
             ..Txn::default()
         });
-        // Operations are validated against the state before the transaction. It does not help that the transaction itself would
-        // create the key or the revision.
+        // Operations are validated against the state before the transaction. They are refused even if the transaction itself would
+        // create the missing key or revision.
         for bad in [bad, nested] {
             let operations = vec![put("c", ""), delete("a", ""), bad];
             assert_eq!(server.then(operations), Err(refusal));
@@ -205,17 +205,23 @@ fn ranges_in_transactions_accept_negative_revisions_until_a_compaction() {
 }
 
 #[test]
-fn a_range_in_a_transaction_can_read_the_past() {
+fn a_range_in_a_transaction_can_read_old_revisions() {
     let mut server = Server::new();
     server.put("a", "1");
     server.put("b", "1");
-    let past = |revision| {
+    let range_at = |revision| {
         Operation::Range(RangeRequest {
             revision,
             ..key_range("a", "z")
         })
     };
-    let operations = vec![put("a", "2"), delete("b", ""), past(2), past(3), past(0)];
+    let operations = vec![
+        put("a", "2"),
+        delete("b", ""),
+        range_at(2),
+        range_at(3),
+        range_at(0),
+    ];
     let (_, result) = server.then(operations).unwrap();
     assert_eq!(range_result(&result.results[2]), (4, 1, "a".to_owned()));
     assert_eq!(range_result(&result.results[3]), (4, 2, "a b".to_owned()));
@@ -223,7 +229,7 @@ fn a_range_in_a_transaction_can_read_the_past() {
 }
 
 #[test]
-fn headers_in_transactions_count_what_has_been_written_so_far() {
+fn operation_revisions_advance_after_the_first_write_of_a_transaction() {
     let mut server = Server::new();
     server.put("a", "");
     let operations = vec![
@@ -256,7 +262,7 @@ fn a_key_can_change_twice_in_one_revision() {
     assert_eq!(range_result(&result.results[2]), (4, 0, String::new()));
     let reader = server.store.reader();
     let (view, state) = (reader.view(), server.applier.state());
-    // Both events have the key-value of the previous revision as `prev_kv`.
+    // The `prev_kv` of both events is the key-value from before the transaction.
     for event in server.events.iter() {
         let previous = with_previous_pair(&view, &state, &event, |pair| {
             (pair.value.to_vec(), pair.mod_revision)
@@ -278,7 +284,7 @@ fn a_key_can_change_twice_in_one_revision() {
 }
 
 #[test]
-fn read_only_transactions_answer_from_a_view() {
+fn read_only_transactions_run_without_being_applied() {
     let mut server = Server::new();
     server.put("a", "1");
     server.put("b", "1");

@@ -20,7 +20,7 @@ fn reopen(medium: &SimulatedMedium, segment: u64, expected: &State) -> Vec<Notic
 }
 
 #[test]
-fn a_new_log_is_empty_and_stays_so() {
+fn a_new_wal_is_still_empty_after_reopening() {
     let medium = medium();
     for created in [true, true] {
         let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));
@@ -62,7 +62,7 @@ fn durable_records_survive_reopening() {
     assert_eq!(
         notices,
         [Notice::NotSealed { group: 1 }],
-        "it was not closed cleanly"
+        "the unclean shutdown must be reported"
     );
     let (medium, state) = rig.stop();
     assert_eq!(reopen(&medium, SMALL_SEGMENT, &state), []);
@@ -91,7 +91,7 @@ fn records_appended_during_an_fsync_form_the_next_group() {
     assert_eq!(
         (second, third),
         (Position(2), Position(2)),
-        "both wait for the same flush"
+        "both records must be in the same group"
     );
     assert_eq!(
         (rig.wal.durable_position(), rig.wal.durable_index()),
@@ -129,12 +129,12 @@ fn many_segments_are_written_and_recovered() {
     assert_eq!(
         reopen(&medium, 2 * SMALL_SEGMENT, &state),
         [],
-        "the length of new ones may change"
+        "reopening with another segment size must work"
     );
 }
 
 #[test]
-fn large_records_take_groups_of_their_own() {
+fn records_up_to_the_size_limit_are_accepted_and_recovered() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     let limit = match rig.wal.append(entry(1, 1, &vec![1; 100_000])) {
         Err(AppendError::TooLarge {
@@ -156,9 +156,10 @@ fn large_records_take_groups_of_their_own() {
     reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
 }
 
-/// Members of earlier releases send entries of up to half their longer segments.
+/// Earlier releases used larger segments and allowed entries of up to half a segment. Members that run them can still send such
+/// entries.
 #[test]
-fn the_largest_entry_of_any_release_fits_after_the_largest_head() {
+fn the_largest_entry_of_any_release_fits_after_the_largest_head_record() {
     let bytes = reeve_engine::wal::DEFAULT_SEGMENT_BYTES;
     let mut rig = Rig::new(bytes);
     assert_eq!(rig.wal.largest_entry(), (16_384 - 1) * 4056 / 2);
@@ -177,7 +178,7 @@ fn the_largest_entry_of_any_release_fits_after_the_largest_head() {
 }
 
 #[test]
-fn entries_are_superseded_also_across_segments() {
+fn entries_in_earlier_segments_can_be_superseded() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(20, 1000);
     rig.settle().unwrap();
@@ -185,7 +186,7 @@ fn entries_are_superseded_also_across_segments() {
     assert_eq!(
         (rig.wal.last_index(), rig.wal.durable_index()),
         (5, 4),
-        "5 is not durable yet"
+        "the new entry 5 must not be durable yet"
     );
     rig.settle().unwrap();
     rig.extend(30, 700);
@@ -216,7 +217,7 @@ fn a_superseding_entry_lowers_the_durable_index() {
     assert_eq!(
         rig.wal.durable_index(),
         2,
-        "3 to 5 were fsynced but have been superseded"
+        "entries 3 to 5 were fsynced but have been superseded"
     );
     rig.medium.release();
     rig.turn().unwrap();
@@ -224,7 +225,7 @@ fn a_superseding_entry_lowers_the_durable_index() {
 }
 
 #[test]
-fn a_snapshot_that_replaces_the_log_survives() {
+fn a_snapshot_that_replaces_the_log_survives_reopening() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(10, 500);
     rig.settle().unwrap();
@@ -238,7 +239,7 @@ fn a_snapshot_that_replaces_the_log_survives() {
 }
 
 #[test]
-fn old_segments_are_recycled_and_nothing_of_the_state_is_lost() {
+fn recycling_segments_preserves_hard_state_and_configuration() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.append(vote(9, 2, 0));
     rig.append(Record::Configuration(Bytes::from_static(b"three voters")));
@@ -289,7 +290,11 @@ fn evicted_entries_are_read_from_disk() {
         }
     }
     assert_eq!(rig.read(3, 5, usize::MAX).len(), 2);
-    assert_eq!(rig.read(3, 50, 0).len(), 1, "at least one");
+    assert_eq!(
+        rig.read(3, 50, 0).len(),
+        1,
+        "a read must return at least one entry"
+    );
     rig.truncate_before(20);
     let refused = rig.wal.read(&mut rig.disk, 19, 25, 100);
     assert_eq!(
@@ -313,11 +318,11 @@ fn recovery_does_not_cache_unneeded_entries() {
     let mut rig = rig.restarted(options);
     assert_eq!(rig.wal.entries(20, 31, usize::MAX), Lookup::OnDisk);
     let Lookup::Ready(kept) = rig.wal.entries(21, 31, usize::MAX) else {
-        panic!("they are in memory");
+        panic!("entries from index 21 on should be cached");
     };
     assert_eq!(kept.len(), 10);
     assert_eq!(rig.read(20, 31, usize::MAX).len(), 1);
-    // An index past the end of the log means that nothing is cached.
+    // If `recovered_from` is past the end of the log, recovery caches no entries.
     let options = WalOptions {
         recovered_from: u64::MAX,
         ..options
@@ -329,7 +334,7 @@ fn recovery_does_not_cache_unneeded_entries() {
 }
 
 #[test]
-fn a_segment_being_read_is_not_recycled_under_the_reader() {
+fn a_segment_is_not_recycled_while_it_is_being_read() {
     let options = WalOptions {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
@@ -367,7 +372,7 @@ fn a_segment_being_read_is_not_recycled_under_the_reader() {
 }
 
 #[test]
-fn a_read_stops_at_entries_superseded_meanwhile() {
+fn a_read_omits_entries_superseded_while_it_was_in_flight() {
     let options = WalOptions {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
@@ -388,9 +393,9 @@ fn a_read_stops_at_entries_superseded_meanwhile() {
     rig.extend(8, 300);
     rig.medium.release();
     rig.settle().unwrap();
-    let is_it =
+    let is_own_read =
         |event: &&Event| matches!(event, Event::Read { ticket: ended, .. } if *ended == ticket);
-    let Some(Event::Read { entries, .. }) = rig.events.iter().find(is_it) else {
+    let Some(Event::Read { entries, .. }) = rig.events.iter().find(is_own_read) else {
         panic!("{:?}", rig.events)
     };
     let indexes = entries
@@ -424,7 +429,7 @@ fn corruption_during_a_read_fails_only_that_read() {
     assert_eq!((*ended, &damage.path, damage.offset), (ticket, &file, 4096));
     rig.extend(1, 10);
     rig.settle().unwrap();
-    assert_eq!(rig.wal.durable_index(), 7, "the WAL still works");
+    assert_eq!(rig.wal.durable_index(), 7, "appends must still work");
 }
 
 #[test]
@@ -460,10 +465,10 @@ fn a_failed_fsync_poisons_the_wal() {
 }
 
 #[test]
-fn a_seal_is_written_once_until_there_is_something_new() {
+fn a_seal_is_written_only_after_new_records() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.wal.seal();
-    assert!(!rig.wal.is_pending(), "there is nothing to seal");
+    assert!(!rig.wal.is_pending(), "an empty WAL must not write a seal");
     rig.extend(1, 10);
     rig.wal.seal();
     rig.wal.seal();
@@ -539,13 +544,13 @@ fn every_block_is_written_once() {
     let mut rig = Rig::new(4 * SMALL_SEGMENT);
     rig.settle().unwrap();
     let written = Rc::new(RefCell::new(BTreeSet::new()));
-    let notes = Rc::clone(&written);
+    let recorded = Rc::clone(&written);
     rig.medium.set_host(move |request: &Request<'_>| {
         if request.durable {
             for at in 0..request.length / BLOCK_BYTES as u64 {
                 let block = request.offset + at * BLOCK_BYTES as u64;
                 assert!(
-                    notes
+                    recorded
                         .borrow_mut()
                         .insert((request.path.to_path_buf(), block))
                 );

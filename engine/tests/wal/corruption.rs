@@ -1,5 +1,6 @@
-//! WAL corruption tests: every byte inverted, every truncation length (or a sample, see `effort`), and every block misplaced.
-//! Either all acknowledged records are recovered exactly, or opening fails and names the file.
+//! WAL corruption tests: a bit is flipped in every byte, each segment is truncated at every length (both only for a sample by
+//! default, see `effort`), and every block is copied over every other. Either all acknowledged records are recovered exactly, or
+//! opening fails and names the file.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,24 +16,24 @@ use crate::effort::stride;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
 
-/// A closed WAL and the positions of its groups.
+/// A closed WAL and the positions of its groups. A group is the set of records that are written and fsynced together.
 struct Store {
     medium: SimulatedMedium,
     history: BTreeMap<u64, State>,
-    /// File and first block of each group, in order.
+    /// The file, start offset and end offset of each group, in order.
     groups: Vec<(PathBuf, u64, u64)>,
     sealed: bool,
 }
 
-/// A WAL with a few segments, including recycled ones with stale blocks, a prepared next segment, and spare files.
+/// A WAL with a few segments, a prepared next segment, and spare files. Some segments are recycled, and still contain stale blocks.
 fn store(sealed: bool) -> Store {
     let mut rig = Rig::new(SMALL_SEGMENT);
     let groups = Rc::new(RefCell::new(Vec::new()));
-    let notes = Rc::clone(&groups);
+    let recorded = Rc::clone(&groups);
     rig.medium.set_host(move |request: &Request<'_>| {
         if request.durable && request.offset > 0 {
             let path = request.path.to_path_buf();
-            notes
+            recorded
                 .borrow_mut()
                 .push((path, request.offset, request.offset + request.length));
         }
@@ -50,7 +51,7 @@ fn store(sealed: bool) -> Store {
             rig.settle().unwrap();
         }
     }
-    // The current segment is recycled, and has stale blocks after the last group.
+    // Write until the current segment is a recycled one, which has stale blocks after the last group.
     while rig.wal.statistics().recycled < 2 {
         rig.extend(1, 100);
         rig.settle().unwrap();
@@ -81,10 +82,11 @@ fn store(sealed: bool) -> Store {
 /// The allowed results of opening a corrupt WAL.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Recovery {
-    Whole,
-    LastGroupCut,
-    /// The last group is lost, which is indistinguishable from a crash before its write.
-    LastGroupGone,
+    Intact,
+    LastGroupTruncated,
+    /// The last group is lost without a notice, because recovery cannot distinguish this case from a crash before the group was
+    /// written.
+    LastGroupLost,
     Refused,
 }
 
@@ -123,30 +125,30 @@ impl Store {
         let result = compare(&mut recovered.wal, &mut disk, self.state_at(last));
         result.unwrap_or_else(|error| panic!("{what}: {error}"));
         if last == self.last_group() {
-            return Recovery::Whole;
+            return Recovery::Intact;
         }
         assert_eq!(
             last + 1,
             self.last_group(),
-            "{what}: more than the last group is gone"
+            "{what}: more than the last group was lost"
         );
-        let told = |notice: &Notice| matches!(notice, Notice::TornTail { group, .. } if *group == last + 1);
-        if recovered.notices.iter().any(told) {
-            Recovery::LastGroupCut
+        let reports_torn_tail = |notice: &Notice| matches!(notice, Notice::TornTail { group, .. } if *group == last + 1);
+        if recovered.notices.iter().any(reports_torn_tail) {
+            Recovery::LastGroupTruncated
         } else {
-            Recovery::LastGroupGone
+            Recovery::LastGroupLost
         }
     }
 
     /// The expected result when this byte is corrupt.
     fn expected(&self, path: &Path, offset: u64) -> Recovery {
         if path.extension().is_none_or(|suffix| suffix != "wal") {
-            return Recovery::Whole;
+            return Recovery::Intact;
         }
         match self.group_of(path, offset) {
             _ if offset < BLOCK => Recovery::Refused,
-            None => Recovery::Whole,
-            Some(0) => Recovery::LastGroupCut,
+            None => Recovery::Intact,
+            Some(0) => Recovery::LastGroupTruncated,
             Some(_) => Recovery::Refused,
         }
     }
@@ -160,7 +162,7 @@ impl Store {
 }
 
 #[test]
-fn every_inverted_byte_is_harmless_or_reported() {
+fn every_flipped_bit_is_harmless_or_reported() {
     for sealed in [false, true] {
         let store = store(sealed);
         let mut counts = BTreeMap::new();
@@ -186,11 +188,11 @@ fn every_inverted_byte_is_harmless_or_reported() {
             }
         }
         println!("sealed {sealed}: {counts:?}");
-        let [refused, whole] =
-            [Recovery::Refused, Recovery::Whole].map(|result| counts[&result] * stride());
-        assert!(refused > 40_000 && whole > 10_000);
+        let [refused, intact] =
+            [Recovery::Refused, Recovery::Intact].map(|result| counts[&result] * stride());
+        assert!(refused > 40_000 && intact > 10_000);
         if sealed {
-            // The last group is the seal, which holds no data.
+            // The last group is the seal, which marks a clean shutdown and holds no data, so losing it loses nothing.
             let (last, before) = (store.last_group(), store.last_group() - 1);
             assert_eq!(store.state_at(last), store.state_at(before));
         }
@@ -212,7 +214,7 @@ fn every_truncation_is_reported() {
         assert_eq!(
             store.corruption_of(&copy).path,
             path,
-            "a file that is too long is corrupt too"
+            "an overlong file must be reported as corrupt"
         );
     }
 }
@@ -231,7 +233,7 @@ fn a_spare_file_of_any_length_is_harmless() {
         for length in (0..SMALL_SEGMENT).step_by(101).chain([SMALL_SEGMENT + 7]) {
             let copy = store.medium.copy();
             copy.set_length(&path, length);
-            assert_eq!(store.recover(&copy, "spare"), Recovery::Whole);
+            assert_eq!(store.recover(&copy, "spare"), Recovery::Intact);
         }
     }
 }
@@ -246,15 +248,15 @@ fn a_missing_segment_is_reported() {
         let damage = store.corruption_of(&copy);
         assert_eq!(damage.path, *path);
     }
-    // Without its oldest segment the WAL looks truncated, as its first index shows.
+    // A missing oldest segment cannot be distinguished from log truncation. The WAL opens with a higher first index.
     let copy = store.medium.copy();
     copy.remove_file(&segments[0]);
     let (_disk, recovered) = open(&copy, options(SMALL_SEGMENT));
-    let whole = open(&store.medium.copy(), options(SMALL_SEGMENT))
+    let intact = open(&store.medium.copy(), options(SMALL_SEGMENT))
         .1
         .unwrap()
         .wal;
-    assert!(recovered.unwrap().wal.first_index() > whole.first_index());
+    assert!(recovered.unwrap().wal.first_index() > intact.first_index());
 }
 
 #[test]
@@ -270,7 +272,7 @@ fn a_misplaced_block_is_detected() {
             .iter()
             .map(|path| (path, store.medium.read_file(path).unwrap()))
             .collect();
-        let (mut refused, mut whole) = (0, 0);
+        let (mut refused, mut intact) = (0, 0);
         for (from, start) in &blocks {
             for (to, at) in &blocks {
                 let source = &bytes[from][*start as usize..(*start + BLOCK) as usize];
@@ -282,14 +284,14 @@ fn a_misplaced_block_is_detected() {
                 let what = format!("{} {start} to {} {at}", from.display(), to.display());
                 let recover = store.recover(&copy, &what);
                 refused += u32::from(recover == Recovery::Refused);
-                whole += u32::from(recover == Recovery::Whole);
+                intact += u32::from(recover == Recovery::Intact);
                 if source != target && store.expected(to, *at) == Recovery::Refused {
                     assert_eq!(recover, Recovery::Refused, "{what}");
                 }
             }
         }
-        println!("sealed {sealed}: {refused} misplaced blocks refused, {whole} harmless");
-        assert!(refused > 100 && whole > 100);
+        println!("sealed {sealed}: {refused} misplaced blocks refused, {intact} harmless");
+        assert!(refused > 100 && intact > 100);
     }
 }
 

@@ -1,5 +1,5 @@
-//! WAL crash tests: a crash after every operation of a long script, in every possible disk state; crashes during recovery; and
-//! every operation failing in turn.
+//! WAL crash tests. A long workload is interrupted by a simulated crash after every operation, and every disk state that the crash
+//! could leave (a crash image) is recovered. Other tests crash during recovery, or make each operation fail in turn.
 
 use std::collections::BTreeMap;
 
@@ -47,10 +47,10 @@ fn act(rig: &mut Rig, rng: &mut Rng) {
     }
 }
 
-/// Completes some in-flight operations, and calls `look` after each step.
-fn advance(rig: &mut Rig, steps: u64, look: &mut dyn FnMut(&Rig)) -> Result<(), WalError> {
+/// Completes some in-flight operations, and calls `inspect` after each step.
+fn advance(rig: &mut Rig, steps: u64, inspect: &mut dyn FnMut(&Rig)) -> Result<(), WalError> {
     rig.wal.pump(&mut rig.disk)?;
-    look(rig);
+    inspect(rig);
     for _ in 0..steps {
         if rig.disk.outstanding() == 0 {
             return Ok(());
@@ -58,7 +58,7 @@ fn advance(rig: &mut Rig, steps: u64, look: &mut dyn FnMut(&Rig)) -> Result<(), 
         if let Some(due) = rig.medium.next_due() {
             rig.medium.advance_to(due);
         }
-        look(rig);
+        inspect(rig);
         let mut completions = Vec::new();
         rig.disk.reap(&mut completions);
         for completion in completions {
@@ -67,7 +67,7 @@ fn advance(rig: &mut Rig, steps: u64, look: &mut dyn FnMut(&Rig)) -> Result<(), 
                 rig.wal.retry_space();
             }
             rig.wal.pump(&mut rig.disk)?;
-            look(rig);
+            inspect(rig);
         }
     }
     Ok(())
@@ -79,11 +79,12 @@ fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> Verdict {
     move |_: &Request<'_>| Verdict::after(1 + rng.below(50))
 }
 
-/// Recovers a crash image. It must hold every acknowledged group, plus at most the one in flight. Returns the last group's number.
+/// Recovers a crash image, and returns the number of its last group (the records of one fsync). The image must hold every
+/// acknowledged group, and may also hold the group that was in flight.
 fn check_image(rig: &Rig, image: &SimulatedMedium) -> u64 {
     let acknowledged = rig.wal.durable_position().0;
     let (mut disk, recovered) = open(image, options(SMALL_SEGMENT));
-    let mut recovered = recovered.unwrap_or_else(|error| panic!("refused: {error}"));
+    let mut recovered = recovered.unwrap_or_else(|error| panic!("open failed: {error}"));
     let last = recovered.wal.durable_position().0;
     assert!(
         last == acknowledged || last == acknowledged + 1,
@@ -105,11 +106,11 @@ fn with_stock(stock: usize) -> WalOptions {
     }
 }
 
-/// Crash images per crash point.
+/// The maximum number of crash images per crash point.
 const IMAGES: usize = 1000;
 
 #[test]
-fn every_crash_leaves_all_that_was_acknowledged() {
+fn acknowledged_records_survive_every_crash() {
     let (mut operations, mut images) = (0, 0);
     let seeds = seeds(0, 2, 8);
     for seed in seeds.clone() {
@@ -146,7 +147,7 @@ fn unreadable_images(medium: &SimulatedMedium) -> Vec<SimulatedMedium> {
     unreadable_among(medium, &Fate::Kept)
 }
 
-/// Like `unreadable_images`, with the fate `others` for all other writes.
+/// Like `unreadable_images`, but `others` says whether the other unsynced writes are kept or lost.
 fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMedium> {
     let mut writes = Vec::new();
     let _ = medium.crash_image(|unit| {
@@ -176,7 +177,7 @@ fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMed
 
 #[test]
 fn an_unreadable_block_after_a_crash_loses_nothing() {
-    let (mut images, mut cut) = (0, 0);
+    let (mut images, mut truncated) = (0, 0);
     let seeds = seeds(300, 1, 4);
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
@@ -188,29 +189,29 @@ fn an_unreadable_block_after_a_crash_loses_nothing() {
                 for image in unreadable_images(&rig.medium) {
                     images += 1;
                     let found = check_image(rig, &image);
-                    cut += u32::from(found == rig.wal.durable_position().0);
-                    assert_eq!(check_image(rig, &image), found, "the WAL was repaired");
+                    truncated += u32::from(found == rig.wal.durable_position().0);
+                    assert_eq!(check_image(rig, &image), found, "a second recovery differs");
                 }
             })
             .unwrap();
         }
     }
     println!("{images} crash images with an unreadable block");
-    let enough = 500 * seeds.count() as u32;
+    let minimum = 500 * seeds.count() as u32;
     assert!(
-        images > enough && cut > enough / 5,
-        "{images} images, {cut} cut"
+        images > minimum && truncated > minimum / 5,
+        "{images} images, {truncated} without the group in flight"
     );
 }
 
-/// Cuts the power at each operation of a recovery in turn, leaving a block that it was writing unreadable, and repeats this for
-/// `depth` consecutive recoveries. All acknowledged records must survive each time.
-fn crash_starts(rig: &Rig, image: &SimulatedMedium, depth: u32) -> u32 {
-    crash_starts_on(rig, image, depth, u64::MAX)
+/// Cuts the power at each operation of a recovery in turn, so that a block that the recovery was writing becomes unreadable.
+/// Repeats this for `depth` consecutive recoveries. All acknowledged records must survive each time.
+fn crash_startups(rig: &Rig, image: &SimulatedMedium, depth: u32) -> u32 {
+    crash_startups_on(rig, image, depth, u64::MAX)
 }
 
-/// Like `crash_starts`, on a disk of `capacity` bytes.
-fn crash_starts_on(rig: &Rig, image: &SimulatedMedium, depth: u32, capacity: u64) -> u32 {
+/// Like `crash_startups`, on a disk of `capacity` bytes.
+fn crash_startups_on(rig: &Rig, image: &SimulatedMedium, depth: u32, capacity: u64) -> u32 {
     let mut images = 0;
     for number in 0.. {
         let trial = image.copy();
@@ -219,14 +220,14 @@ fn crash_starts_on(rig: &Rig, image: &SimulatedMedium, depth: u32, capacity: u64
         trial.set_host(FailNth { number, fault });
         match open(&trial, options(SMALL_SEGMENT)).1 {
             Ok(_) => break,
-            Err(error) => assert!(trial.operations() > number, "refused: {error}"),
+            Err(error) => assert!(trial.operations() > number, "open failed: {error}"),
         }
-        for left in unreadable_images(&trial) {
+        for after_crash in unreadable_images(&trial) {
             images += 1;
             if depth > 1 {
-                images += crash_starts_on(rig, &left, depth - 1, capacity);
+                images += crash_startups_on(rig, &after_crash, depth - 1, capacity);
             }
-            check_image(rig, &left);
+            check_image(rig, &after_crash);
         }
     }
     images
@@ -244,19 +245,20 @@ fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
             act(&mut rig, &mut rng);
             advance(&mut rig, 3, &mut |_| {}).unwrap();
             if round % 8 == 7 {
-                let left = unreadable_images(&rig.medium).into_iter().take(1);
-                for image in left.chain([rig.medium.copy()]) {
-                    images += crash_starts(&rig, &image, 2);
+                let after_crash = unreadable_images(&rig.medium).into_iter().take(1);
+                for image in after_crash.chain([rig.medium.copy()]) {
+                    images += crash_startups(&rig, &image, 2);
                 }
             }
         }
     }
-    println!("{images} crash images of starts with an unreadable block");
+    println!("{images} crash images of startups with an unreadable block");
     assert!(images as usize > 200 * seeds.count(), "{images}");
 }
 
-/// Kills a recovery before it fsyncs a write, which stays visible. The next recovery then loses power at each operation in turn.
-fn kill_starts(rig: &Rig, image: &SimulatedMedium) -> u32 {
+/// Kills a recovery between a write and its fsync, so that the write is visible but not durable. The next recovery then loses power
+/// at each operation in turn.
+fn kill_startups(rig: &Rig, image: &SimulatedMedium) -> u32 {
     let mut images = 0;
     for (killed, number) in (0..).flat_map(|killed| (0..60).map(move |number| (killed, number))) {
         let trial = image.copy();
@@ -277,9 +279,9 @@ fn kill_starts(rig: &Rig, image: &SimulatedMedium) -> u32 {
         if open(&trial, options(SMALL_SEGMENT)).1.is_ok() {
             continue;
         }
-        for left in unreadable_among(&trial, &Fate::Lost) {
+        for after_crash in unreadable_among(&trial, &Fate::Lost) {
             images += 1;
-            check_image(rig, &left);
+            check_image(rig, &after_crash);
         }
     }
     images
@@ -291,7 +293,7 @@ fn a_recovery_killed_between_crashes_loses_nothing() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(2, 3000);
     rig.settle().unwrap();
-    let mut images = kill_starts(&rig, &rig.medium.copy());
+    let mut images = kill_startups(&rig, &rig.medium.copy());
     for number in 0.. {
         let trial = rig.medium.copy();
         let fault = Fault::PowerLoss;
@@ -299,17 +301,18 @@ fn a_recovery_killed_between_crashes_loses_nothing() {
         if open(&trial, options(SMALL_SEGMENT)).1.is_ok() {
             break;
         }
-        for left in unreadable_images(&trial) {
-            images += kill_starts(&rig, &left);
+        for after_crash in unreadable_images(&trial) {
+            images += kill_startups(&rig, &after_crash);
         }
     }
-    println!("{images} crash images of starts after one that was killed");
+    println!("{images} crash images of startups that follow a killed startup");
     assert!(images > 20, "{images}");
 }
 
-/// The disk is full and the WAL has no next segment yet.
+/// Recovery copies the last group to another file before it rewrites the group. Here the disk is full and the WAL has no next
+/// segment yet, so the copy must go to a spare file.
 #[test]
-fn on_a_full_disk_a_spare_file_takes_the_copy_of_the_last_group() {
+fn recovery_on_a_full_disk_copies_the_last_group_to_a_spare_file() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.medium.set_host(jitter(7));
     let mut images = 0;
@@ -327,7 +330,7 @@ fn on_a_full_disk_a_spare_file_takes_the_copy_of_the_last_group() {
             let is_next_missing = segments.len() as u64 == rig.wal.statistics().segments;
             let now = rig.wal.durable_position().0;
             if !spares.is_empty() && is_next_missing && std::mem::replace(&mut seen, now) != now {
-                images += crash_starts_on(rig, &image, 1, image.used());
+                images += crash_startups_on(rig, &image, 1, image.used());
             }
         })
         .unwrap();
@@ -341,7 +344,7 @@ fn on_a_full_disk_a_spare_file_takes_the_copy_of_the_last_group() {
     assert!(images > 10, "{images}");
 }
 
-/// The oldest segment may hold only the last group.
+/// After truncation, the last group can be the only group in the WAL.
 #[test]
 fn an_interrupted_recovery_keeps_the_only_group() {
     let mut rig = Rig::new(SMALL_SEGMENT);
@@ -349,11 +352,11 @@ fn an_interrupted_recovery_keeps_the_only_group() {
         rig.extend(1, 3000);
         rig.settle().unwrap();
     }
-    // The last group is the first of its segment.
+    // The last group is the first of its segment, so this removes all earlier segments.
     rig.truncate_before(rig.state.last);
     rig.settle().unwrap();
     assert_eq!(rig.wal.statistics().segments, 1);
-    assert!(crash_starts(&rig, &rig.medium.copy(), 2) > 10);
+    assert!(crash_startups(&rig, &rig.medium.copy(), 2) > 10);
 }
 
 #[test]
@@ -361,8 +364,8 @@ fn a_recovered_wal_survives_further_crashes() {
     for seed in seeds(100, 10, 40) {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
-        for life in 0..12 {
-            rig.medium.set_host(jitter(seed * 100 + life));
+        for restart in 0..12 {
+            rig.medium.set_host(jitter(seed * 100 + restart));
             for _ in 0..rng.below(40) {
                 act(&mut rig, &mut rng);
                 let steps = rng.below(5);
@@ -373,7 +376,7 @@ fn a_recovered_wal_survives_further_crashes() {
             let last = check_image(&rig, &image.copy());
             let (disk, recovered) = open(&image, options(SMALL_SEGMENT));
             let wal = recovered.unwrap().wal;
-            assert_eq!(wal.durable_position().0, last, "recovery is idempotent");
+            assert_eq!(wal.durable_position().0, last, "a second recovery differs");
             let state = rig.state_at(last).clone();
             rig = Rig::found(image, disk, wal, state, &rig.history, rig.appended);
         }
@@ -400,27 +403,27 @@ fn crash_recovery(
     });
     let (disk, recovered) = open(&trial, options(SMALL_SEGMENT));
     if let Ok(recovered) = recovered {
-        // Whatever recovery reported must be durable.
+        // Every group that recovery returned must survive another crash.
         let reported = recovered.wal.durable_position().0;
         drop((recovered, disk));
-        for left in trial.crash_images(20) {
-            assert_eq!(check_image(rig, &left), reported);
+        for after_crash in trial.crash_images(20) {
+            assert_eq!(check_image(rig, &after_crash), reported);
         }
         return false;
     }
-    for left in trial.crash_images(6) {
+    for after_crash in trial.crash_images(6) {
         *count += 1;
-        check_image(rig, &left.copy());
+        check_image(rig, &after_crash.copy());
         if depth > 1 {
             let number = rng.below(40);
-            crash_recovery(rig, &left, number, depth - 1, rng, count);
+            crash_recovery(rig, &after_crash, number, depth - 1, rng, count);
         }
     }
     true
 }
 
 #[test]
-fn recovery_may_crash_at_any_point() {
+fn acknowledged_records_survive_a_crash_at_any_point_of_recovery() {
     let mut count = 0;
     let seeds = seeds(200, 1, 4);
     for seed in seeds.clone() {
@@ -470,7 +473,7 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
         appended: BTreeMap::new(),
     };
     let mut rng = Rng::new(5);
-    // Spare files are stocked only while the WAL is idle.
+    // Give the WAL idle time, because it creates its stock of spare files only while it is idle.
     let mut outcome = advance(&mut rig, 8 * stock as u64, &mut |_| {});
     for _ in 0..90 {
         if outcome.is_err() {
@@ -485,12 +488,12 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     if outcome.is_ok() {
         assert!(
             !rig.wal.is_pending(),
-            "everything was flushed in spite of {fault:?} at {number}"
+            "records are still unsynced after {fault:?} at operation {number}"
         );
     } else {
         assert!(
             rig.wal.append(entry(1, 1, b"")).is_err(),
-            "a poisoned WAL stays poisoned"
+            "a WAL that has failed must refuse appends"
         );
     }
     for image in rig.medium.crash_images(20) {
@@ -504,12 +507,12 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     has_failed
 }
 
-/// Restarts the process without a power loss, and then cuts the power. Everything that recovery reported must survive, even if its
-/// earlier fsync failed.
+/// Restarts the process without a power loss, and then cuts the power. Every group that recovery returned must survive, even one
+/// whose fsync had failed before the restart.
 fn check_next_start(rig: &Rig) {
     rig.medium.set_host(|_: &Request<'_>| Verdict::PROMPT);
     let (disk, recovered) = open(&rig.medium, options(SMALL_SEGMENT));
-    let recovered = recovered.unwrap_or_else(|error| panic!("refused: {error}"));
+    let recovered = recovered.unwrap_or_else(|error| panic!("open failed: {error}"));
     let reported = recovered.wal.durable_position().0;
     drop((recovered, disk));
     for image in rig.medium.crash_images(20) {
@@ -524,7 +527,7 @@ fn act_if_alive(rig: &mut Rig, rng: &mut Rng) {
 }
 
 #[test]
-fn every_operation_may_fail() {
+fn acknowledged_records_survive_a_failure_of_any_operation() {
     for fault in [Fault::Error(libc::EIO), Fault::NoSpace, Fault::PowerLoss] {
         for stock in [0, 5] {
             let count = (0..)
@@ -537,11 +540,11 @@ fn every_operation_may_fail() {
 }
 
 #[test]
-fn a_log_read_from_a_volatile_cache_is_flushed_before_it_is_reported() {
+fn recovery_fsyncs_a_group_that_was_only_in_the_page_cache() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(2, 10);
     rig.settle().unwrap();
-    // The process is killed after writing the next group but before its fsync, so the group is visible.
+    // Interrupt the WAL after it has written the next group but before the fsync. The group is then present in some crash images.
     let number = rig.medium.operations();
     rig.medium.set_host(FailNth {
         number,
@@ -550,27 +553,27 @@ fn a_log_read_from_a_volatile_cache_is_flushed_before_it_is_reported() {
     rig.extend(1, 10);
     assert!(rig.settle().is_err());
     let kept = rig.medium.crash_images(1000);
-    let with_it: Vec<_> = kept
+    let with_last_group: Vec<_> = kept
         .iter()
         .filter(|image| check_image(&rig, &image.copy()) == 2)
         .collect();
-    assert!(!with_it.is_empty());
-    for image in with_it {
-        let unflushed = unflush(image);
+    assert!(!with_last_group.is_empty());
+    for image in with_last_group {
+        let unflushed = with_unsynced_last_group(image);
         let (_disk, recovered) = open(&unflushed, options(SMALL_SEGMENT));
         assert_eq!(recovered.unwrap().wal.durable_position().0, 2);
         for image in unflushed.crash_images(1000) {
             assert_eq!(
                 check_image(&rig, &image),
                 2,
-                "it was reported, so it must stay"
+                "a group that recovery returned must survive a crash"
             );
         }
     }
 }
 
 /// A copy of the disk on which the last group is visible but not durable.
-fn unflush(image: &SimulatedMedium) -> SimulatedMedium {
+fn with_unsynced_last_group(image: &SimulatedMedium) -> SimulatedMedium {
     use reeve_engine::disk::{AlignedBuffer, OpenOptions, Operation, Outcome};
     let copy = image.copy();
     let path = copy.files()[0].clone();
@@ -591,7 +594,7 @@ fn unflush(image: &SimulatedMedium) -> SimulatedMedium {
     );
     disk.wait(&mut completions);
     let Some(Ok(Outcome::Opened { file, .. })) = completions.pop().map(|done| done.result) else {
-        panic!("not opened")
+        panic!("failed to open the segment")
     };
     disk.submit(
         0,

@@ -69,13 +69,13 @@ fn group(segment: u64, number: u64, previous: u64, records: &[Vec<u8>]) -> (Vec<
         block.extend(piece);
         blocks.extend(block);
     }
-    stamp(&mut blocks);
+    set_checksums(&mut blocks);
     let checksum = u64::from_le_bytes(blocks[..8].try_into().unwrap());
     (blocks, checksum)
 }
 
 /// Computes the checksums of a group's blocks.
-fn stamp(blocks: &mut [u8]) {
+fn set_checksums(blocks: &mut [u8]) {
     let seed = seed();
     let mut checksums = Vec::new();
     for block in blocks.chunks_exact_mut(BLOCK).skip(1) {
@@ -99,8 +99,8 @@ fn disk_with(mut segment: Vec<u8>) -> SimulatedMedium {
     medium
 }
 
-/// A segment with two groups: one that spans several blocks, and one with the remaining records.
-fn segment_by_hand(more: &[Vec<u8>]) -> Vec<u8> {
+/// A segment with two groups. The first spans several blocks. The second holds a few small records, followed by `more`.
+fn handmade_segment(more: &[Vec<u8>]) -> Vec<u8> {
     let mut segment = identity(1, |_| {});
     let long = vec![9; 5000];
     let (blocks, checksum) = group(
@@ -123,7 +123,7 @@ fn segment_by_hand(more: &[Vec<u8>]) -> Vec<u8> {
 
 #[test]
 fn a_segment_built_from_the_documentation_is_readable() {
-    let medium = disk_with(segment_by_hand(&[]));
+    let medium = disk_with(handmade_segment(&[]));
     let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));
     let wal = recovered.unwrap().wal;
     assert_eq!(
@@ -143,7 +143,7 @@ fn a_segment_built_from_the_documentation_is_readable() {
         (1, 3, &b"file"[..])
     );
     let reeve_engine::wal::Lookup::Ready(entries) = wal.entries(1, 3, usize::MAX) else {
-        panic!("in memory")
+        panic!("the entries should be cached")
     };
     assert_eq!(
         (entries[0].kind, entries[0].data.len(), entries[1].term),
@@ -154,7 +154,7 @@ fn a_segment_built_from_the_documentation_is_readable() {
 #[test]
 fn unknown_formats_are_rejected_unless_optional() {
     for (at, value) in [(16, 2), (20, 1), (24, 9), (28, 8192)] {
-        let mut segment = segment_by_hand(&[]);
+        let mut segment = handmade_segment(&[]);
         segment[..BLOCK].copy_from_slice(&identity(1, |block| put(block, at, value, 4)));
         let error = open(&disk_with(segment), options(SMALL_SEGMENT))
             .1
@@ -162,7 +162,7 @@ fn unknown_formats_are_rejected_unless_optional() {
         assert!(matches!(error, WalError::Newer { .. }), "{error}");
     }
     let error = open(
-        &disk_with(segment_by_hand(&[record(77, 0, &[], b"?")])),
+        &disk_with(handmade_segment(&[record(77, 0, &[], b"?")])),
         options(SMALL_SEGMENT),
     );
     let error = error.1.unwrap_err();
@@ -170,7 +170,7 @@ fn unknown_formats_are_rejected_unless_optional() {
         matches!(&error, WalError::Newer { what, .. } if what.contains("kind 77")),
         "{error}"
     );
-    let medium = disk_with(segment_by_hand(&[record(200, 0, &[], b"optional")]));
+    let medium = disk_with(handmade_segment(&[record(200, 0, &[], b"optional")]));
     assert_eq!(
         open(&medium, options(SMALL_SEGMENT))
             .1
@@ -183,7 +183,7 @@ fn unknown_formats_are_rejected_unless_optional() {
 
 #[test]
 fn intact_blocks_with_invalid_records_are_corruption() {
-    let senseless = [
+    let invalid = [
         record(1, 0, &[9, 3], b"a gap"),
         record(1, 0, &[3, 2], b"the term falls"),
         record(1, 0, &[0, 3], b"no such index"),
@@ -197,8 +197,8 @@ fn intact_blocks_with_invalid_records_are_corruption() {
         vec![1, 0, 0, 0, 255, 255, 255, 255],
         vec![1, 0, 0],
     ];
-    for record in senseless {
-        let medium = disk_with(segment_by_hand(std::slice::from_ref(&record)));
+    for record in invalid {
+        let medium = disk_with(handmade_segment(std::slice::from_ref(&record)));
         let error = open(&medium, options(SMALL_SEGMENT)).1.unwrap_err();
         assert!(
             matches!(&error, WalError::Damaged(_)),
@@ -207,8 +207,8 @@ fn intact_blocks_with_invalid_records_are_corruption() {
     }
 }
 
-/// Opens arbitrary bytes as the only segment of a WAL. If the first byte is odd, the checksums are fixed first, so that the input
-/// reaches the parsers. A WAL that opens must work.
+/// Opens arbitrary bytes as the only segment of a WAL. If the first byte is odd, the checksums are recomputed first, so that the
+/// input reaches the record parsers. If the WAL opens, an entry appended to it must survive reopening.
 fn fuzz_wal(bytes: &[u8]) -> u64 {
     let Some((mode, bytes)) = bytes.split_first() else {
         return 0;
@@ -223,7 +223,7 @@ fn fuzz_wal(bytes: &[u8]) -> u64 {
             let count = u32::from_le_bytes(segment[at + 28..at + 32].try_into().unwrap());
             let end = (at + (count.clamp(1, 4) as usize) * BLOCK).min(segment.len());
             if segment[at..end].iter().any(|byte| *byte != 0) {
-                stamp(&mut segment[at..end]);
+                set_checksums(&mut segment[at..end]);
             }
             at = end;
         }
@@ -273,8 +273,8 @@ fn fuzz_arbitrary_segments_are_refused_or_work() {
     for mode in [0, 1] {
         let more = [record(200, 0, &[], b"x"), record(5, 0, &[1], b"")];
         for segment in [
-            segment_by_hand(&[]),
-            segment_by_hand(&more[..1]),
+            handmade_segment(&[]),
+            handmade_segment(&more[..1]),
             identity(1, |_| {}),
         ] {
             seeds.push([vec![mode], segment].concat());

@@ -27,7 +27,7 @@ pub fn options(segment_bytes: u64) -> WalOptions {
     }
 }
 
-/// An empty disk with the parent of the WAL directory.
+/// A simulated disk that contains only the parent of the WAL directory.
 pub fn medium() -> SimulatedMedium {
     let medium = SimulatedMedium::new();
     medium.make_directory(Path::new("/data"));
@@ -67,7 +67,7 @@ pub fn point(index: u64, term: u64) -> Record {
 pub struct State {
     pub first: u64,
     pub last: u64,
-    /// The term of the entry before the first, where it is known.
+    /// The term of the entry at index `first - 1`, if it is known.
     pub prior_term: Option<u64>,
     pub entries: BTreeMap<u64, Entry>,
     pub hard_state: HardState,
@@ -95,7 +95,7 @@ impl State {
         self.entries.get(&index).map(|entry| entry.term)
     }
 
-    /// The lowest entry that may still be superseded.
+    /// The lowest index whose entry may still be replaced by an entry of a later term.
     pub fn replaceable_from(&self) -> u64 {
         self.first.max(self.snapshot.index + 1)
     }
@@ -173,7 +173,7 @@ pub fn compare(wal: &mut Wal, disk: &mut dyn Disk, expected: &State) -> Result<(
     Ok(())
 }
 
-/// A WAL under test, its model, and the model's state at each position.
+/// A WAL under test, its model, and the model's state after each group (the records of one fsync).
 pub struct Rig {
     pub medium: SimulatedMedium,
     pub disk: SimulatedDisk,
@@ -238,7 +238,7 @@ impl Rig {
         }
     }
 
-    /// Pumps the WAL and handles the available completions.
+    /// Lets the WAL submit its pending I/O, and passes it the completions that are available.
     pub fn turn(&mut self) -> Result<(), WalError> {
         self.wal.pump(&mut self.disk)?;
         let mut completions = Vec::new();
@@ -294,7 +294,8 @@ impl Rig {
         Self::found(medium, disk, wal, state, &history, appended)
     }
 
-    /// Wraps a recovered WAL that holds `state`. Truncation is not persisted, so truncated entries may reappear at the front.
+    /// Wraps a recovered WAL that holds `state`. Log truncation is not persisted, so truncated entries may reappear at the start of
+    /// the log.
     pub fn found(
         medium: SimulatedMedium,
         disk: SimulatedDisk,
@@ -303,9 +304,9 @@ impl Rig {
         history: &BTreeMap<u64, State>,
         appended: BTreeMap<(u64, u64), Entry>,
     ) -> Self {
-        let back = wal.first_index()..state.first;
+        let reappeared = wal.first_index()..state.first;
         for ((index, term), entry) in &appended {
-            if back.contains(index) && wal.term_of(*index) == Some(*term) {
+            if reappeared.contains(index) && wal.term_of(*index) == Some(*term) {
                 state.entries.insert(*index, entry.clone());
             }
         }
@@ -337,7 +338,7 @@ impl Rig {
         use reeve_engine::wal::Lookup;
         match self.wal.entries(from, to, max_bytes) {
             Lookup::Ready(entries) => return entries,
-            Lookup::Truncated => panic!("truncated"),
+            Lookup::Truncated => panic!("the entries have been truncated"),
             Lookup::OnDisk => {}
         }
         let ticket = self.wal.read(&mut self.disk, from, to, max_bytes).unwrap();

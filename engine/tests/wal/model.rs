@@ -1,4 +1,4 @@
-//! Model-based tests: random histories with restarts.
+//! Model-based tests of the WAL: random sequences of operations, including restarts.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use reeve_engine::wal::{Lookup, Record, WalOptions};
 
 use super::harness::*;
 
-/// One step of a history. Numbers are reduced modulo the valid range at that point.
+/// One operation of a sequence. Its numbers are mapped into the range that is valid when it runs.
 #[derive(Debug, Clone)]
 enum Step {
     Extend {
@@ -68,7 +68,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn take(mut rig: Rig, step: Step, options: &mut WalOptions) -> Rig {
+fn apply_step(mut rig: Rig, step: Step, options: &mut WalOptions) -> Rig {
     let (first, last, term) = (
         rig.state.first,
         rig.state.last,
@@ -143,7 +143,7 @@ fn take(mut rig: Rig, step: Step, options: &mut WalOptions) -> Rig {
 /// Checks a range of entries, cached or on disk, against the model.
 fn read(rig: &mut Rig, from: u64, count: u64, max_bytes: usize) {
     if rig.wal.entries(from, from + count, max_bytes) == Lookup::OnDisk {
-        // A read could overtake an in-flight group, so let that finish first.
+        // A disk read could overtake a write that is still in flight, so wait for all writes first.
         rig.settle().unwrap();
     }
     let entries = rig.read(from, from + count, max_bytes);
@@ -166,7 +166,7 @@ proptest! {
         let mut options = WalOptions { cache_bytes, ..options(SMALL_SEGMENT) };
         let mut rig = Rig::on(medium(), options);
         for step in steps {
-            rig = take(rig, step, &mut options);
+            rig = apply_step(rig, step, &mut options);
             prop_assert_eq!(rig.wal.last_index(), rig.state.last);
             prop_assert_eq!(rig.wal.first_index(), rig.state.first);
             prop_assert_eq!(rig.wal.hard_state(), rig.state.hard_state);

@@ -51,17 +51,17 @@ fn check(wal: &mut Wal, disk: &mut FileDisk, from: u64, last: u64) {
 }
 
 #[test]
-fn a_real_log_survives_stops_and_kills() {
+fn a_wal_on_real_files_survives_clean_shutdowns_and_kills() {
     survives_stops_and_kills(Access::Ring);
     survives_stops_and_kills(Access::Threads);
 }
 
 fn survives_stops_and_kills(access: Access) {
-    let place = tempfile::tempdir().unwrap();
-    let directory = place.path().join("wal");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = temp_dir.path().join("wal");
     let mut last = 0;
     let mut retained = 1;
-    for life in 0..6 {
+    for restart in 0..6 {
         let mut disk = FileDisk::new(access).unwrap();
         let recovered = open(&mut disk, &directory, 256 << 10);
         let Recovered {
@@ -69,11 +69,11 @@ fn survives_stops_and_kills(access: Access) {
             created,
             notices,
         } = recovered;
-        assert_eq!((created, wal.last_index()), (life == 0, last));
+        assert_eq!((created, wal.last_index()), (restart == 0, last));
         let killed = notices
             .iter()
             .any(|notice| matches!(notice, Notice::NotSealed { .. }));
-        assert_eq!(killed, life > 0 && life % 2 == 1, "{notices:?}");
+        assert_eq!(killed, restart > 0 && restart % 2 == 1, "{notices:?}");
         check(&mut wal, &mut disk, retained, last);
         for _ in 0..60 {
             for _ in 0..7 {
@@ -90,7 +90,7 @@ fn survives_stops_and_kills(access: Access) {
         wal.truncate_before(retained);
         flush(&mut wal, &mut disk);
         assert!(wal.statistics().made > 0 || wal.statistics().recycled > 0);
-        if life % 2 == 1 {
+        if restart % 2 == 1 {
             wal.seal();
             flush(&mut wal, &mut disk);
             wal.close(&mut disk);
@@ -100,8 +100,8 @@ fn survives_stops_and_kills(access: Access) {
 
 #[test]
 fn corruption_on_a_real_disk_is_reported_and_nothing_is_changed() {
-    let place = tempfile::tempdir().unwrap();
-    let directory = place.path().join("wal");
+    let temp_dir = tempfile::tempdir().unwrap();
+    let directory = temp_dir.path().join("wal");
     let mut disk = FileDisk::for_this_host().unwrap();
     let mut wal = open(&mut disk, &directory, 64 << 10).wal;
     for index in 1..=5 {
@@ -148,7 +148,8 @@ fn flushing_device(directory: &Path) -> Result<PathBuf, String> {
     Ok(node.join("stat"))
 }
 
-/// Flush requests completed: the 16th number (Documentation/admin-guide/iostats.rst).
+/// The number of flush requests that the device has completed. It is field 16 of the statistics file (see the kernel's
+/// Documentation/admin-guide/iostats.rst).
 fn flushes(statistics: &Path) -> Option<u64> {
     fs::read_to_string(statistics)
         .ok()?
@@ -166,16 +167,16 @@ fn every_durable_put_flushes_the_device_cache() {
 
 fn flushes_for_every_put(access: Access) {
     const PUTS: u64 = 1000;
-    let place = tempfile::tempdir().unwrap();
-    let statistics = match flushing_device(place.path()) {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let statistics = match flushing_device(temp_dir.path()) {
         Ok(statistics) => statistics,
-        Err(why) => return println!("skipped: {why}"),
+        Err(reason) => return println!("skipped: {reason}"),
     };
     let Some(before) = flushes(&statistics) else {
         return println!("skipped: no flush counter");
     };
     let mut disk = FileDisk::new(access).unwrap();
-    let mut wal = open(&mut disk, &place.path().join("wal"), 64 << 20).wal;
+    let mut wal = open(&mut disk, &temp_dir.path().join("wal"), 64 << 20).wal;
     for index in 1..=PUTS {
         let data = Bytes::from(vec![7; 300]);
         wal.append(Record::Entry(Entry {

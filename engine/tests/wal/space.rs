@@ -26,14 +26,14 @@ fn a_full_disk_is_reported_one_segment_in_advance() {
     assert!(rig.events.contains(&Event::Space(Space::Full)));
     assert_eq!(rig.wal.space(), Space::Full);
     let files = rig.medium.files();
-    assert_eq!(files.len(), 2, "no incomplete file is left: {files:?}");
+    assert_eq!(files.len(), 2, "an incomplete file was left: {files:?}");
     let before = rig.wal.durable_index();
     rig.extend(10, 3000);
     rig.settle().unwrap();
     assert_eq!(
         rig.wal.durable_index(),
         before + 10,
-        "a whole segment was in reserve"
+        "the current segment should still have space for these entries"
     );
 }
 
@@ -48,10 +48,10 @@ fn groups_wait_for_space_and_then_continue() {
     assert!(rig.wal.is_pending() && rig.wal.durable_index() < last);
     rig.wal.retry_space();
     rig.settle().unwrap();
-    assert_eq!(rig.wal.space(), Space::Full, "still full");
+    assert_eq!(rig.wal.space(), Space::Full, "the disk is still full");
     rig.medium.set_capacity(u64::MAX);
     rig.settle().unwrap();
-    assert!(rig.wal.is_pending(), "there is no automatic retry");
+    assert!(rig.wal.is_pending(), "the WAL must not retry on its own");
     rig.wal.retry_space();
     rig.settle().unwrap();
     assert_eq!(
@@ -101,7 +101,7 @@ fn a_new_log_on_a_full_disk_is_refused_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros() {
+fn without_fallocate_writing_zeros_detects_a_full_disk() {
     let medium = medium();
     medium.refuse_reservations();
     let mut rig = Rig::on(medium, options(SEGMENT));
@@ -115,7 +115,7 @@ fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros() {
     assert_eq!(
         rig.wal.space(),
         Space::Full,
-        "writing zeros filled the disk"
+        "writing zeros should have detected the full disk"
     );
     assert!(
         rig.medium
@@ -125,7 +125,7 @@ fn a_file_system_that_cannot_reserve_space_is_filled_with_zeros() {
     );
 }
 
-/// A WAL with a spare file on a copy-on-write file system that has just become full.
+/// A WAL with a spare file (an old segment kept for reuse), on a copy-on-write file system that has just become full.
 fn full_copy_on_write() -> Rig {
     let medium = medium();
     medium.copy_on_write();
@@ -143,7 +143,7 @@ fn full_copy_on_write() -> Rig {
 }
 
 #[test]
-fn a_group_waits_where_overwriting_needs_new_space_and_there_is_none() {
+fn a_group_waits_for_space_on_a_full_copy_on_write_disk() {
     let mut rig = full_copy_on_write();
     let spares = |rig: &Rig| rig.medium.files().len() - rig.wal.statistics().segments as usize;
     assert!(spares(&rig) > 1);
@@ -152,9 +152,9 @@ fn a_group_waits_where_overwriting_needs_new_space_and_there_is_none() {
     assert_eq!(
         rig.wal.durable_index(),
         rig.state.last,
-        "a spare file was removed to free space"
+        "the WAL should have deleted a spare file to free space"
     );
-    // Another process uses up the free space.
+    // Simulate another process that uses up all space that the WAL frees.
     loop {
         rig.medium.set_capacity(0);
         rig.extend(1, 3000);
@@ -167,8 +167,8 @@ fn a_group_waits_where_overwriting_needs_new_space_and_there_is_none() {
     assert_eq!(rig.wal.space(), Space::Full);
     rig.wal.retry_space();
     rig.settle().unwrap();
-    assert_eq!(rig.wal.space(), Space::Full, "still full");
-    // Every acknowledged record must survive. The others may be lost.
+    assert_eq!(rig.wal.space(), Space::Full, "the disk is still full");
+    // Every acknowledged record must survive a crash. Unacknowledged records may be lost.
     for image in rig.medium.crash_images(100) {
         let (mut disk, recovered) = open(&image, options(SEGMENT));
         let mut wal = recovered.unwrap().wal;
@@ -206,10 +206,10 @@ fn holes_in_a_sparse_copy_are_allocated() {
     let mut rig = Rig::new(SEGMENT);
     rig.extend(3, 3000);
     rig.settle().unwrap();
-    let (whole, state) = rig.stop();
+    let (original, state) = rig.stop();
     let copy = medium();
-    for path in whole.files() {
-        let bytes = whole.read_file(&path).unwrap();
+    for path in original.files() {
+        let bytes = original.read_file(&path).unwrap();
         let used = bytes
             .iter()
             .rposition(|byte| *byte != 0)
@@ -217,10 +217,10 @@ fn holes_in_a_sparse_copy_are_allocated() {
         copy.write_file(&path, &bytes[..used]);
         copy.set_length(&path, bytes.len() as u64);
     }
-    assert!(copy.used() < whole.used());
+    assert!(copy.used() < original.used());
     let (mut disk, recovered) = open(&copy, options(SEGMENT));
     let mut wal = recovered.unwrap().wal;
-    assert_eq!(copy.used(), whole.used());
+    assert_eq!(copy.used(), original.used());
     compare(&mut wal, &mut disk, &state).unwrap();
 }
 
@@ -232,9 +232,9 @@ fn with_stock() -> WalOptions {
 }
 
 #[test]
-fn stocked_spares_avoid_file_creation_during_the_first_load() {
+fn preallocated_spares_avoid_file_creation_under_the_first_writes() {
     let mut rig = Rig::on(medium(), with_stock());
-    // Kill the process repeatedly while it stocks spare files.
+    // Kill the process repeatedly while the WAL creates its initial stock of spare files.
     for turns in 0..30 {
         (0..turns).for_each(|_| rig.turn().unwrap());
         rig = rig.restarted(with_stock());
@@ -252,7 +252,7 @@ fn stocked_spares_avoid_file_creation_during_the_first_load() {
 }
 
 #[test]
-fn failed_stocking_is_not_reported_as_full_or_retried() {
+fn a_failed_spare_preallocation_is_neither_reported_nor_retried() {
     let medium = medium();
     medium.set_capacity(SEGMENT * 7 / 2);
     let mut rig = Rig::on(medium, with_stock());
@@ -267,7 +267,7 @@ fn failed_stocking_is_not_reported_as_full_or_retried() {
 }
 
 #[test]
-fn stocked_spares_are_freed_for_a_group_that_needs_space() {
+fn preallocated_spares_are_deleted_when_a_group_needs_space() {
     for turns in 0..30 {
         let mut rig = Rig::on(medium(), with_stock());
         (0..turns).for_each(|_| rig.turn().unwrap());

@@ -10,13 +10,13 @@ use super::harness::Rig;
 
 const SEGMENT: u64 = 16 << 20;
 
-/// The sizes of the zero writes for the third segment. While it is prepared, the WAL writes `groups` groups of about `group_bytes`
-/// and then goes idle.
+/// The sizes of the writes that fill the third segment with zeros. While that segment is being prepared, the WAL commits `groups`
+/// groups of about `group_bytes` each, and then goes idle.
 fn zero_write_sizes(groups: usize, group_bytes: usize) -> Vec<u64> {
     let mut rig = Rig::new(SEGMENT);
     rig.settle().unwrap();
-    let pieces = Rc::new(RefCell::new(Vec::new()));
-    let seen = Rc::clone(&pieces);
+    let writes = Rc::new(RefCell::new(Vec::new()));
+    let seen = Rc::clone(&writes);
     rig.medium.set_host(move |request: &Request<'_>| {
         if request.action == Action::Write && !request.durable {
             seen.borrow_mut().push((request.offset, request.length));
@@ -33,8 +33,8 @@ fn zero_write_sizes(groups: usize, group_bytes: usize) -> Vec<u64> {
     }
     rig.settle().unwrap();
     let mut end = 0;
-    let lengths = pieces.take().into_iter().map(|(offset, length)| {
-        assert_eq!(offset, end, "no gap, and nothing twice");
+    let lengths = writes.take().into_iter().map(|(offset, length)| {
+        assert_eq!(offset, end, "zero writes must be contiguous");
         end += length;
         length
     });
@@ -45,11 +45,11 @@ fn zero_write_sizes(groups: usize, group_bytes: usize) -> Vec<u64> {
 
 #[test]
 fn zero_writes_are_small_with_one_client_and_grow_when_idle() {
-    let pieces = zero_write_sizes(50, 300);
-    assert_eq!(pieces[..40], [32 << 10; 40]);
+    let writes = zero_write_sizes(50, 300);
+    assert_eq!(writes[..40], [32 << 10; 40]);
     assert!(
-        pieces.contains(&(1 << 20)) && pieces.len() < 100,
-        "{pieces:?}"
+        writes.contains(&(1 << 20)) && writes.len() < 100,
+        "{writes:?}"
     );
 }
 

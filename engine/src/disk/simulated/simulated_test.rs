@@ -61,7 +61,7 @@ fn sync_root(disk: &mut SimulatedDisk) {
 }
 
 /// The first byte of each block of a file.
-fn firsts(medium: &SimulatedMedium, path: &str) -> Option<Vec<u8>> {
+fn first_bytes(medium: &SimulatedMedium, path: &str) -> Option<Vec<u8>> {
     let bytes = medium.read_file(Path::new(path))?;
     Some(bytes.chunks(BLOCK_BYTES).map(|block| block[0]).collect())
 }
@@ -79,17 +79,17 @@ fn only_unsynced_writes_can_be_lost() {
     let images = medium.crash_images(1000);
     let outcomes: BTreeSet<_> = images
         .iter()
-        .map(|image| firsts(image, A).unwrap())
+        .map(|image| first_bytes(image, A).unwrap())
         .collect();
-    assert!(outcomes.contains(&vec![1]), "lost");
-    assert!(outcomes.contains(&vec![1, 2]), "kept");
+    assert!(outcomes.contains(&vec![1]), "no image loses the write");
+    assert!(outcomes.contains(&vec![1, 2]), "no image keeps the write");
     assert!(
         outcomes.contains(&vec![1, 0]),
-        "torn: the first sector is missing"
+        "no image has a torn write without its first sector"
     );
     assert!(
         outcomes.iter().all(|blocks| blocks[0] == 1),
-        "the flushed block is always there"
+        "the fsynced block must be in every image"
     );
 }
 
@@ -113,11 +113,11 @@ fn a_write_is_at_risk_while_it_is_in_flight() {
     );
     let mut completions = Vec::new();
     disk.reap(&mut completions);
-    assert!(completions.is_empty() && firsts(&medium, A) == Some(vec![]));
+    assert!(completions.is_empty() && first_bytes(&medium, A) == Some(vec![]));
     let outcomes: BTreeSet<_> = medium
         .crash_images(1000)
         .iter()
-        .map(|image| firsts(image, A).unwrap())
+        .map(|image| first_bytes(image, A).unwrap())
         .collect();
     assert!(outcomes.contains(&vec![]) && outcomes.contains(&vec![7]));
     medium.release();
@@ -130,7 +130,7 @@ fn a_write_is_at_risk_while_it_is_in_flight() {
 }
 
 #[test]
-fn a_flush_covers_only_writes_that_had_completed_before_it() {
+fn an_fsync_covers_only_writes_that_completed_before_it() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -151,7 +151,7 @@ fn a_flush_covers_only_writes_that_had_completed_before_it() {
     assert_eq!(
         medium.at_risk(),
         1,
-        "the write was in flight when the flush was submitted"
+        "an fsync must not cover a write that was still in flight"
     );
     run(&mut disk, Operation::Sync { file }).unwrap();
     assert_eq!(medium.at_risk(), 0);
@@ -175,7 +175,7 @@ fn namespace_changes_need_a_directory_fsync() {
         medium
             .crash_images(100)
             .iter()
-            .any(|image| firsts(image, A).is_none())
+            .any(|image| first_bytes(image, A).is_none())
     );
     sync_root(&mut disk);
     run(
@@ -206,7 +206,7 @@ fn namespace_changes_need_a_directory_fsync() {
 }
 
 #[test]
-fn few_changes_are_enumerated_in_all_subsets_and_many_one_by_one() {
+fn crash_images_cover_all_subsets_only_when_changes_are_few() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -228,7 +228,7 @@ fn few_changes_are_enumerated_in_all_subsets_and_many_one_by_one() {
     assert_eq!(
         whole(medium.crash_images(100_000)).len(),
         16,
-        "2^4 states without tears"
+        "expected all 2^4 subsets of the four writes"
     );
     for at in 4..8 {
         write(&mut disk, file, at, at as u8 + 1).unwrap();
@@ -237,13 +237,13 @@ fn few_changes_are_enumerated_in_all_subsets_and_many_one_by_one() {
     assert_eq!(
         outcomes.len(),
         2 + 8 + 8,
-        "all, none, each lost, each alone"
+        "expected images with all writes, none, all but one, and only one"
     );
     assert_eq!(medium.crash_images(10).len(), 10);
 }
 
 #[test]
-fn a_failed_flush_never_becomes_durable_by_a_second_one() {
+fn retrying_a_failed_fsync_does_not_make_the_data_durable() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -255,12 +255,16 @@ fn a_failed_flush_never_becomes_durable_by_a_second_one() {
     });
     assert!(run(&mut disk, Operation::Sync { file }).is_err());
     run(&mut disk, Operation::Sync { file }).unwrap();
-    assert_eq!(firsts(&medium, A), Some(vec![3]), "still visible");
+    assert_eq!(
+        first_bytes(&medium, A),
+        Some(vec![3]),
+        "the write must stay visible"
+    );
     assert!(
         medium
             .crash_images(100)
             .iter()
-            .any(|image| firsts(image, A) == Some(vec![]))
+            .any(|image| first_bytes(image, A) == Some(vec![]))
     );
 }
 
@@ -282,12 +286,12 @@ fn data_of_a_failed_fsync_does_not_overwrite_later_durable_data() {
     let images = medium.crash_images(1000);
     let outcomes: BTreeSet<_> = images
         .iter()
-        .map(|image| firsts(image, A).unwrap())
+        .map(|image| first_bytes(image, A).unwrap())
         .collect();
     assert!(outcomes.iter().all(|blocks| blocks[0] == 5), "{outcomes:?}");
     assert!(
         outcomes.contains(&vec![5]) && outcomes.contains(&vec![5, 4]),
-        "the other is still in doubt: {outcomes:?}"
+        "block 1 must be lost in some images and kept in others: {outcomes:?}"
     );
 }
 
@@ -314,11 +318,14 @@ fn a_failed_write_can_be_partly_visible() {
         medium.lose_power(|_| Fate::Kept);
         assert_eq!(medium.read_file(Path::new(A)), Some(seen));
     }
-    assert!(written.len() > 3, "none, some and all sectors: {written:?}");
+    assert!(
+        written.len() > 3,
+        "too few distinct sector counts: {written:?}"
+    );
 }
 
 #[test]
-fn the_disk_fills_up_and_space_comes_back() {
+fn a_full_disk_regains_space_when_a_removed_file_is_closed() {
     let medium = SimulatedMedium::new();
     medium.set_capacity(3 * BLOCK_BYTES as u64);
     let mut disk = medium.attach();
@@ -333,7 +340,7 @@ fn the_disk_fills_up_and_space_comes_back() {
         },
     )
     .unwrap();
-    // The hole before it takes no space.
+    // Writing block 1 leaves a hole at block 0, which takes no space.
     write(&mut disk, b, 1, 1).unwrap();
     assert!(write(&mut disk, b, 0, 1).unwrap_err().is_no_space());
     write(&mut disk, a, 1, 1).unwrap();
@@ -341,14 +348,14 @@ fn the_disk_fills_up_and_space_comes_back() {
     run(&mut disk, Operation::Remove { path: A.into() }).unwrap();
     assert!(
         write(&mut disk, b, 0, 1).is_err(),
-        "an open file keeps its space"
+        "a removed file must keep its space while it is open"
     );
     run(&mut disk, Operation::Close { file: a }).unwrap();
     write(&mut disk, b, 0, 1).unwrap();
 }
 
 #[test]
-fn lost_misdirected_and_flipped_transfers() {
+fn lost_writes_misdirected_writes_and_bit_flips_can_be_injected() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
@@ -363,7 +370,7 @@ fn lost_misdirected_and_flipped_transfers() {
         write(&mut disk, file, at, fill).unwrap();
     };
     inject(Fault::LostWrite, 0, 1);
-    assert_eq!(firsts(&medium, A), Some(vec![9, 9, 9]));
+    assert_eq!(first_bytes(&medium, A), Some(vec![9, 9, 9]));
     inject(
         Fault::Misdirected {
             offset: 2 * BLOCK_BYTES as u64,
@@ -371,9 +378,9 @@ fn lost_misdirected_and_flipped_transfers() {
         0,
         2,
     );
-    assert_eq!(firsts(&medium, A), Some(vec![9, 9, 2]));
+    assert_eq!(first_bytes(&medium, A), Some(vec![9, 9, 2]));
     inject(Fault::FlippedBit { bit: 1 }, 1, 4);
-    assert_eq!(firsts(&medium, A), Some(vec![9, 6, 2]));
+    assert_eq!(first_bytes(&medium, A), Some(vec![9, 6, 2]));
     medium.set_host(FailNth {
         number: medium.operations(),
         fault: Fault::FlippedBit { bit: 0 },
@@ -390,9 +397,9 @@ fn lost_misdirected_and_flipped_transfers() {
     disk.wait(&mut completions);
     assert_eq!(completions[0].buffer.as_ref().unwrap()[0], 8);
     assert_eq!(
-        firsts(&medium, A),
+        first_bytes(&medium, A),
         Some(vec![9, 6, 2]),
-        "the medium is unchanged"
+        "a bit flip in a read must not change the stored data"
     );
 }
 
@@ -412,20 +419,20 @@ fn a_killed_process_keeps_visible_and_submitted_writes() {
         },
     );
     drop(disk);
-    assert_eq!(firsts(&medium, A), Some(vec![1]));
+    assert_eq!(first_bytes(&medium, A), Some(vec![1]));
     medium.advance_to(1000);
-    assert_eq!(firsts(&medium, A), Some(vec![1, 2]));
+    assert_eq!(first_bytes(&medium, A), Some(vec![1, 2]));
 }
 
 #[test]
-fn host_delays_determine_completion_order() {
+fn injected_delays_determine_completion_order() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
     let file = open(&mut disk, A);
     let seen = Rc::new(RefCell::new(Vec::new()));
-    let notes = Rc::clone(&seen);
+    let recorded = Rc::clone(&seen);
     medium.set_host(move |request: &Request<'_>| {
-        notes
+        recorded
             .borrow_mut()
             .push((request.offset, request.length, request.durable));
         Verdict::after(500 - request.offset / 100)
@@ -469,25 +476,25 @@ fn power_can_fail_at_any_operation() {
     assert!(write(&mut disk, file, 0, 1).is_err());
     assert!(
         write(&mut disk, file, 1, 2).is_err(),
-        "everything fails from then on"
+        "every operation after a power loss must fail"
     );
     let outcomes: BTreeSet<_> = medium
         .crash_images(1000)
         .iter()
-        .map(|image| firsts(image, A).unwrap())
+        .map(|image| first_bytes(image, A).unwrap())
         .collect();
     assert!(
         outcomes.contains(&vec![]) && outcomes.contains(&vec![1]),
         "{outcomes:?}"
     );
     medium.lose_power(|_| Fate::Kept);
-    assert_eq!(firsts(&medium, A).unwrap()[0], 1);
+    assert_eq!(first_bytes(&medium, A).unwrap()[0], 1);
     let mut disk = medium.attach();
     assert!(run(&mut disk, Operation::List { path: "/".into() }).is_ok());
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "a row for each mistake")]
+#[allow(clippy::too_many_lines, reason = "one case for each error")]
 fn errors_match_the_kernel() {
     let medium = SimulatedMedium::new();
     let mut disk = medium.attach();
@@ -506,13 +513,13 @@ fn errors_match_the_kernel() {
     else {
         panic!("{opened:?}")
     };
-    let odd = Operation::Write {
+    let unaligned = Operation::Write {
         file,
         offset: 512,
         buffer: block(0),
     };
     assert!(matches!(
-        run(&mut disk, odd),
+        run(&mut disk, unaligned),
         Err(DiskError::Failed {
             errno: libc::EINVAL,
             ..
@@ -554,7 +561,10 @@ fn errors_match_the_kernel() {
     let Ok(Outcome::Opened { file, .. }) = opened else {
         panic!("{opened:?}")
     };
-    assert!(write(&mut disk, file, 0, 1).is_err(), "opened for reading");
+    assert!(
+        write(&mut disk, file, 0, 1).is_err(),
+        "the file is read-only"
+    );
     run(&mut disk, Operation::Close { file }).unwrap();
     assert!(matches!(
         write(&mut disk, file, 0, 1),

@@ -95,7 +95,7 @@ impl Generator {
         }
     }
 
-    /// A revision that is usually readable.
+    /// A random revision. It is usually readable, but sometimes compacted or in the future.
     pub(super) fn revision(&mut self, model: &Model) -> i64 {
         match self.random.below(20) {
             0 => model.revision + self.random.between(0, 2),
@@ -246,7 +246,7 @@ impl Generator {
         txn
     }
 
-    /// A request that goes through Raft. The larger `compactions` is, the rarer compactions are.
+    /// A request that goes through Raft. One in `compactions` requests is a compaction.
     pub(super) fn body(&mut self, model: &Model, compactions: u64) -> Body<'static> {
         if self.random.one_in(compactions) {
             let revision = match self.random.below(4) {

@@ -26,9 +26,9 @@ const LARGE_STORE: u64 = 30;
 pub(super) struct Conditions {
     /// One in this many operations gets an injected page fault. 0 disables faults.
     pub(super) faults_one_in: u64,
-    /// The maximum budget of a slice.
+    /// The maximum budget of a slice, which is one bounded step of a task.
     pub(super) budget: u32,
-    /// Compaction runs a slice after one in this many commands.
+    /// After each command, compaction runs with a probability of 1 in this number.
     pub(super) compaction_one_in: u64,
     /// Where the store is kept.
     pub(super) backing: Backing,
@@ -38,7 +38,7 @@ pub(super) struct Conditions {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Backing {
     Memory,
-    /// In a file, with a cache of the given number of clean pages and a checkpoint at the given rate.
+    /// In a file, with a cache of `cache_pages` clean pages. A checkpoint follows one in `checkpoint_one_in` commands.
     File {
         cache_pages: u64,
         checkpoint_one_in: u64,
@@ -52,7 +52,7 @@ pub(super) struct Member {
     applier: Applier,
     pub(super) events: Events,
     compaction: CompactTask,
-    separation: LayoutMigrationTask,
+    migration: LayoutMigrationTask,
     faults: Faults,
     random: Random,
     conditions: Conditions,
@@ -78,7 +78,7 @@ impl Member {
             applier: Applier::open(&store).unwrap(),
             events: Events::new(),
             compaction: CompactTask::new(),
-            separation: LayoutMigrationTask::new(),
+            migration: LayoutMigrationTask::new(),
             faults: Faults::new(seed ^ 1, conditions.faults_one_in),
             random: Random::new(seed),
             conditions,
@@ -96,12 +96,12 @@ impl Member {
     /// log.
     pub(super) fn reopen(&mut self) {
         let index = self.index;
-        let mut again = Vec::new();
+        let mut replay = Vec::new();
         if let Some(file) = &mut self.file {
             let store =
                 std::mem::replace(&mut self.store, Store::in_memory(StoreOptions::default()));
             self.reader = self.store.reader();
-            (self.store, again) = file.reopen(store);
+            (self.store, replay) = file.reopen(store);
             self.reader = self.store.reader();
             self.store.verify().unwrap();
             self.store.unpin();
@@ -109,11 +109,11 @@ impl Member {
         let (store, space) = (&self.store, self.store.space());
         self.applier = blocking_read(space, || Applier::open(store));
         self.compaction = CompactTask::new();
-        self.separation = LayoutMigrationTask::new();
+        self.migration = LayoutMigrationTask::new();
         let mut expected = self.applier.state().applied_index;
-        for (index, command) in again {
+        for (index, command) in replay {
             expected += 1;
-            assert_eq!(index, expected, "the log goes on from the checkpoint");
+            assert_eq!(index, expected, "gap in the log after the checkpoint");
             self.index = index;
             // The response was checked when the command was first applied.
             drop(self.apply(&command, Answer::Unwanted));
@@ -141,7 +141,7 @@ impl Member {
         }
     }
 
-    /// Applies a command and publishes the root. The recorded events are those of this command.
+    /// Applies a command and publishes the result to readers. Afterwards `events` holds only the events of this command.
     pub(super) fn execute(&mut self, command: &Bytes, response: Answer) -> Response {
         self.index += 1;
         if let Some(file) = &mut self.file {
@@ -168,10 +168,10 @@ impl Member {
         );
         saved.unwrap();
         self.store.publish();
-        let seldom = self.conditions.compaction_one_in;
-        if self.random.one_in(seldom) {
-            // The less often compaction runs, the more slices it gets.
-            (0..seldom).for_each(|_| self.compact_some());
+        let one_in_commands = self.conditions.compaction_one_in;
+        if self.random.one_in(one_in_commands) {
+            // The less often compaction runs, the more slices it gets each time, so that it keeps up.
+            (0..one_in_commands).for_each(|_| self.compact_some());
             self.migrate_some();
         }
         if let Some(file) = &mut self.file {
@@ -232,13 +232,13 @@ impl Member {
     /// Runs one slice of the layout migration, if it is due.
     fn migrate_some(&mut self) {
         if !self.is_migration_due() {
-            self.separation = LayoutMigrationTask::new();
+            self.migration = LayoutMigrationTask::new();
             return;
         }
         let budget = 1 + self.random.below(u64::from(self.conditions.budget));
         let (store, faults) = (&mut self.store, &self.faults);
         let store = &mut FaultyStore { store, faults };
-        let mut outcome = self.separation.step(store, &mut Budget::new(budget as u32));
+        let mut outcome = self.migration.step(store, &mut Budget::new(budget as u32));
         if let Some(file) = &mut self.file {
             outcome = file.serve(&mut self.store, outcome);
         }
@@ -250,10 +250,10 @@ impl Member {
 
     /// Drops the migration task, as a restart would.
     pub(super) fn restart_migration(&mut self) {
-        self.separation = LayoutMigrationTask::new();
+        self.migration = LayoutMigrationTask::new();
     }
 
-    /// Finishes the layout migration, and checks that no slot is left without a key.
+    /// Finishes the layout migration, and checks that every key metadata slot belongs to a key.
     pub(super) fn migrate_all(&mut self) {
         while self.is_migration_due() {
             self.migrate_some();
@@ -273,7 +273,7 @@ impl Member {
             self.conditions,
             |store, budget| compaction.step(store, compacted, Thoroughness::Everything, budget),
         );
-        assert_eq!(done, Ok(false), "nothing is left");
+        assert_eq!(done, Ok(false), "compaction left dead rows");
         let store = &self.store;
         assert!(!blocking_read(store.space(), || CompactTask::is_due(store)));
         self.store.publish();
@@ -316,7 +316,7 @@ impl Member {
         })
     }
 
-    /// Checks that a measuring range reports the lengths of the actual response.
+    /// Checks that a range that only measures its response reports the size of the actual response.
     fn measure(&mut self, request: RangeRequest<'_>, pairs: &[Pair]) {
         if !self.random.one_in(8) {
             return;
@@ -356,7 +356,7 @@ impl Member {
         let mut task = RangeTask::new(request);
         let summary = self.read(|view, budget| {
             task.step(view, budget, &mut |found| {
-                let expected = pairs.next().expect("no more pairs were expected");
+                let expected = pairs.next().expect("unexpected extra key-value");
                 let same = found == key_value(expected);
                 assert!(
                     same,
@@ -365,7 +365,11 @@ impl Member {
                 );
             })
         });
-        assert_eq!(pairs.next(), None, "at {revision} a pair is missing");
+        assert_eq!(
+            pairs.next(),
+            None,
+            "a key is missing at revision {revision}"
+        );
         let summary = summary.unwrap();
         assert_eq!(
             (summary.count, summary.more),
@@ -432,15 +436,15 @@ impl Member {
         rows
     }
 
-    /// The number of changes in `revisions`. Also checks that there are no orphaned pieces.
+    /// The number of changes in `revisions`. Also checks that every piece of a split value belongs to a change.
     pub(super) fn changes(&mut self) -> usize {
         let (mut cursor, space) = (self.store.cursor(TreeId::Revisions), self.store.space());
         let (mut changes, mut last) = (0, Vec::new());
         let mut entry = blocking_read(space, || cursor.first());
-        while let Some(here) = entry {
-            let key = here.key().unwrap();
+        while let Some(current) = entry {
+            let key = current.key().unwrap();
             if crate::mvcc::is_piece(&key) {
-                assert_eq!(key[..16], last, "a piece is left over");
+                assert_eq!(key[..16], last, "a piece has no change row");
             } else {
                 (changes, last) = (changes + 1, key.to_vec());
             }
@@ -543,7 +547,7 @@ fn reply(applied: &Applied) -> Reply {
         | Applied::Auth { .. } => {
             unreachable!("the model has no members and no alarms")
         }
-        Applied::TooLargeToAnswer => unreachable!("the model's answers are small"),
+        Applied::TooLargeToAnswer => unreachable!("the model's responses are small"),
     }
 }
 

@@ -1,10 +1,10 @@
 //! Runs random requests against the store and a simple reference model, and compares every response.
 //!
 //! After each command, the test checks the response, the events with their previous key-values, and a range with random options at
-//! a random retained revision. Occasionally it checks historical watches, hashes, read-only transactions, the keys of leases, and a
-//! restart. After each compaction and restart, it checks all keys at every readable revision. Operations get random page faults and
-//! run in slices of random size. Some runs use a file, with a cache of a few dozen pages, frequent checkpoints, and a log that a
-//! killed member replays.
+//! a random uncompacted revision. Occasionally it checks historical watches, hashes, read-only transactions, the keys of leases,
+//! and a restart. After each compaction and restart, it checks all keys at every readable revision. Operations get random page
+//! faults, and run in steps (slices) with random budgets. Some tests use a file, with a cache of a few dozen pages, frequent
+//! checkpoints, and a command log that is replayed after a simulated kill.
 //!
 //! `REEVE_MVCC_OPERATIONS` sets the number of operations and `REEVE_MVCC_SEED` the seed.
 
@@ -40,7 +40,7 @@ struct Driver {
     encoder: Encoder,
     model: Model,
     member: Member,
-    /// Applies the same commands, but builds no responses and compacts later.
+    /// A second member, which applies the same commands but builds no responses and compacts later.
     follower: Member,
     compactions_one_in: u64,
     reopen_every: u64,
@@ -72,7 +72,7 @@ impl Driver {
             self.range();
             match operation % 16 {
                 1 => self.watch(),
-                // This is rare because it scans the whole history, in both the store and the model.
+                // The hash check runs rarely, because it scans the whole history in both the store and the model.
                 2 if operation % 64 == 2 => self.hash_kv(),
                 3 => self.read_only_txn(),
                 4 => self.lease_keys(),
@@ -81,16 +81,16 @@ impl Driver {
             if operation % self.reopen_every == self.reopen_every - 1 {
                 self.member.reopen();
                 self.follower.reopen();
-                self.every_revision();
-                self.nothing_is_left_over();
+                self.check_every_revision();
+                self.check_no_dead_rows();
                 assert_eq!(self.member.hash(), self.follower.hash());
                 self.follower.transfer_snapshot();
-                // If its compaction lagged without bound, each hash would take longer than the last.
+                // Let the follower's compaction catch up. Otherwise each hash would take longer than the previous one.
                 self.follower.compact_all();
             }
         }
-        self.every_revision();
-        self.nothing_is_left_over();
+        self.check_every_revision();
+        self.check_no_dead_rows();
     }
 
     fn command(&mut self) {
@@ -106,20 +106,20 @@ impl Driver {
         let encoding = self.generator.random.pick(&encodings);
         let command = self.encoder.encode_as(&Header::default(), &body, encoding);
         let command = command.unwrap();
-        let answered = self.member.execute(&command, Answer::Wanted);
-        assert_eq!(answered, expected, "{body:?}");
+        let response = self.member.execute(&command, Answer::Wanted);
+        assert_eq!(response, expected, "{body:?}");
         assert_eq!(self.member.state().revision, self.model.revision);
         let compacted = matches!(expected, Ok(Reply::Compacted { .. }));
         if !compacted {
             self.events_since(before);
         }
-        let unheard = self.follower.execute(&command, Answer::Unwanted);
-        assert_eq!(unheard.is_ok(), expected.is_ok());
+        let follower_result = self.follower.execute(&command, Answer::Unwanted);
+        assert_eq!(follower_result.is_ok(), expected.is_ok());
         if compacted {
             assert_eq!(self.member.state().compacted, self.model.compacted);
-            self.every_revision();
+            self.check_every_revision();
             if self.generator.random.one_in(4) {
-                self.nothing_is_left_over();
+                self.check_no_dead_rows();
             }
         }
         if let Body::LeaseRevoke(revoke) = body {
@@ -129,15 +129,15 @@ impl Driver {
 
     /// Checks that the command's events match the model's changes.
     fn events_since(&mut self, before: usize) {
-        let happened = &self.model.history[before..];
-        assert_eq!(self.member.events.len(), happened.len());
-        for (event, happened) in self.member.events.iter().zip(happened) {
+        let change = &self.model.history[before..];
+        assert_eq!(self.member.events.len(), change.len());
+        for (event, change) in self.member.events.iter().zip(change) {
             let previous = self.member.previous_pair(&event);
-            check_event(&self.model, &event, happened, previous);
+            check_event(&self.model, &event, change, previous);
         }
     }
 
-    /// Reads at a retained revision, often preceded by a read at an arbitrary one.
+    /// Checks a range at a random revision. If that revision is not readable, also checks the range at a readable one.
     fn range(&mut self) {
         let mut request = self.generator.range(&self.model);
         let retained = self.model.compacted.max(1)..=self.model.revision;
@@ -154,13 +154,13 @@ impl Driver {
     }
 
     /// Checks all keys at every readable revision.
-    fn every_revision(&mut self) {
+    fn check_every_revision(&mut self) {
         let model = &self.model;
         let mut pairs = Pairs::new();
         let mut all = model.base.iter().chain(&model.history).peekable();
         for revision in model.compacted.max(1)..=model.revision {
-            while let Some(happened) = all.next_if(|happened| happened.main <= revision) {
-                happened.add_to(&mut pairs);
+            while let Some(change) = all.next_if(|change| change.main <= revision) {
+                change.add_to(&mut pairs);
             }
             self.member.check_all(revision, &pairs);
         }
@@ -181,19 +181,19 @@ impl Driver {
         let mut expected: Vec<_> = model
             .history
             .iter()
-            .filter(|happened| (first..=last).contains(&happened.main))
-            .filter(|happened| lies_in(&happened.key, &interval))
+            .filter(|change| (first..=last).contains(&change.main))
+            .filter(|change| lies_in(&change.key, &interval))
             .collect();
-        let mut mains: Vec<_> = expected.iter().map(|happened| happened.main).collect();
+        let mut mains: Vec<_> = expected.iter().map(|change| change.main).collect();
         mains.dedup();
         if let Some(&beyond) = mains.get(limit) {
-            expected.retain(|happened| happened.main < beyond);
+            expected.retain(|change| change.main < beyond);
         }
         let mut expected = expected.into_iter();
         let scan = WatchScan::new(interval, first, last, limit);
         let summary = self.member.scan(scan, &mut |event, previous| {
-            let happened = expected.next().expect("unexpected extra event");
-            check_event(model, event, happened, previous);
+            let change = expected.next().expect("unexpected extra event");
+            check_event(model, event, change, previous);
         });
         assert_eq!(expected.count(), 0, "events are missing");
         let next = summary.unwrap().next;
@@ -229,7 +229,7 @@ impl Driver {
     }
 
     /// Checks that compaction leaves no unreadable rows in the store.
-    fn nothing_is_left_over(&mut self) {
+    fn check_no_dead_rows(&mut self) {
         self.member.compact_all();
         self.member.migrate_all();
         let model = &self.model;
@@ -248,16 +248,16 @@ impl Driver {
 fn check_event(
     model: &Model,
     event: &Event<'_>,
-    happened: &model::HistoryEntry,
+    change: &model::HistoryEntry,
     previous: Option<model::Pair>,
 ) {
     assert_eq!(
         (event.revision.main, event.revision.sub),
-        (happened.main, happened.sub)
+        (change.main, change.sub)
     );
-    assert_eq!(event.key, &*happened.key);
+    assert_eq!(event.key, &*change.key);
     let found = member::pair(&event.key_value());
-    match happened.pair.as_deref() {
+    match change.pair.as_deref() {
         Some(pair) => {
             assert_eq!(&found, pair);
             let created = pair.create == pair.modified;
@@ -265,19 +265,19 @@ fn check_event(
         }
         None => {
             let tombstone = model::Pair {
-                key: happened.key.to_vec(),
-                modified: happened.main,
+                key: change.key.to_vec(),
+                modified: change.main,
                 ..model::Pair::default()
             };
             assert_eq!(found, tombstone);
             assert_eq!(event.kind, ChangeKind::Delete);
         }
     }
-    let before = happened.main - 1;
+    let before = change.main - 1;
     let expected = if before < model.compacted || event.kind == ChangeKind::Create {
         None
     } else {
-        model.pair_at(&happened.key, before)
+        model.pair_at(&change.key, before)
     };
     assert_eq!(previous, expected);
 }
@@ -387,7 +387,7 @@ fn slots_stay_unique_when_the_layout_migration_restarts() {
                 driver.member.restart_migration();
             }
         }
-        driver.nothing_is_left_over();
+        driver.check_no_dead_rows();
         let (revision, pairs) = (driver.model.revision, driver.model.at(i64::MAX));
         driver.member.check_all(revision, &pairs);
     }

@@ -38,7 +38,7 @@ impl HistoryEntry {
         };
     }
 
-    /// Whether this change produced one of `pairs`.
+    /// Whether this change created one of the key-values in `pairs`.
     fn is_in(&self, pairs: &Pairs) -> bool {
         let made = |own: &Rc<Pair>| {
             pairs
@@ -135,8 +135,8 @@ impl Model {
         }
         let mut pairs = Pairs::new();
         let all = self.base.iter().chain(&self.history);
-        all.take_while(|happened| happened.main <= revision)
-            .for_each(|happened| happened.add_to(&mut pairs));
+        all.take_while(|change| change.main <= revision)
+            .for_each(|change| change.add_to(&mut pairs));
         pairs
     }
 
@@ -158,7 +158,7 @@ impl Model {
             return self.latest.get(key).map(|pair| Pair::clone(pair));
         }
         let mut all = self.base.iter().chain(&self.history).rev();
-        let newest = all.find(|happened| happened.main <= revision && *happened.key == *key)?;
+        let newest = all.find(|change| change.main <= revision && *change.key == *key)?;
         newest.pair.as_deref().cloned()
     }
 
@@ -168,7 +168,7 @@ impl Model {
 
     pub(super) fn execute(&mut self, body: &Body<'_>) -> Response {
         self.changes = 0;
-        let answered = match body {
+        let response = match body {
             Body::Put(put) => self.check_put(put).map(|()| self.put(put)),
             Body::DeleteRange(delete) => Ok(self.delete(delete)),
             Body::Txn(txn) => self.txn(txn),
@@ -183,18 +183,18 @@ impl Model {
         };
         self.revision = self.now();
         self.changes = 0;
-        answered
+        response
     }
 
     fn record_change(&mut self, key: &[u8], pair: Option<Pair>) {
-        let happened = HistoryEntry {
+        let change = HistoryEntry {
             main: self.revision + 1,
             sub: self.changes,
             key: key.into(),
             pair: pair.map(Rc::new),
         };
-        happened.add_to(&mut self.latest);
-        self.history.push(happened);
+        change.add_to(&mut self.latest);
+        self.history.push(change);
         self.changes += 1;
     }
 
@@ -261,16 +261,16 @@ impl Model {
         // Up to that revision, only each key's latest change survives, and only if it is a put.
         let kept = self.at(revision);
         let all = self.base.drain(..).chain(self.history.drain(..));
-        let (before, after): (Vec<_>, Vec<_>) = all.partition(|happened| happened.main <= revision);
+        let (before, after): (Vec<_>, Vec<_>) = all.partition(|change| change.main <= revision);
         let mut newest = BTreeMap::new();
-        for happened in &before {
-            newest.insert(happened.key.clone(), happened.clone());
+        for change in &before {
+            newest.insert(change.key.clone(), change.clone());
         }
-        let stays = |happened: &&HistoryEntry| happened.pair.is_none() && happened.main == revision;
+        let stays = |change: &&HistoryEntry| change.pair.is_none() && change.main == revision;
         self.kept_tombstones = newest.values().filter(stays).count();
         self.history = after;
         self.base = before;
-        self.base.retain(|happened| happened.is_in(&kept));
+        self.base.retain(|change| change.is_in(&kept));
         self.compacted = revision;
         Ok(Reply::Compacted {
             revision: self.revision,
@@ -442,14 +442,14 @@ impl Model {
     pub(super) fn hash_kv(&self, revision: i64) -> u32 {
         let live = self.at(revision);
         let mut bytes = b"key".to_vec();
-        for happened in self.base.iter().chain(&self.history) {
+        for change in self.base.iter().chain(&self.history) {
             let HistoryEntry {
                 main,
                 sub,
                 key,
                 pair,
-            } = happened;
-            let kept = *main > self.compacted || live.is_empty() || happened.is_in(&live);
+            } = change;
+            let kept = *main > self.compacted || live.is_empty() || change.is_in(&live);
             if *main > revision || !kept {
                 continue;
             }

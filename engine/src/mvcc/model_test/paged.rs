@@ -1,4 +1,4 @@
-//! A file-backed store, with a host that loads pages, allocates space and writes checkpoints in small steps.
+//! A file-backed store, with helpers that load pages, allocate space and write checkpoints in small steps.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -29,16 +29,16 @@ pub(super) fn bring_in(space: &PageSpace, faults: &[PageFault]) {
         assert_ne!(
             fault.generation,
             Generation::NONE,
-            "nothing is known of {fault:?}"
+            "{fault:?} has no expected generation"
         );
     }
     space.bring_in(faults).unwrap();
 }
 
 /// Retries a read until the pages that it needs are loaded.
-pub(super) fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outcome<T>) -> T {
+pub(super) fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>) -> T {
     loop {
-        match look() {
+        match read() {
             Ok(found) => return found,
             Err(Stop::NeedPages(faults)) => bring_in(space, &faults),
             Err(stop) => panic!("{stop}"),
@@ -46,7 +46,7 @@ pub(super) fn blocking_read<T>(space: &PageSpace, mut look: impl FnMut() -> Outc
     }
 }
 
-/// A store's page file, and the log of commands since its older checkpoint.
+/// A store's page file, and the log of commands since the older of the file's two checkpoints.
 pub(super) struct File {
     medium: SimulatedMedium,
     disk: SimulatedDisk,
@@ -106,7 +106,7 @@ impl File {
         let (disk, opened) = open(&self.medium, &self.options, limit);
         (self.disk, self.file) = (disk, opened.file);
         let index = opened.checkpoint.applied_index;
-        assert!(index >= older, "the checkpoint {older} is in the file");
+        assert!(index >= older, "the file has lost checkpoint {older}");
         let after = self.log.iter().filter(|(logged, _)| *logged > index);
         (opened.store, after.cloned().collect())
     }
@@ -135,12 +135,12 @@ impl File {
         outcome
     }
 
-    /// Continues or starts a checkpoint. `applied` is the index of the published state.
+    /// Continues or starts a checkpoint. `applied` is the applied index of the published state.
     pub(super) fn write_out(&mut self, store: &mut Store, applied: u64) {
         if self.job.is_none() && self.random.one_in(self.checkpoint_one_in) {
             let plan = self.plan();
             self.job = store.begin_checkpoint((applied, 1), plan);
-            assert!(self.job.is_some(), "a published state can be written");
+            assert!(self.job.is_some(), "the checkpoint should start");
         }
         let Some(mut job) = self.job.take() else {
             return;

@@ -11,7 +11,7 @@ use crate::pages::{PAGE_BYTES, PageSource, SimulatedSource, Stop};
 use crate::rows::{Budget, Step};
 use crate::snapshot::{BuilderOptions, Building, SnapshotBuilder, SnapshotReader};
 
-/// Both hashes of a store.
+/// The results of Hash and HashKV for a store.
 fn hashes(store: &Store) -> (u32, u32) {
     let (mut all, mut history) = (HashTask::new(), HashKvTask::new(0));
     let budget = &mut Budget::unlimited();
@@ -36,9 +36,9 @@ impl Member {
         let mut copy = self.copied(state);
         assert_eq!(hashes(&copy), expected);
         let is_due = blocking_read(self.store.space(), || CompactTask::is_due(&self.store));
-        let is_due_there = blocking_read(copy.space(), || CompactTask::is_due(&copy));
+        let is_due_in_copy = blocking_read(copy.space(), || CompactTask::is_due(&copy));
         assert_eq!(
-            is_due_there, is_due,
+            is_due_in_copy, is_due,
             "a finished compaction must not be repeated"
         );
         self.store.unpin();
@@ -85,19 +85,19 @@ impl Member {
         };
         let reader = self.store.reader();
         let pin = reader.pin();
-        let (mut walk, mut is_whole) = (SnapshotReader::new(), false);
+        let (mut walk, mut is_complete) = (SnapshotReader::new(), false);
         loop {
             match builder.step(&mut disk, &mut source).unwrap() {
-                Building::Hungry if is_whole => {
+                Building::Hungry if is_complete => {
                     let applied = (state.applied_index, state.applied_term);
                     builder.finish(walk.summary(), applied);
                 }
                 Building::Hungry => {
                     let mut bytes = Vec::new();
-                    while !is_whole && bytes.len() < 3000 {
+                    while !is_complete && bytes.len() < 3000 {
                         let view = reader.view_pinned(&pin).unwrap();
                         match walk.step(&view, 3000, &mut bytes) {
-                            Ok(end) => is_whole = end,
+                            Ok(end) => is_complete = end,
                             Err(Stop::NeedPages(faults)) => {
                                 drop(view);
                                 bring_in(reader.space(), &faults);
@@ -116,7 +116,7 @@ impl Member {
                 }
                 Building::Durable => break,
                 Building::Busy => {}
-                Building::Gone => panic!("the build was not abandoned"),
+                Building::Gone => panic!("the builder gave up unexpectedly"),
             }
         }
         let (store, _) = builder.into_store().unwrap();
