@@ -14,7 +14,7 @@ pub enum PlantedBug {
     PageReusedTooEarly,
     /// A watch scan that yields in the middle of a revision skips the rest of it.
     WatchEventLost,
-    /// The writer looks up a page again when copying it, and does not expect it to have been evicted in between.
+    /// The writer looks up a page again when it copies the page, and panics if the page has been evicted since it was first read.
     SweptPageMissed,
 }
 

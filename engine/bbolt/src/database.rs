@@ -78,15 +78,15 @@ impl<S: Source> Database<S> {
     /// # Errors
     /// [`FileError`] if the file is not a bbolt file, or is corrupt or truncated.
     pub fn open(source: S) -> Result<Self, FileError> {
-        let first = head(&source, 0)?;
+        let first = read_meta(&source, 0)?;
         let second = match first {
-            Found::Meta(meta) => head(&source, u64::from(meta.page_bytes))?,
+            Found::Meta(meta) => read_meta(&source, u64::from(meta.page_bytes))?,
             // Without a valid first meta page the page size is unknown, so the second must be searched for.
-            _ => second(&source)?,
+            _ => find_second_meta(&source)?,
         };
         let meta = match (first, second) {
             (Found::Meta(first), Found::Meta(second)) => {
-                // Both meta pages are valid between transactions. Use the newer one.
+                // Between transactions both meta pages are valid. Use the one with the higher transaction ID.
                 if first.transaction > second.transaction {
                     first
                 } else {
@@ -140,7 +140,7 @@ impl<S: Source> Database<S> {
         &self.source
     }
 
-    /// The buckets, as records with opaque values.
+    /// Iterates over the top-level buckets. Each is returned as a record whose key is the bucket's name.
     #[must_use]
     pub fn buckets(&self) -> Records<'_, S> {
         let root = Bucket {
@@ -170,7 +170,7 @@ impl<S: Source> Database<S> {
         Ok(None)
     }
 
-    /// The number of pages, which bounds how many a scan can read without repeating one.
+    /// The number of pages in the file. A scan that reads more than this has read some page twice.
     pub(crate) fn pages(&self) -> u64 {
         self.meta.pages
     }
@@ -213,7 +213,7 @@ impl<S: Source> Database<S> {
 }
 
 /// Decodes a possible meta page at `offset`, which may be past the end of the file.
-fn head(source: &impl Source, offset: u64) -> Result<Found, FileError> {
+fn read_meta(source: &impl Source, offset: u64) -> Result<Found, FileError> {
     let mut bytes = [0; HEAD_BYTES];
     if offset.saturating_add(HEAD_BYTES as u64) > source.length() {
         return Ok(Found::Foreign);
@@ -223,10 +223,10 @@ fn head(source: &impl Source, offset: u64) -> Result<Found, FileError> {
 }
 
 /// Searches for the second meta page by trying each page size.
-fn second(source: &impl Source) -> Result<Found, FileError> {
+fn find_second_meta(source: &impl Source) -> Result<Found, FileError> {
     let mut size = *PAGE_SIZES.start();
     while PAGE_SIZES.contains(&size) {
-        let found = head(source, u64::from(size))?;
+        let found = read_meta(source, u64::from(size))?;
         if matches!(found, Found::Meta(meta) if meta.page_bytes == size) {
             return Ok(found);
         }

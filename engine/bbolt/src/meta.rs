@@ -6,7 +6,7 @@ use crate::{KIND_META, PAGE_HEADER_BYTES};
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
 
-/// The length of the checksummed fields, and below, the length including the checksum.
+/// The length of the checksummed fields. `META_BYTES` also includes the checksum.
 const SUMMED_BYTES: usize = 56;
 const META_BYTES: usize = SUMMED_BYTES + 8;
 

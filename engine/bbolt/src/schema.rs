@@ -44,7 +44,7 @@ pub const DOWNGRADE: &[u8] = b"downgrade";
 
 const REVISION_BYTES: usize = 17;
 
-/// The highest accepted revision. No real store reaches it, and counting on from it cannot overflow.
+/// The highest accepted revision. No real store reaches it, and it is low enough that later revisions cannot overflow.
 pub const HIGHEST_REVISION: i64 = i64::MAX / 2;
 
 /// A key of the [`KEY`] bucket: main revision, `_` and sub revision (8 bytes big-endian each), followed by `t` for a tombstone.

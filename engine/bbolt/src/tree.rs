@@ -1,7 +1,7 @@
 //! Builds a tree bottom-up from ordered records.
 //!
 //! A page gets its number when it is full, so children precede their parents and only one page per level is held in memory. bbolt
-//! requires at least two children per branch, so the last two children of a full branch move to the next one.
+//! requires at least two children per branch, so the last two children of a full branch page are moved to the next branch page.
 
 use crate::{ELEMENT_BYTES, KIND_BRANCH, KIND_LEAF, PAGE_BYTES, PAGE_HEADER_BYTES};
 
@@ -123,7 +123,7 @@ impl Branch {
 #[derive(Debug, Default)]
 pub(crate) struct Tree {
     leaf: Leaf,
-    /// From the level above the leaves upwards.
+    /// The open branch page of each level, starting with the level above the leaves.
     branches: Vec<Branch>,
 }
 

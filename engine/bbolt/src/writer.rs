@@ -1,10 +1,10 @@
 //! Writes a bbolt file as a stream.
 //!
 //! The meta pages come first, but contain the root page and the page count, which are known only at the end. etcd's snapshot API
-//! also reports the remaining bytes with every chunk. So the caller passes the same records twice, from one pinned root: first to a
-//! writer that only [measures](FileWriter::measuring) and needs just their lengths, then to one that [writes](FileWriter::writing).
-//! A temporary file would need as much space as the store on a disk that may be nearly full, and its I/O would compete with WAL
-//! fsyncs.
+//! also reports the remaining bytes with every chunk. So the caller passes the same records twice, from one consistent view of the
+//! store: first to a writer that only [measures](FileWriter::measuring) and needs just their lengths, then to one that
+//! [writes](FileWriter::writing). A temporary file would need as much space as the store on a disk that may be nearly full, and its
+//! I/O would compete with WAL fsyncs.
 
 use crate::meta::Meta;
 use crate::tree::{Pages, Tree};
@@ -13,7 +13,7 @@ use crate::{IS_BUCKET, KIND_FREE, KIND_LEAF, PAGE_BYTES, WriteError};
 /// The freelist page. The list is always empty.
 const FREE_PAGE: u64 = 2;
 
-/// The newest transaction ID. Even IDs belong to meta page 0.
+/// The transaction ID of meta page 0, which is the newer one. bbolt writes even IDs to that page.
 const TRANSACTION: u64 = 2;
 
 /// The result of the measuring pass, which is needed before the first byte can be written.

@@ -76,17 +76,17 @@ impl AlarmTable {
     /// Reads the table.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let mut table = Self::default();
         let mut cursor = view.cursor(TreeId::Meta);
         let mut entry = cursor.seek(ALARM)?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             let Some(alarm) = alarm_of(key) else {
                 break;
             };
-            let cause = match here.record().inline() {
+            let cause = match current_entry.record().inline() {
                 [FORMAT, 0] => AlarmCause::Request,
                 [FORMAT, 1] => AlarmCause::Comparison,
                 _ => {
@@ -138,16 +138,16 @@ impl AlarmTable {
         (effect == Effect::Grows && self.is_out_of_space()).then_some(Refusal::NoSpace)
     }
 
-    /// Whether the alarm is already active or there is capacity for another. This decides a command's result, so it must be the
-    /// same on every member.
+    /// Whether the alarm is already active or the table has capacity for another. A command's result depends on this check, so the
+    /// check must be the same on every member.
     pub(crate) fn can_raise(&self, alarm: Alarm) -> bool {
         self.raised.len() < MAX_ALARMS || self.raised.contains_key(&alarm)
     }
 
-    /// Raises an alarm. If it is already active, a client's request overrides a corruption check as its cause.
+    /// Raises an alarm. If a client and a corruption check have both raised it, the client is recorded as its cause.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
     pub(crate) fn raise(
         &mut self,
         store: &mut impl Writer,
@@ -167,7 +167,7 @@ impl AlarmTable {
     /// Clears an alarm. Returns false if it is not active, or if a corruption check tries to clear an alarm that a client raised.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
     pub(crate) fn end(
         &mut self,
         store: &mut impl Writer,

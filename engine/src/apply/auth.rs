@@ -9,7 +9,7 @@ use crate::command::{Body, Command};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
 
-/// The permission check of one command, kept between slices.
+/// The progress of one command's permission check, kept between slices (bounded steps).
 #[derive(Debug)]
 pub(super) struct CommandAuthorization {
     command: Bytes,
@@ -24,7 +24,7 @@ impl CommandAuthorization {
         }
     }
 
-    /// Runs one slice. Refuses the command if the caller lacks a permission.
+    /// Runs one slice: as much of the work as `budget` allows. Refuses the command if the caller lacks a permission.
     pub(super) fn step(
         &mut self,
         applier: &mut Applier,

@@ -1,8 +1,8 @@
-//! Deletes many keys in one revision, in slices.
+//! Deletes many keys in one revision. The work is done in slices (bounded steps).
 //!
-//! Keys are read in small batches, because the tree cannot be modified while a cursor is open and seeking for each key would double
-//! the cost. The batch is kept in the task, so that a retried deletion still has its key after the lease attachment that led to it
-//! has been removed.
+//! Keys are read in small batches, because the tree cannot be modified while a cursor is open and a separate seek for each key
+//! would double the cost. The batch is kept in the task. A deletion that is retried therefore still knows its key, even if the
+//! first attempt has already removed the lease attachment through which the key was found.
 
 use super::Context;
 use crate::btree::{Entry, TreeId, View};
@@ -109,8 +109,8 @@ impl Deletes {
             } else {
                 cursor.seek_live(start)?
             };
-            while let Some(here) = live_key(entry, interval)? {
-                if !batch.push(&here) {
+            while let Some(current_entry) = live_key(entry, interval)? {
+                if !batch.push(&current_entry) {
                     return Ok(());
                 }
                 entry = cursor.next_live()?;
@@ -131,8 +131,8 @@ impl Deletes {
         let mut cursor = view.cursor(TreeId::LeaseKeys);
         let outcome = (|| {
             let mut entry = cursor.seek(&start)?;
-            while let Some(here) = entry {
-                let row = here.key()?;
+            while let Some(current_entry) = entry {
+                let row = current_entry.key()?;
                 let Some(key) = row.strip_prefix(&prefix[..]) else {
                     break;
                 };
@@ -157,7 +157,7 @@ impl Deletes {
             self.resume = resume;
             return outcome;
         }
-        // If a page is missing, use the partial batch.
+        // If the scan stopped at a page that is not in memory, continue with the keys read so far.
         self.resume = batch.successor();
         self.exhausted = batch.exhausted;
         self.keys = batch.keys;

@@ -1,7 +1,8 @@
 //! Applies committed commands to the store.
 //!
-//! Each command is a task that runs in slices. The node may do other work between slices, but must not publish the store's root,
-//! because readers must not see a partly applied command. Any slice may stop for missing pages, and the next one resumes the work.
+//! Each command is a task that runs in slices, which are steps with a bounded amount of work. The node may do other work between
+//! slices. It must not publish the store's changes to readers in between, because readers must not see a partly applied command.
+//! Any slice may stop because a page is not in memory, and the next slice resumes the work.
 
 mod auth;
 mod cluster;
@@ -21,7 +22,7 @@ use crate::command::{
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
     Answer, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget, Revision,
-    Scratch, State, refuse_put,
+    Scratch, State, validate_put,
 };
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, Writer};
@@ -50,7 +51,7 @@ impl Applier {
     /// Loads the state from the store.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn open(view: &impl View) -> Outcome<Self> {
         Ok(Self {
             state: State::load(view)?,
@@ -85,7 +86,7 @@ impl Applier {
         std::mem::take(&mut self.put_bytes)
     }
 
-    /// Marks an entry as applied and adds it to the digest. Call it for entries that hold no command.
+    /// Marks an entry as applied and adds it to the state digest. The node calls this directly for entries that hold no command.
     pub fn skip(&mut self, index: u64, term: u64) {
         assert!(index > self.state.applied_index, "entries apply in order");
         self.state.applied_index = index;
@@ -101,8 +102,7 @@ impl Applier {
         self.state.digest.value = digest.value();
     }
 
-    /// Writes the state into the store. Call it after the last command of a batch, before the root
-    /// is published.
+    /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop), having changed nothing: call it again.
@@ -110,7 +110,7 @@ impl Applier {
         self.state.save(store)
     }
 
-    /// The read point of a command that has made `changes` changes so far.
+    /// The current and the compacted revision, as seen by a command that has made `changes` changes so far.
     pub(crate) fn read_point(&self, changes: i64) -> ReadPoint {
         ReadPoint {
             current: self.state.revision + i64::from(changes > 0),
@@ -132,7 +132,7 @@ pub(crate) struct Context<'a, W> {
 }
 
 impl<W: Writer> Context<'_, W> {
-    /// The read point in the middle of the command, which includes its changes so far.
+    /// The current and the compacted revision, as seen by this command. The current revision includes its changes so far.
     pub(crate) fn read_point(&self) -> ReadPoint {
         self.applier.read_point(*self.changes)
     }
@@ -172,7 +172,7 @@ impl<W: Writer> Context<'_, W> {
         *self.changes += 1;
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.response.take(bytes_of(previous.as_ref()));
-        // The old value may have been decompressed, a cost that the command's length does not reflect.
+        // Charge the budget for the old value. It may have been decompressed, which the command's length does not account for.
         let kept = self.applier.scratch.kept_value_bytes();
         self.budget.take_bytes(kept + bytes_of(previous.as_ref()));
         Ok((revision.main, previous))
@@ -326,8 +326,8 @@ impl ApplyTask {
         self.response = ResponseBudget::new(Answer::Unwanted);
     }
 
-    /// Whether the command may change an unbounded number of keys. If so, earlier commands should be published first, so that their
-    /// responses are not delayed.
+    /// Whether the command may change an unbounded number of keys. If so, the changes of earlier commands should be published
+    /// first, so that their responses do not wait for this command.
     #[must_use]
     pub fn may_be_long(&self) -> bool {
         match &self.work {
@@ -337,7 +337,8 @@ impl ApplyTask {
         }
     }
 
-    /// Runs one slice. Once the command is done or refused, the applier counts its entry as applied.
+    /// Runs one slice: as much of the work as `budget` allows. Once the command is done or refused, the applier counts its entry as
+    /// applied.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop). If pages or space are missing, provide them and call this again. Any other error is permanent.
@@ -379,7 +380,7 @@ impl ApplyTask {
         if let Some(refusal) = applier.alarms.refusal(self.effect) {
             return Ok(Step::Refused(refusal));
         }
-        // Neither can permissions.
+        // Permissions cannot change between slices either, so they are checked only once.
         if let Some(authorization) = &mut self.authorization {
             if applier.auth.enabled {
                 match authorization.step(applier, store, budget)? {
@@ -424,7 +425,7 @@ impl PutWork {
             ignore_lease: self.ignore_lease,
         };
         let compacted = context.applier.state.compacted;
-        if let Some(refusal) = refuse_put(context.store, &put, compacted)? {
+        if let Some(refusal) = validate_put(context.store, &put, compacted)? {
             return Ok(Step::Refused(refusal));
         }
         let (revision, previous) = context.put(&put)?;

@@ -77,7 +77,8 @@ pub enum Applied {
         /// The effect on tokens, if any.
         tokens: Option<TokenChange>,
     },
-    /// The command was applied normally, but its response would exceed [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES).
+    /// The command was applied normally, but its response would exceed the size limit, which is at most
+    /// [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES).
     TooLargeToAnswer,
 }
 
@@ -110,7 +111,7 @@ pub(super) fn mix_outcome(mixer: &mut Mixer, applied: &Applied) {
         | Applied::DeleteRange { .. }
         | Applied::Txn { .. }
         | Applied::Compacted { .. }
-        // The written rows have already been hashed.
+        // The rows that an auth command wrote have already been hashed.
         | Applied::Auth { .. }
         | Applied::TooLargeToAnswer
         | Applied::MembersChanged => {}

@@ -8,7 +8,7 @@ use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use bytes::Bytes;
 
-/// The progress of a writing transaction, kept between slices.
+/// The progress of a writing transaction, kept between slices (bounded steps).
 #[derive(Debug)]
 pub(super) struct TxnWork {
     command: Bytes,
@@ -77,7 +77,7 @@ fn execute<W: Writer>(
             return progress.range(context.store, range, point, response, budget);
         }
         Flat::Range(_) => {
-            // The range may have started before the response became too large.
+            // No response is being built. Discard the state of a range that started before the response became too large.
             progress.range = None;
             Step::Done(OperationResult::Range {
                 revision: context.read_point().current,

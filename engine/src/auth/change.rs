@@ -1,7 +1,7 @@
 //! Applies the commands that change users, roles and permissions.
 //!
-//! A step may stop for missing pages and is then retried from the start. So the row that a change depends on is written last, and
-//! all earlier writes are idempotent.
+//! A step may stop because a page is not in memory, and is then retried from the start. The user or role record that the command
+//! validates against is therefore written last, and all earlier writes are idempotent.
 
 use super::records::{RoleRecord, UserRecord};
 use super::rows::{AuthState, ROLE, USER, load_role, load_user, row_key, user_of};
@@ -47,7 +47,7 @@ impl Changed {
     }
 }
 
-/// The progress of an auth command, kept between slices.
+/// The progress of an auth command, kept between slices (bounded steps).
 #[derive(Debug, Default)]
 pub(crate) struct AuthChange {
     /// The key at which the scan of users resumes.
@@ -63,7 +63,7 @@ struct Changer<'a, W> {
 }
 
 impl AuthChange {
-    /// Runs one slice.
+    /// Runs one slice: as much of the work as `budget` allows.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop). The call can be retried.
@@ -277,7 +277,8 @@ impl<W: Writer> Changer<'_, W> {
         self.save_role(name, &RoleRecord::default())
     }
 
-    /// Revokes the role from all users before deleting it. A resumed step requires the role to still exist.
+    /// Revokes the role from all users, and then deletes it. The role is deleted last because each resumed step checks that it
+    /// exists.
     fn delete_role(&mut self, name: &[u8], resume: &mut Vec<u8>, budget: &mut Budget) -> Changing {
         if self.state.enabled && name == ROOT {
             return refused(AuthRefusal::InvalidManagement);

@@ -24,7 +24,7 @@ pub enum Need<'a> {
     ReadLease(i64),
     /// Write permission on the keys attached to this lease, because revoking it deletes them.
     WriteLease(i64),
-    /// Credentials of exactly the current auth revision, which shows that an earlier check is still valid.
+    /// Credentials of exactly the current auth revision. This shows that a password check made at that revision is still valid.
     Current,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Need<'a> {
             // A user who is logging in has no permissions yet. The password was checked before the command was proposed.
             Body::Auth(AuthCommand::Authenticate { .. }) => needs.all.push(Need::Current),
             Body::Auth(_) => needs.all.push(Need::Root),
-            // Members propose these on their own. If a client can request one, it is authorized before it is proposed.
+            // Members propose these commands themselves. Those that a client can request are authorized before they are proposed.
             Body::LeaseRevoke(_)
             | Body::LeaseGrant(_)
             | Body::Compact(_)
@@ -117,7 +117,7 @@ impl<'a> Needs<'a> {
     }
 }
 
-/// Checks, in slices, that a caller has the permissions that a request requires.
+/// Checks that a caller has the permissions that a request requires. The check runs in slices (bounded steps).
 #[derive(Debug, Default)]
 pub struct PermissionCheck {
     /// The number of requirements that have passed.
@@ -127,10 +127,10 @@ pub struct PermissionCheck {
 }
 
 impl PermissionCheck {
-    /// Runs one slice. All slices must get the same `needs`, but may use newer views.
+    /// Runs one slice: as much of the work as `budget` allows. All slices must get the same `needs`, but may use newer views.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step(
         &mut self,
         view: &impl View,
@@ -223,8 +223,8 @@ impl<V: View> Authorizer<'_, V> {
         Ok(is_allowed.then_some(()).ok_or(AuthRefusal::Denied))
     }
 
-    /// Checks the next unchecked key of a lease, and returns true if none is left. It then skips all keys that the same permitted
-    /// range covers, so a lease with a million keys usually costs no more than one with a few.
+    /// Checks the caller's permission on the next unchecked key of a lease. Returns true if no key is left to check. All following
+    /// keys in the same permitted range are skipped, so a lease with a million keys usually costs no more than one with a few.
     fn next_of_lease(
         &mut self,
         access: AccessKind,

@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Only applied commands write these rows ([`change`]), so all members have the same ones, and snapshots include them. A read is
-//! authorized against the root that serves it (`check`). A write is authorized when it is applied, using the user name and auth
-//! revision in the command's header, so all members reach the same decision.
+//! authorized against the same state of the store that it reads (`check`). A write is authorized when it is applied, using the user
+//! name and auth revision in the command's header, so all members reach the same decision.
 //!
 //! Every change to users or roles increments the auth revision, which invalidates the [`PermissionCache`].
 

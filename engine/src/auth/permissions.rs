@@ -40,7 +40,7 @@ impl Permissions {
         }
         let mut granted = Vec::new();
         for role in &user.roles {
-            // Only the root role can be granted without existing.
+            // A granted role may have no record: the root role can be granted without being created.
             if let Some(role) = load_role(view, role)? {
                 granted.extend(role.permissions);
             }
@@ -95,7 +95,7 @@ impl PermissionCache {
     /// Returns a user's permissions, or `None` if there is no such user. `state` must be the auth state of `view`.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn of(
         &mut self,
         view: &impl View,

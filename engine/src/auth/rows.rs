@@ -35,7 +35,7 @@ impl AuthState {
     /// Reads the state of a view.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let Some(record) = view.get(TreeId::Auth, STATE)? else {
             return Ok(Self::default());
@@ -77,7 +77,7 @@ pub(super) fn row_key(prefix: &[u8], name: &[u8]) -> Vec<u8> {
 /// Reads a user, if there is one of this name.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn load_user(view: &impl View, name: &[u8]) -> Outcome<Option<UserRecord>> {
     let key = row_key(USER, name);
     match view.get(TreeId::Auth, &key)? {
@@ -100,7 +100,7 @@ pub(super) fn user_of(key: &[u8], record: &Record<'_>) -> Outcome<UserRecord> {
 /// Reads a role, if there is one of this name.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn load_role(view: &impl View, name: &[u8]) -> Outcome<Option<RoleRecord>> {
     let key = row_key(ROLE, name);
     let Some(record) = view.get(TreeId::Auth, &key)? else {
@@ -116,7 +116,7 @@ pub fn load_role(view: &impl View, name: &[u8]) -> Outcome<Option<RoleRecord>> {
     }
 }
 
-/// Appends user names in order, in slices. Resumes after the last entry of `names`.
+/// Appends user names in order, as many as `budget` allows. The next call resumes after the last entry of `names`.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop). The names appended so far are kept.
@@ -128,7 +128,7 @@ pub fn user_names(
     names_with_prefix(USER, view, names, budget)
 }
 
-/// Appends role names in order, in slices. Resumes after the last entry of `names`.
+/// Appends role names in order, as many as `budget` allows. The next call resumes after the last entry of `names`.
 ///
 /// # Errors
 /// [`Stop`](crate::pages::Stop). The names appended so far are kept.
@@ -152,8 +152,8 @@ fn names_with_prefix(
     };
     let mut cursor = view.cursor(TreeId::Auth);
     let mut entry = cursor.seek(&resume)?;
-    while let Some(here) = entry {
-        let key = here.key()?;
+    while let Some(current_entry) = entry {
+        let key = current_entry.key()?;
         let Some(name) = key.strip_prefix(prefix) else {
             break;
         };

@@ -63,8 +63,8 @@ impl Spans {
 
     /// The span that holds a key.
     fn around(&self, key: &[u8]) -> Option<&Span> {
-        let behind = self.0.partition_point(|span| span.start.as_slice() <= key);
-        let span = self.0.get(behind.checked_sub(1)?)?;
+        let after = self.0.partition_point(|span| span.start.as_slice() <= key);
+        let span = self.0.get(after.checked_sub(1)?)?;
         let is_inside = span.end.as_deref().is_none_or(|end| key < end);
         is_inside.then_some(span)
     }
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn touching_intervals_are_one() {
+    fn adjacent_intervals_are_merged() {
         let spans = spans(&[("c", "e"), ("a", "c"), ("x", "\0"), ("f", "")]);
         let covers =
             |key: &str, end: &str| spans.cover(&Interval::new(key.as_bytes(), end.as_bytes()));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interval_without_keys_counts_as_its_first_key() {
+    fn an_empty_interval_is_treated_as_its_start_key() {
         let spans = spans(&[("k", "m")]);
         let covers =
             |key: &str, end: &str| spans.cover(&Interval::new(key.as_bytes(), end.as_bytes()));

@@ -1,4 +1,7 @@
 //! Counts live records and leaves using the information in inner pages.
+//!
+//! A record is *live* if it was inserted with that flag. For example, the row of a key is live unless the key is deleted. Each
+//! reference in an inner page holds the number of live records in its subtree.
 
 use super::descent::{child, open};
 use super::root::TreeRoot;
@@ -8,7 +11,8 @@ use crate::pages::{Outcome, Pages, Reference, Stop};
 /// The maximum number of missing pages to request at once when counting leaves.
 const MAX_FAULTS: usize = 64;
 
-/// A missing inner page is assumed to have this many leaves, so that no more pages are requested than the limit requires.
+/// An inner page that is not in memory is assumed to have this many leaves. The estimate avoids loading more pages than are needed
+/// to reach the caller's `limit`.
 const ASSUMED_LEAVES_PER_PAGE: u64 = 32;
 
 /// The number of live records with keys in `from..to`. `None` means no upper bound.
@@ -65,7 +69,7 @@ pub(crate) fn count_leaves(
     leaves_below(pages, top, tree, (Some(from), to), limit)
 }
 
-/// Like [`count_leaves`], for one subtree. A bound of `None` is outside that subtree.
+/// Like [`count_leaves`], for one subtree. A bound is `None` if the range extends beyond the subtree on that side.
 fn leaves_below(
     pages: &Pages<'_>,
     (reference, level): (&Reference, u8),

@@ -1,4 +1,6 @@
 //! Cursors, which iterate over a tree in key order.
+//!
+//! The methods for *live* records skip those that were inserted without that flag, such as the rows of deleted keys.
 
 mod live_backward;
 
@@ -34,8 +36,8 @@ enum Side {
 
 /// A position in one tree of a view.
 ///
-/// A long scan saves the last key it processed, drops the view and cursor at the end of its slice, and seeks to that key in a new
-/// view. A call that fails leaves the cursor unchanged, so it can be retried once the missing pages are loaded.
+/// A long scan saves the last key it processed, drops the view and cursor at the end of each bounded step, and seeks to that key in
+/// a new view. A call that fails leaves the cursor unchanged, so it can be retried once the missing pages are loaded.
 #[derive(Clone, Debug)]
 pub struct Cursor<'v> {
     pages: Pages<'v>,
@@ -43,9 +45,9 @@ pub struct Cursor<'v> {
     tree: u8,
     levels: Levels<'v>,
     read_ahead: usize,
-    /// Whether the cursor is past the last entry. `levels` then points to that entry.
+    /// Whether the cursor is past the last entry. `levels` then points to the last entry.
     is_past_end: bool,
-    /// Whether the cursor is before the first entry. `levels` then points to that entry.
+    /// Whether the cursor is before the first entry. `levels` then points to the first entry.
     is_before_start: bool,
 }
 
@@ -278,7 +280,7 @@ impl<'v> Cursor<'v> {
         }
     }
 
-    /// Adds the missing siblings that the scan will need next.
+    /// Adds faults for the following sibling leaves that are not in memory, because the scan will need them next.
     fn read_ahead(&self, above: &Level<'v>, faults: &mut Vec<crate::pages::PageFault>) {
         if above.node.level() != 1 {
             return;

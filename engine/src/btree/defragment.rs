@@ -3,8 +3,8 @@
 //! A pass visits all leaves in key order. Every page beyond the target length of the file is copied, as in a normal copy-on-write,
 //! while the allocator prefers the lowest free pages. The old page becomes free once neither checkpoint refers to it.
 //!
-//! Large values and long keys need runs of contiguous pages, which do not fit between scattered free pages. So from the second pass
-//! on, single pages are placed first and runs after them.
+//! A large value or long key is stored in a *run* of contiguous pages, which does not fit into scattered free pages. So from the
+//! second pass on, single pages are placed at the start of the file and runs after them.
 
 use super::cursor::Cursor;
 use super::descent::{TreePath, find_path, leaf, open_staged};
@@ -15,10 +15,11 @@ use super::store::Store;
 use crate::pages::cell::{REFERENCE_BYTES, RunShape, encode_reference};
 use crate::pages::{Outcome, PageNumber, Reference, RunSearchCache, Stop, TreeId, run_references};
 
-/// One defragmentation pass over all trees, run in slices.
+/// One defragmentation pass over all trees. It runs in slices (bounded steps).
 #[derive(Clone, Debug)]
 pub struct DefragmentTask {
-    /// The page numbers beyond which single pages and runs, respectively, are moved if there is free space at a lower position.
+    /// Two page numbers: the first for single pages and the second for runs. A page or run beyond its limit is moved if there is
+    /// free space at a lower position.
     limits: (PageNumber, PageNumber),
     /// The number of pages in runs found so far.
     in_runs: u64,
@@ -40,7 +41,7 @@ struct HighRun {
     bytes: Vec<u8>,
 }
 
-/// A step moves no further runs once it has moved this many of their pages.
+/// One call of `lower` stops moving runs once it has moved this many run pages.
 const RUN_PAGES: u32 = 64;
 
 /// The result of processing one leaf.
@@ -100,14 +101,14 @@ impl DefragmentTask {
     /// # Errors
     /// [`Stop`](crate::pages::Stop). The task can be resumed.
     pub fn step(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
-        let (mut left, mut places) = (pages, RunSearchCache::default());
+        let (mut left, mut search_cache) = (pages, RunSearchCache::default());
         while left > 0 {
             let Some(tree) = TreeId::ALL.get(self.tree) else {
                 return Ok(Some(self.moved));
             };
             let mut editor = store.editor(*tree);
             let next = editor.next_leaf(&self.key)?;
-            let lowered = editor.lower(&self.key, self.limits, &mut places)?;
+            let lowered = editor.lower(&self.key, self.limits, &mut search_cache)?;
             self.moved += u64::from(lowered.has_moved);
             left = left.saturating_sub(1 + lowered.run_pages);
             if !lowered.has_more {
@@ -150,16 +151,19 @@ impl Editor<'_> {
         &mut self,
         key: &[u8],
         limits: (PageNumber, PageNumber),
-        places: &mut RunSearchCache,
+        search_cache: &mut RunSearchCache,
     ) -> Outcome<Lowered> {
         if self.root.is_empty() {
             return Ok(Lowered::default());
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
-        let found = self.high_references(&path, limits, places)?;
+        let found = self.high_references(&path, limits, search_cache)?;
         let runs = self.copies(&found.high)?;
         let mut steps = path.steps[..=path.top].iter();
-        let mut is_high = |page| self.workspace.can_move_down(page, 1, limits.0, places);
+        let mut is_high = |page| {
+            self.workspace
+                .can_move_down(page, 1, limits.0, search_cache)
+        };
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
             return Ok(Lowered {
                 in_runs: found.in_leaf,
@@ -171,10 +175,11 @@ impl Editor<'_> {
         let mut run_pages = 0;
         for run in runs {
             let count = u32::from(RunShape::of(&run.reference).pages);
-            // Earlier runs may have used up the free space. Leave the run then, so that every move lowers a position.
+            // Earlier runs may have used up the free space at lower positions. This run then stays where it is, so that no move
+            // goes towards the end of the file.
             let workspace = &mut self.workspace;
             let limit = if count == 1 { limits.0 } else { limits.1 };
-            if !workspace.can_move_down(run.reference.page, count, limit, places) {
+            if !workspace.can_move_down(run.reference.page, count, limit, search_cache) {
                 continue;
             }
             let moved = workspace.move_run(&run.reference, &run.bytes)?;
@@ -215,12 +220,12 @@ impl Editor<'_> {
         }
     }
 
-    /// Finds the runs on `path` that should move, up to the limit for one step.
+    /// Finds the runs that the pages on `path` refer to and that should move, up to about [`RUN_PAGES`] pages.
     fn high_references(
         &self,
         path: &TreePath,
         limits: (PageNumber, PageNumber),
-        places: &mut RunSearchCache,
+        search_cache: &mut RunSearchCache,
     ) -> Outcome<Runs> {
         let (mut runs, mut found) = (Runs::default(), 0);
         for level in (0..=path.top).rev() {
@@ -236,7 +241,7 @@ impl Editor<'_> {
                     runs.in_leaf += pages;
                 }
                 let workspace = &self.workspace;
-                if !workspace.can_move_down(reference.page, pages, limit, places) {
+                if !workspace.can_move_down(reference.page, pages, limit, search_cache) {
                     continue;
                 }
                 if found >= RUN_PAGES {

@@ -19,11 +19,11 @@ pub(crate) fn open<'a>(
     tree: u8,
     level: u8,
 ) -> Outcome<Node<'a>> {
-    fitting(pages.page(reference)?, reference, tree, level)
+    checked_node(pages.page(reference)?, reference, tree, level)
 }
 
 #[inline]
-fn fitting<'a>(
+fn checked_node<'a>(
     page: &'a PageBytes,
     reference: &Reference,
     tree: u8,
@@ -88,7 +88,7 @@ pub(crate) struct TreePath {
     pub(crate) is_rightmost: bool,
 }
 
-/// Finds the path to `key` and stages its pages, so that an operation can modify them.
+/// Finds the path to `key` and stages its pages (makes verified copies of the clean ones), so that an operation can modify them.
 pub(crate) fn find_path(
     workspace: &mut Workspace,
     root: &TreeRoot,
@@ -124,10 +124,10 @@ pub(crate) fn find_path(
 #[inline]
 fn is_in_last_child(node: &Node<'_>, key: &[u8]) -> bool {
     let last = node.inner_cell(node.count() - 1);
-    last.is_some_and(|last| last.key.run.is_none() && key >= last.key.here)
+    last.is_some_and(|last| last.key.run.is_none() && key >= last.key.stored)
 }
 
-/// Like [`open`], for a page that is staged or has an in-memory image.
+/// Like [`open`], for a page that is staged or is already held in a writer's buffer.
 pub(crate) fn open_staged<'a>(
     workspace: &'a Workspace,
     reference: &Reference,
@@ -137,7 +137,7 @@ pub(crate) fn open_staged<'a>(
     let Some(page) = workspace.staged(reference.page) else {
         unreachable!("page {} was staged", reference.page)
     };
-    fitting(page, reference, tree, level)
+    checked_node(page, reference, tree, level)
 }
 
 /// The leaf at the end of `path`, before any modification.

@@ -1,4 +1,6 @@
 //! The operations that insertion and removal share.
+//!
+//! A *run* is a sequence of contiguous overflow pages that holds one long key or large blob. A *cell* is one entry of a page.
 
 use super::descent::TreePath;
 use super::root::TreeRoot;
@@ -34,10 +36,10 @@ pub(crate) struct Editor<'a> {
     pub(crate) root: &'a mut TreeRoot,
     pub(crate) tree: u8,
     /// Whether rebuilt leaves use prefix compression.
-    pub(crate) has_stems: bool,
+    pub(crate) has_key_prefixes: bool,
     pub(crate) scratch: &'a mut Scratch,
     pub(crate) last_insert: &'a mut LastInsert,
-    /// Whether an operation that grows the tree may use the reserve.
+    /// Whether an operation that grows the tree may use the reserve of free pages that is kept for deletes and compaction.
     pub(crate) from_reserve: bool,
 }
 
@@ -76,7 +78,7 @@ impl Editor<'_> {
         parent.set_child(above.index, &reference);
     }
 
-    /// Adds `delta` to the live counts above the page of `path` at `level`.
+    /// Adds `delta` to the count of live records in each reference on `path`, from the page at `level` up to the root.
     pub(crate) fn add_live(&mut self, path: &TreePath, level: usize, delta: i64) {
         if delta == 0 {
             return;
@@ -101,9 +103,9 @@ impl Editor<'_> {
 
     /// The common key prefix for a leaf with the keys from `first` to `last`.
     pub(crate) fn key_prefix_for(&self, first: [&[u8]; 2], last: [&[u8]; 2]) -> KeyPrefix {
-        // Cells that were prefix-compressed may not fit uncompressed, so keep compressing them regardless of the file's feature
-        // flag.
-        if self.has_stems || !first[0].is_empty() || !last[0].is_empty() {
+        // Cells that are already prefix-compressed may not fit in a page uncompressed. They therefore stay compressed even if the
+        // file's prefix compression flag is off.
+        if self.has_key_prefixes || !first[0].is_empty() || !last[0].is_empty() {
             KeyPrefix::common(first, last)
         } else {
             KeyPrefix::NONE
@@ -117,7 +119,7 @@ impl Editor<'_> {
         numbers: std::ops::Range<usize>,
         cell: impl Fn(usize) -> MovedCell<'c>,
     ) {
-        // A single key would become the whole prefix, which the next inserted key would not share.
+        // A leaf with one key gets no prefix: the whole key would become the prefix, and the next inserted key would not share it.
         let key_prefix = if numbers.len() > 1 {
             self.key_prefix_for(cell(numbers.start).key(), cell(numbers.end - 1).key())
         } else {
@@ -156,13 +158,13 @@ impl Editor<'_> {
     pub(crate) fn create_key<'k>(&mut self, key: &'k [u8]) -> CellKey<'k> {
         if key.len() <= super::KEY_INLINE_LIMIT {
             return CellKey {
-                here: key,
+                stored: key,
                 run: None,
             };
         }
         let run = self.create_run(KIND_KEY, &[], key);
         CellKey {
-            here: &key[..LONG_KEY_HERE],
+            stored: &key[..LONG_KEY_HERE],
             run: Some(run),
         }
     }

@@ -1,8 +1,8 @@
-//! Refills the leaves that a compaction sweep has passed.
+//! Refills the leaves of the history from which compaction has removed records.
 //!
 //! History is append-only, so free space inside its leaves is never reused, and two leaves merge only if their records fit in one.
-//! A sweep removes records in order, so when it reaches a leaf it has finished with the previous two. If both are dirty anyway,
-//! records are moved from the second into the free space of the first.
+//! Compaction removes records in key order, so when it reaches a leaf it has finished with the previous two. If both of those are
+//! dirty anyway, records are moved from the second into the free space of the first.
 
 use super::descent::{TreePath, open_staged};
 use super::editor::Editor;
@@ -22,8 +22,8 @@ struct Move {
 }
 
 impl Editor<'_> {
-    /// Moves records between the two leaves that precede the leaf of `path`, which must be writable. Copies at most those two
-    /// pages.
+    /// Moves records between the two leaves that precede the leaf of `path`. The pages on `path` must be writable. At most those
+    /// two leaves are copied.
     pub(super) fn fill_up(&mut self, path: &TreePath) {
         let above = path.steps[1];
         if path.top == 0 || above.index < 2 {
@@ -35,7 +35,7 @@ impl Editor<'_> {
         let Some(old) = parent.node().inner_cell(right) else {
             unreachable!("the cells of a valid page are valid")
         };
-        let available = old.key.here.len() + parent.node().free_bytes();
+        let available = old.key.stored.len() + parent.node().free_bytes();
         if old.key.run.is_some() {
             return;
         }
@@ -45,7 +45,7 @@ impl Editor<'_> {
         };
         let [left_child, child] = self.apply_move(&planned, &children);
         let key = CellKey {
-            here: &planned.separator,
+            stored: &planned.separator,
             run: None,
         };
         let mut cell = Vec::new();
@@ -53,7 +53,7 @@ impl Editor<'_> {
         let mut parent = self.edit(above.page);
         parent.set_child(right - 1, &left_child);
         parent.remove(right);
-        parent.insert(right, key.here, &cell, false);
+        parent.insert(right, key.stored, &cell, false);
     }
 
     fn plan_move(&self, children: &[Reference; 2]) -> Option<Move> {

@@ -1,4 +1,6 @@
 //! Inserting and replacing records.
+//!
+//! A key or blob that is too large for a cell is stored in a *run* of contiguous overflow pages.
 
 use super::descent::{Step, TreePath, find_path, staged_leaf};
 use super::editor::{Editor, LastInsert};
@@ -59,7 +61,7 @@ impl NewRecord<'_> {
     }
 }
 
-/// What must be reused or freed from a replaced record.
+/// The parts of a replaced record that must be reused or freed.
 #[derive(Clone, Copy, Debug, Default)]
 struct Replaced {
     key_run: Option<Reference>,
@@ -90,8 +92,8 @@ impl Replaced {
 struct Plan {
     index: usize,
     replaced: Option<Replaced>,
-    /// If the leaf must be rebuilt, the number of cells that stay in it. That is all of them if a different key prefix makes them
-    /// fit. Otherwise the leaf is split, and the separator is in the scratch buffer.
+    /// `Some` if the leaf must be rebuilt, with the number of cells that stay in it. All cells stay if they fit with a different
+    /// key prefix. Otherwise the leaf is split, and the separator key is in the scratch buffer.
     left: Option<usize>,
 }
 
@@ -249,12 +251,12 @@ impl Editor<'_> {
     ) {
         let mut key = match key_run {
             Some(run) => CellKey {
-                here: record.key_here(),
+                stored: record.key_here(),
                 run: Some(run),
             },
             None => self.create_key(record.key),
         };
-        key.here = &key.here[key_prefix..];
+        key.stored = &key.stored[key_prefix..];
         let blob = match record.blob {
             Some(blob) if record.blob_in_run() => CellBlob::Run(self.create_blob(record.key, blob)),
             Some(blob) => CellBlob::Here(blob),

@@ -19,7 +19,7 @@ pub struct InspectedPage {
     pub level: u8,
     /// The number of records or children.
     pub cells: usize,
-    /// The number of live records in its subtree, according to its parent.
+    /// The number of records in its subtree that are marked as live, according to its parent.
     pub live: u64,
     /// The generation of the checkpoint that wrote it, or 0 if it has not been written.
     pub generation: u64,

@@ -42,7 +42,7 @@ fn only_a_large_store_uses_prefix_compression() {
     let [small, large] = [false, true].map(|is_large| {
         let mut store = store(is_large);
         (0..20_000).for_each(|number| put(&mut store, &numbered(number), b"row"));
-        assert_eq!(store.root.has_stems, is_large);
+        assert_eq!(store.root.has_key_prefixes, is_large);
         leaves(&store)
     });
     // A cell and its slot take 80 bytes without prefix compression, and 19 bytes with it.
@@ -153,7 +153,7 @@ fn compressed_leaves_split_without_the_feature_flag() {
     let mut store = store(true);
     (0..2000).for_each(|number| put(&mut store, &numbered(2 * number), b""));
     store.remove(TreeId::Facts, b"any").unwrap();
-    store.root.has_stems = false;
+    store.root.has_key_prefixes = false;
     (0..2000).for_each(|number| put(&mut store, &numbered(2 * number + 1), b""));
     assert!(leaves(&store) > 1);
 }

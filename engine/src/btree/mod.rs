@@ -1,7 +1,11 @@
-//! Copy-on-write B+trees: ordered maps from byte strings to records, with subtree counts of live records.
+//! Copy-on-write B+trees: ordered maps from byte strings to records.
 //!
-//! A single [`Store`] writes. [`Reader`]s on any thread see the last published root, or pin one to keep reading it. Every operation
-//! either completes or fails with [`Stop`](crate::pages::Stop) and changes nothing.
+//! A record has a small *inline* part, an optional *blob* of any size, and a *live* flag. Inner pages count the live records in
+//! each subtree, so ranges can be counted without a scan.
+//!
+//! A single [`Store`] writes. A *root* is one immutable state of all trees, which the store publishes after each batch of changes.
+//! [`Reader`]s on any thread see the last published root, or pin a root to keep reading it. Every operation either completes, or
+//! fails with [`Stop`](crate::pages::Stop) and changes nothing.
 
 mod count;
 mod cursor;

@@ -1,4 +1,6 @@
-//! Reading published roots, on any thread.
+//! Reading the store from any thread.
+//!
+//! Readers see a *root*: an immutable state of all trees that the writer has published. Roots are numbered by increasing *stamps*.
 
 use super::lent::LentValues;
 use super::root::{Root, TreeRoot};
@@ -17,7 +19,7 @@ pub(crate) struct Shared {
     pub(crate) space: Arc<PageSpace>,
 }
 
-/// One thread's read handle to a store. Get one per reactor from [`Store::reader`](super::Store::reader).
+/// One thread's read handle to a store. Get one for each thread from [`Store::reader`](super::Store::reader).
 #[derive(Debug)]
 pub struct Reader {
     // Must be dropped before the page space, which owns its epoch collector.
@@ -51,7 +53,7 @@ impl Reader {
     #[must_use]
     pub fn pin(&self) -> Pinned {
         loop {
-            // The epoch protects the root's pages until the pin is registered.
+            // Holding the epoch keeps the root's pages from being reclaimed until the pin is registered.
             let epoch = self.participant.pin();
             let root = self.shared.root.load(epoch.guard()).clone();
             let id = lock(&self.shared.pins).add(root.stamp, root.write_outs);
@@ -67,8 +69,8 @@ impl Reader {
         }
     }
 
-    /// A view of a pinned root, with the same rules as [`Reader::view`]. Returns `None` if the store has aborted the pin because it
-    /// was too old or retained too much.
+    /// A view of a pinned root, with the same rules as [`Reader::view`]. Returns `None` if the store has aborted the pin because
+    /// the pin was too old or kept too many pages from being reused.
     ///
     /// # Panics
     /// If `pinned` belongs to another store.
@@ -91,7 +93,7 @@ impl Reader {
         })
     }
 
-    /// The store's page space, for loading missing pages.
+    /// The store's pages, through which the caller loads those that are not in memory.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         &self.shared.space
@@ -124,8 +126,8 @@ impl Rooted for ReadView<'_> {
         *self.root.tree(tree)
     }
 
-    fn has_stems(&self) -> bool {
-        self.root.has_stems
+    fn has_key_prefixes(&self) -> bool {
+        self.root.has_key_prefixes
     }
 
     fn has_packed_values(&self) -> bool {

@@ -38,7 +38,7 @@ impl<'a> Record<'a> {
         self.live
     }
 
-    /// Length of the blob in bytes, if there is one; never needs a page.
+    /// The length of the blob in bytes, if there is a blob. This never requires loading a page.
     #[must_use]
     pub fn blob_length(&self) -> Option<u64> {
         match &self.cell.blob {
@@ -48,7 +48,7 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// The blob, if there is one. A large blob needs its overflow pages.
+    /// The blob, if there is one. Reading a large blob may require loading its overflow pages.
     ///
     /// # Errors
     /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
@@ -78,15 +78,15 @@ impl<'a> Entry<'a> {
         })
     }
 
-    /// The key. Only a key longer than [`KEY_INLINE_LIMIT`](super::KEY_INLINE_LIMIT) may need pages.
+    /// The key. Only a key longer than [`KEY_INLINE_LIMIT`](super::KEY_INLINE_LIMIT) may require loading further pages.
     ///
     /// # Errors
     /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
     pub fn key(&self) -> Outcome<Cow<'a, [u8]>> {
         let key = &self.record.cell.key;
         Ok(match &key.run {
-            None if self.key_prefix.is_empty() => key.here.into(),
-            None => [self.key_prefix, key.here].concat().into(),
+            None if self.key_prefix.is_empty() => key.stored.into(),
+            None => [self.key_prefix, key.stored].concat().into(),
             Some(reference) => run::read(&self.record.pages, reference, KIND_KEY)?.into(),
         })
     }

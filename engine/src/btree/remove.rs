@@ -17,20 +17,20 @@ struct Merging {
     merged: usize,
 }
 
-/// For most trees: leave free space, so that the merged page does not split again soon.
+/// The thresholds for most trees. They leave free space, so that the merged page does not split again soon.
 const LOOSE: Merging = Merging {
     small: CAPACITY / 4,
     merged: CAPACITY / 4 * 3,
 };
 
-/// For append-only trees, in which free space would never be used.
+/// The thresholds for append-only trees. They fill pages completely, because free space would never be used.
 const TIGHT: Merging = Merging {
     small: CAPACITY,
     merged: CAPACITY,
 };
 
 impl Editor<'_> {
-    /// Removes the record with this key; false if there is none.
+    /// Removes the record with this key. Returns false if there is none.
     pub(crate) fn remove(&mut self, key: &[u8]) -> Outcome<bool> {
         if self.root.is_empty() {
             return Ok(false);
@@ -48,7 +48,7 @@ impl Editor<'_> {
         } else {
             None
         };
-        // Space for copies of the path, of one sibling at each level below the root, and of one more leaf.
+        // Check that there is space to copy the path, one sibling at each level below the root, and one more leaf.
         self.workspace
             .check_space(2 * (path.top as u64 + 1), true)?;
 
@@ -142,7 +142,7 @@ impl Editor<'_> {
             }
             self.workspace.free(root.page, 1, born);
             self.free_run(run);
-            self.root.reference = self.workspace.completed(&child);
+            self.root.reference = self.workspace.with_checksum(&child);
             self.root.level -= 1;
         }
     }
@@ -162,12 +162,13 @@ impl Editor<'_> {
     fn merge(&mut self, path: &TreePath, level: usize) -> bool {
         let above = path.steps[level + 1];
         let count = self.edit(above.page).node().count();
-        let (before, behind) = (above.index, above.index + 1);
+        let (before, after) = (above.index, above.index + 1);
         let pairs = if TreeId::grows_at_its_end(self.tree) && before > 0 {
-            // Records are removed in order in these trees. The previous page is finished, whereas the next may still shrink.
+            // In append-only trees, records are removed in key order. Merge only with the previous page, because the next one may
+            // still shrink.
             [before, 0]
         } else {
-            [behind, before]
+            [after, before]
         };
         for right in pairs.into_iter().filter(|right| (1..count).contains(right)) {
             if self.merge_pair(path, level, right) {
@@ -177,7 +178,8 @@ impl Editor<'_> {
         false
     }
 
-    /// Merges the children `right - 1` and `right` of the page of `path` above `level`.
+    /// Merges the pages at `level` that are children `right - 1` and `right` of their parent on `path`. Returns false if they are
+    /// not in memory or do not fit in one page.
     fn merge_pair(&mut self, path: &TreePath, level: usize, right: usize) -> bool {
         let above = path.steps[level + 1].page;
         let parent = self.edit(above);
@@ -186,7 +188,7 @@ impl Editor<'_> {
             unreachable!("the cells of a valid page are valid")
         };
         // Allow for the separator, which may move down into the merged page.
-        let key_bytes = separator.here.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
+        let key_bytes = separator.stored.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
         let limit = self.merging().merged - SLOT_BYTES - key_bytes;
         let Some((left_page, right_page)) =
             self.pair(&left_child, &right_child, level as u8, limit)
@@ -204,7 +206,7 @@ impl Editor<'_> {
             // The separator moves down and replaces the unused key of the right page's first cell.
             self.free_run(cell.key.run);
             let key = CellKey {
-                here: &separator.here,
+                stored: &separator.stored,
                 run: separator.run,
             };
             InnerCell {
@@ -282,13 +284,13 @@ impl Editor<'_> {
 /// An owned copy of a cell's key.
 #[derive(Debug)]
 struct OwnKey {
-    here: Vec<u8>,
+    stored: Vec<u8>,
     run: Option<Reference>,
 }
 
 fn own_key(cell: InnerCell<'_>) -> OwnKey {
     OwnKey {
-        here: cell.key.here.to_vec(),
+        stored: cell.key.stored.to_vec(),
         run: cell.key.run,
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::pages::{PageNumber, Reference, TreeId};
 
-/// The root of one tree. `reference.amount` is the tree's number of live records.
+/// The root page of one tree. `reference.amount` is the tree's number of live records.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct TreeRoot {
     /// [`PageNumber::NONE`] for an empty tree.
@@ -19,15 +19,16 @@ impl TreeRoot {
 /// The roots of all trees: one consistent state of the store.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Root {
-    /// The stamp at which it was published. No page reachable from it was created later.
+    /// The sequence number (stamp) with which this state was published. No page that is reachable from it has a later stamp.
     pub(crate) stamp: u64,
-    /// The number of write-outs that had finished by then.
+    /// The number of write-outs (jobs that write dirty pages to the file) that had finished when this state was published.
     pub(crate) write_outs: u64,
     pub(crate) trees: [TreeRoot; TreeId::COUNT],
-    /// Whether the leaves of `keys` use prefix compression. It is enabled with the first row of `facts`, because earlier releases,
-    /// which can still open a small store, reject the file from then on anyway.
-    pub(crate) has_stems: bool,
-    /// A packed value has been stored, so releases that cannot read one must refuse the file.
+    /// Whether the leaves of `keys` use prefix compression. It is enabled when the key metadata tree (`facts`) gets its first row.
+    /// Releases without prefix compression can open a small store, but reject a file that uses `facts` anyway.
+    pub(crate) has_key_prefixes: bool,
+    /// A packed (large and possibly compressed) value has been stored, so releases that cannot read such values must refuse the
+    /// file.
     pub(crate) has_packed_values: bool,
 }
 

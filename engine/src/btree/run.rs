@@ -4,7 +4,7 @@ use crate::pages::cell::RunShape;
 use crate::pages::header::{self, HEADER_BYTES};
 use crate::pages::{Corruption, Outcome, PAGE_BYTES, Pages, Reference};
 
-/// The maximum number of bytes of the owner's key that a run stores as a hint.
+/// The maximum length of a run's hint. The hint is the start of the key of the record that owns the run.
 const HINT_LIMIT: usize = 255;
 
 /// The maximum length of a run's contents.
@@ -48,8 +48,8 @@ pub(crate) fn blob_pages(key: usize, length: usize) -> u32 {
     bytes.div_ceil(PAGE_BYTES) as u32
 }
 
-/// The largest part of `length` bytes that fills a run's pages exactly, if the owner's key is `key` bytes long. Returns 0 if
-/// `length` does not fill one page.
+/// How many of `length` bytes go into a run that fills its pages exactly, if the owner's key is `key` bytes long. Returns 0 if
+/// `length` bytes do not fill one page.
 pub(crate) fn whole_page_bytes(key: usize, length: usize) -> usize {
     let start = contents_start(key.min(HINT_LIMIT));
     ((start + length) / PAGE_BYTES * PAGE_BYTES).saturating_sub(start)

@@ -8,8 +8,8 @@ use crate::pages::cell::{CellBlob, RunShape};
 use crate::pages::node::Node;
 use crate::pages::{Corruption, Outcome, Pages, Reference, Stop, TreeId};
 
-/// This many references to uncached pages can be skipped in the time it takes to verify one page. Skipping is charged for because a
-/// file may have a million such pages.
+/// Skipping this many references to uncached pages takes about as long as verifying one page. Skipped references count against the
+/// budget, because a file may have a million uncached pages.
 const ABSENT_PER_PAGE: usize = 32;
 
 /// Cycles through all trees and verifies each cached page against the checksum in its parent. It never reads from disk.
@@ -23,7 +23,8 @@ pub struct Scrub {
     tree: usize,
     /// The cell at which the scrub resumes, for each level.
     cells: [usize; DEPTH_LIMIT],
-    /// Work done beyond the limit, which later steps compensate for. A long value is always verified as a whole.
+    /// Work that an earlier step did beyond its limit, which later steps subtract from theirs. It occurs because a long value is
+    /// always verified as a whole.
     excess: usize,
 }
 
@@ -119,7 +120,8 @@ impl Step<'_> {
             self.cells[..level].fill(0);
             self.cells[level] += 1;
         }
-        // Only leaves are charged in full, because every step revisits the path to them.
+        // Only a leaf is charged as a whole page. Inner pages are charged little, because every step has to revisit them on the way
+        // to its leaves.
         self.spend(if level == 0 { ABSENT_PER_PAGE } else { 1 });
         Ok(true)
     }
@@ -136,7 +138,8 @@ impl Step<'_> {
         if !self.page(&cell.child, level - 1)? {
             return Ok(false);
         }
-        // The key is verified after the child: it may use up a whole step's budget, and every step must make progress.
+        // Verify a long separator key only after its child. The key may use up a whole step's budget, and every step must make
+        // progress.
         if let Some(key) = &cell.key.run {
             self.run(key)?;
         }

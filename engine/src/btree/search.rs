@@ -1,4 +1,6 @@
 //! Finding a key in a page.
+//!
+//! Each slot holds four bytes of its key, called the *head*, so that most comparisons need not read the cell.
 
 use super::run;
 use crate::pages::cell::CellKey;
@@ -19,8 +21,8 @@ pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Corruption {
     Corruption::malformed(header::number(node.page()), what)
 }
 
-/// Compares `key`, from which the page's key prefix has been stripped, with a cell's key. Reads the run of a long key only if
-/// necessary.
+/// Compares `key`, from which the page's key prefix has been stripped, with a cell's key. Reads the overflow pages of a long key
+/// only if necessary.
 #[inline]
 fn compare(
     key: &[u8],
@@ -29,10 +31,10 @@ fn compare(
     pages: &Pages<'_>,
 ) -> Outcome<Ordering> {
     let Some(long) = &cell.run else {
-        return Ok(key.cmp(cell.here));
+        return Ok(key.cmp(cell.stored));
     };
-    let known = key.get(..cell.here.len());
-    match known.unwrap_or(key).cmp(cell.here) {
+    let known = key.get(..cell.stored.len());
+    match known.unwrap_or(key).cmp(cell.stored) {
         // `key` starts with the part stored in the cell, so the whole long key is needed.
         Ordering::Equal if known.is_some() => {
             let whole = run::read(pages, long, KIND_KEY)?;
@@ -72,13 +74,14 @@ pub(crate) fn find(
         prefetch_lines(node.cell(low).unwrap_or_default());
     }
     if prefix > 0 {
-        // Any cell contains the bytes that all keys share. Use the one that is compared next anyway, to avoid another cache miss.
+        // Check the bytes that all keys of the page share. Any cell contains them, so use the cell that is compared next anyway,
+        // which avoids another cache miss.
         let next = if low < high {
             low + (high - low) / 2
         } else {
             low.saturating_sub(1).max(first)
         };
-        let sample = node.key(next).and_then(|cell| cell.here.get(..prefix));
+        let sample = node.key(next).and_then(|cell| cell.stored.get(..prefix));
         let sample = sample.ok_or_else(|| malformed(node, "a key shorter than the prefix"))?;
         match key[..key.len().min(prefix)].cmp(sample) {
             Ordering::Less => return Ok(Err(first)),
@@ -99,7 +102,8 @@ pub(crate) fn find(
     Ok(Err(low))
 }
 
-/// The number of slots with a lower head. A large slot array spans many cache lines, and a plain binary search would stall on each.
+/// The number of slots whose head is less than `head`. A large slot array spans many cache lines, and a plain binary search would
+/// stall on each of them.
 #[inline]
 fn heads_below(slots: &[[u8; 8]], head: u32) -> usize {
     let is_below = |slot: &[u8; 8]| Slot::from_bytes(*slot).head() < head;

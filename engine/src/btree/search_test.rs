@@ -11,7 +11,7 @@ use crate::pages::{PAGE_BYTES, Reference};
 fn cell(key: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     let key = CellKey {
-        here: key,
+        stored: key,
         run: None,
     };
     let child = Reference::default();

@@ -64,7 +64,7 @@ impl<'a> VirtualLeaf<'a> {
         self.node.whole_bytes() - replaced + self.length + SLOT_BYTES
     }
 
-    /// The size of all cells and slots and of the key prefix, if that is kept.
+    /// The size of all cells, their slots and the key prefix, assuming that the key prefix stays the same.
     pub(crate) fn bytes(&self) -> usize {
         self.whole_bytes() - (self.count() - 1) * self.node.key_prefix().len()
     }
@@ -74,7 +74,7 @@ impl<'a> VirtualLeaf<'a> {
         if index == self.index {
             [&[], self.key]
         } else {
-            [self.node.key_prefix(), self.key(index).here]
+            [self.node.key_prefix(), self.key(index).stored]
         }
     }
 
@@ -82,12 +82,12 @@ impl<'a> VirtualLeaf<'a> {
     pub(crate) fn key(&self, index: usize) -> CellKey<'a> {
         if index == self.index {
             return CellKey {
-                here: &self.key[self.node.key_prefix().len()..],
+                stored: &self.key[self.node.key_prefix().len()..],
                 run: None,
             };
         }
         self.node.key(self.old_index(index)).unwrap_or(CellKey {
-            here: &[],
+            stored: &[],
             run: None,
         })
     }
@@ -108,8 +108,9 @@ pub(crate) fn plan_split(
         separate(pages, &cells.key(left - 1), &cells.key(left), into)?;
         return Ok(left);
     }
-    // With a shorter prefix the existing cells might need many pages, so the new key gets its own page. The separator sends all
-    // keys on that side of the prefix there, since otherwise each of them could get its own page.
+    // The new key does not share the page's prefix. With a shorter prefix the existing cells might need many pages, so the new key
+    // gets a page of its own. The separator is chosen so that all other keys on the same side of the prefix go to that page too.
+    // Otherwise each of them could get a page of its own.
     if cells.index == 0 {
         return Ok(1);
     }
@@ -137,7 +138,7 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
         if !fits || (distance > WINDOW && best.0 < usize::MAX) {
             continue;
         }
-        let (low, high) = (cells.key(index - 1).here, cells.key(index).here);
+        let (low, high) = (cells.key(index - 1).stored, cells.key(index).stored);
         let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
         let class = if distance > WINDOW { distance } else { 0 };
         best = best.min((class + common, distance, index));
@@ -163,15 +164,15 @@ pub(super) fn separate(
         into.extend_from_slice(&high[..high.len().min(common + 1)]);
         common
     };
-    let common = shorten(low.here, high.here);
-    let is_low_known = low.run.is_none() || common < low.here.len();
-    if is_low_known && common < high.here.len() {
+    let common = shorten(low.stored, high.stored);
+    let is_low_known = low.run.is_none() || common < low.stored.len();
+    if is_low_known && common < high.stored.len() {
         return Ok(());
     }
     let whole = |key: &CellKey<'_>| match &key.run {
         Some(reference) => run::read(pages, reference, KIND_KEY)
             .map(|whole| whole.get(key_prefix..).unwrap_or_default().to_vec()),
-        None => Ok(key.here.to_vec()),
+        None => Ok(key.stored.to_vec()),
     };
     shorten(&whole(low)?, &whole(high)?);
     Ok(())
@@ -180,7 +181,7 @@ pub(super) fn separate(
 /// A separator and the new page to its right, to be inserted into the parent.
 #[derive(Debug)]
 struct Carry {
-    here: Vec<u8>,
+    stored: Vec<u8>,
     run: Option<Reference>,
     right: Reference,
 }
@@ -220,7 +221,7 @@ impl Editor<'_> {
         let separator = std::mem::take(&mut self.scratch.separator);
         let key = self.create_key(&separator);
         let carry = Carry {
-            here: key.here.to_vec(),
+            stored: key.stored.to_vec(),
             run: key.run,
             right: self.fresh(right),
         };
@@ -262,11 +263,11 @@ impl Editor<'_> {
         let level = self.root.level + 1;
         let page = self.create(level);
         let none = CellKey {
-            here: &[],
+            stored: &[],
             run: None,
         };
         let right_key = CellKey {
-            here: &up.here,
+            stored: &up.stored,
             run: up.run,
         };
         let (mut first, mut second) = (Vec::new(), Vec::new());
@@ -290,9 +291,9 @@ impl Editor<'_> {
     /// parent.
     fn insert_separator(&mut self, path: &TreePath, level: usize, up: Carry) -> Option<Carry> {
         let step = path.steps[level];
-        let mut cell = Vec::with_capacity(64 + up.here.len());
+        let mut cell = Vec::with_capacity(64 + up.stored.len());
         let key = CellKey {
-            here: &up.here,
+            stored: &up.stored,
             run: up.run,
         };
         InnerCell {
@@ -302,7 +303,7 @@ impl Editor<'_> {
         .encode(&mut cell);
         let mut node = self.edit(step.page);
         if cell.len() + SLOT_BYTES <= node.node().free_bytes() {
-            node.insert(step.index + 1, &up.here, &cell, false);
+            node.insert(step.index + 1, &up.stored, &cell, false);
             return None;
         }
         let old = *self.workspace.edit(step.page);
@@ -348,7 +349,7 @@ impl Editor<'_> {
         InnerCell {
             child: first.child,
             key: CellKey {
-                here: &[],
+                stored: &[],
                 run: None,
             },
         }
@@ -360,7 +361,7 @@ impl Editor<'_> {
         self.edit(page)
             .rebuild(&[], inner_cells(cells[..left].iter().copied()));
         Carry {
-            here: first.key.here.to_vec(),
+            stored: first.key.stored.to_vec(),
             run: first.key.run,
             right: self.fresh(right),
         }
@@ -373,7 +374,7 @@ fn middle(cells: &[&[u8]]) -> usize {
     let total: usize = cells.iter().map(bytes).sum();
     let mut left = 0;
     let mut best = (usize::MAX, 1);
-    // This ignores that the first cell on the right loses its key.
+    // The sizes are approximate: the first cell of the right page will lose its key, which is ignored here.
     for index in 1..cells.len() {
         left += bytes(&cells[index - 1]);
         best = best.min(((total / 2).abs_diff(left), index));

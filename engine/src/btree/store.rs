@@ -1,4 +1,7 @@
 //! The store, which is the single writer of all trees.
+//!
+//! The store modifies its *working root*, which is a private state of all trees. [`Store::publish`] makes that state visible to
+//! readers.
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
@@ -72,8 +75,8 @@ impl Store {
         Store::new(workspace, Root::default())
     }
 
-    /// Opens the page file at `path` at the newest checkpoint that `usable` accepts, which is the one from which the WAL can be
-    /// replayed. `source` reads the pages of the same file.
+    /// Opens the page file at `path` at the newest checkpoint that `usable` accepts. The caller should accept the checkpoints from
+    /// which the WAL can be replayed. `source` reads the pages of the same file.
     ///
     /// # Errors
     /// An I/O error, corruption (reported with page and offset), an unknown format version, or no usable checkpoint.
@@ -89,7 +92,7 @@ impl Store {
         opened.workspace.set_cache_bytes(options.cache_bytes);
         let mut root = Root {
             stamp: opened.meta.stamp,
-            has_stems: opened.meta.has_stems,
+            has_key_prefixes: opened.meta.has_key_prefixes,
             has_packed_values: opened.meta.has_packed_values,
             ..Root::default()
         };
@@ -143,19 +146,19 @@ impl Store {
         Reader::new(&self.shared)
     }
 
-    /// Sets whether insertions may use the reserve. Deletes and compaction need this, because they insert a little in order to free
-    /// more.
+    /// Sets whether insertions may use the reserve of free pages. Deletes and compaction need the reserve, because they insert a
+    /// few rows in order to free more.
     pub fn use_reserve(&mut self, use_reserve: bool) {
         self.use_reserve = use_reserve;
     }
 
-    /// Leaves the epoch that the last operation entered. Call this before waiting for anything, including pages, because no memory
-    /// is reclaimed until then. [`Store::publish`] also leaves the epoch.
+    /// Leaves the memory reclamation epoch that the last operation entered. Call this before waiting for anything, including pages,
+    /// because no memory is reclaimed while the store is in an epoch. [`Store::publish`] also leaves the epoch.
     pub fn unpin(&mut self) {
         self.workspace.unpin();
     }
 
-    /// The store's page space, for loading missing pages.
+    /// The store's pages, through which the caller loads those that are not in memory.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         self.workspace.space()
@@ -163,9 +166,9 @@ impl Store {
 
     pub(super) fn editor(&mut self, tree: TreeId) -> Editor<'_> {
         self.workspace.begin_operation();
-        self.root.has_stems |= !self.root.tree(TreeId::Facts).is_empty();
+        self.root.has_key_prefixes |= !self.root.tree(TreeId::Facts).is_empty();
         Editor {
-            has_stems: self.root.has_stems && tree == TreeId::Keys,
+            has_key_prefixes: self.root.has_key_prefixes && tree == TreeId::Keys,
             workspace: &mut self.workspace,
             root: &mut self.root.trees[tree as usize],
             tree: tree as u8,
@@ -199,10 +202,10 @@ impl Store {
         })
     }
 
-    /// Removes the record under `key`; false if there is none.
+    /// Removes the record under `key`. Returns false if there is none.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
     pub fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         self.editor(tree).remove(key)
     }
@@ -211,12 +214,12 @@ impl Store {
     /// shortens all records of a tree in key order.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
     pub fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.editor(tree).pack(key)
     }
 
-    /// Marks the page file as one with packed values, from the next checkpoint on.
+    /// Sets the page file's feature flag for packed (large and possibly compressed) values, from the next checkpoint on.
     pub(crate) fn note_packed_value(&mut self) {
         self.root.has_packed_values = true;
     }
@@ -232,7 +235,7 @@ impl Store {
         });
     }
 
-    /// The number of tree and run pages reachable from the working root, according to the allocator.
+    /// The number of tree and overflow pages reachable from the working root, according to the allocator.
     pub(crate) fn used_tree_pages(&self) -> u64 {
         self.workspace.used_tree_pages()
     }
@@ -243,8 +246,8 @@ impl Store {
         self.workspace.dirty_bytes()
     }
 
-    /// Bytes in page images: the dirty pages, and older versions that readers or pins may still see. Excludes buffers kept for
-    /// reuse.
+    /// Bytes in in-memory page buffers: the dirty pages, and older versions that readers or pins may still see. Excludes buffers
+    /// kept for reuse.
     #[must_use]
     pub fn image_bytes(&self) -> u64 {
         self.workspace.image_bytes()
@@ -260,8 +263,8 @@ impl Rooted for Store {
         *self.root.tree(tree)
     }
 
-    fn has_stems(&self) -> bool {
-        self.root.has_stems
+    fn has_key_prefixes(&self) -> bool {
+        self.root.has_key_prefixes
     }
 
     fn has_packed_values(&self) -> bool {

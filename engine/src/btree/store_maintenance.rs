@@ -1,4 +1,7 @@
 //! Store maintenance: checkpoints, space in the page file, and pins.
+//!
+//! A *write-out* is a job that writes dirty pages to the file, with or without a checkpoint. A *pin* keeps the pages of one
+//! published state from being reused during a long read.
 
 use super::store::Store;
 use crate::disk::DiskError;
@@ -28,7 +31,7 @@ impl Store {
         };
         let mut meta = Meta {
             summary,
-            has_stems: self.root.has_stems,
+            has_key_prefixes: self.root.has_key_prefixes,
             has_packed_values: self.root.has_packed_values,
             ..Meta::default()
         };
@@ -63,15 +66,16 @@ impl Store {
         self.workspace.settled_bytes()
     }
 
-    /// Bytes of the other dirty pages that are not being written, and wait for a checkpoint.
+    /// Bytes of dirty pages that [`Store::begin_advance`] would not write and that no job is writing. They wait for the next
+    /// checkpoint.
     #[must_use]
     pub fn unsettled_bytes(&self) -> u64 {
         self.workspace.unsettled_bytes()
     }
 
-    /// Releases up to `images` of the page images that a [`Finished`](crate::pages::Progress::Finished) job has written, and
-    /// returns true once none are left. There may be tens of thousands, so releasing them all in [`Store::finish_write_out`] would
-    /// stall clients.
+    /// Releases the memory of up to `images` pages that a [`Finished`](crate::pages::Progress::Finished) job has written. Returns
+    /// true once none are left. There may be tens of thousands of such pages, so releasing them all in [`Store::finish_write_out`]
+    /// would stall clients.
     pub fn release_written(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
         self.workspace.clean_some(job, images)
     }
@@ -82,10 +86,10 @@ impl Store {
     /// The job's I/O error. The file still holds the previous checkpoint, but accepts no more writes, so the node must stop.
     pub fn finish_write_out(&mut self, job: CheckpointJob) -> Result<WriteOutSummary, DiskError> {
         let summary = self.workspace.finish_write_out(job)?;
-        // Fill in the roots' checksums now. Otherwise those of an unchanged tree would have to be looked up in ever older
-        // write-outs.
+        // Fill in the checksums of the root pages now. Otherwise the checksum of an unchanged tree's root would have to be looked
+        // up in the records of ever older write-outs.
         for tree in &mut self.root.trees {
-            tree.reference = self.workspace.completed(&tree.reference);
+            tree.reference = self.workspace.with_checksum(&tree.reference);
         }
         self.workspace.unpin();
         Ok(summary)
@@ -148,7 +152,7 @@ impl Store {
         self.workspace.reserve_pages()
     }
 
-    /// Whether runs of all these lengths can be allocated now.
+    /// Whether a run of contiguous pages could be allocated now for each of these lengths.
     pub fn has_runs(&mut self, lengths: &[u32]) -> bool {
         self.workspace.has_runs(lengths)
     }
@@ -200,15 +204,15 @@ impl Store {
         self.workspace.used_bytes()
     }
 
-    /// All pins, oldest first, each with the bytes that only it retains.
+    /// All pins, oldest first, each with the size of the freed pages that it keeps from being reused.
     #[must_use]
     pub fn pins(&self) -> Vec<PinInfo> {
         let limbo = self.workspace.limbo();
         lock(self.workspace.pins()).list(|stamp| limbo.bytes_of_pin(stamp))
     }
 
-    /// Reclaims another batch of pages that no reader can see any more. The end of a long read can release any number of them.
-    /// Returns true if more remain. Those stay unusable until this or [`Store::publish`] is called again.
+    /// Reclaims another batch of pages that no reader can see any more. The end of a long read can release any number of such
+    /// pages. Returns true if more remain, which cannot be reused until this or [`Store::publish`] is called again.
     pub fn collect(&mut self) -> bool {
         if self.workspace.is_collecting() {
             self.workspace.collect();
@@ -216,7 +220,8 @@ impl Store {
         self.workspace.is_collecting()
     }
 
-    /// Also reclaims recently freed pages, if no reader is using them. For a caller that is waiting for free pages.
+    /// Like [`Store::collect`], but also reclaims pages that were freed just now, unless a reader is using them. It is meant for a
+    /// caller that is waiting for free pages.
     pub fn catch_up(&mut self) {
         self.workspace.catch_up();
     }

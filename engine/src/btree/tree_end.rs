@@ -9,7 +9,8 @@ use crate::pages::{Outcome, TreeId};
 /// A key greater than every key of `revisions`.
 const HIGHEST_KEY: [u8; 17] = [u8::MAX; 17];
 
-/// Less free space than this is left unused, because another record's key and slot would take about as much.
+/// If a leaf has less free space than this, the space is left unused, because another record's key and slot would take about as
+/// much.
 const MIN_PIECE_BYTES: usize = 48;
 
 /// The free space in the last leaf of `revisions`. It is only a layout hint and does not limit what can be inserted.
@@ -30,7 +31,10 @@ impl TreeEnd {
         )?;
         let free = last.map_or(0, |leaf| leaf.free_bytes());
         let last_key = last.and_then(|leaf| leaf.key(leaf.count() - 1));
-        Ok((Self { free }, last_key.is_some_and(|last| last.here >= key)))
+        Ok((
+            Self { free },
+            last_key.is_some_and(|last| last.stored >= key),
+        ))
     }
 
     /// How many of `wanted` bytes the next record's blob should hold: whole overflow pages if there is enough data, otherwise as

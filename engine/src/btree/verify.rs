@@ -48,8 +48,9 @@ struct Bounds<'a> {
 }
 
 impl Store {
-    /// Checks key order, bounds and counts in all trees of the working root, and that no page is used twice or leaked. It blocks on
-    /// disk reads and needs memory proportional to the number of pages, so it is meant for tests and tools.
+    /// Checks key order, key bounds and record counts in all trees, including unpublished changes. Also checks that no page is used
+    /// twice or leaked. It blocks on disk reads and needs memory proportional to the number of pages, so it is meant for tests and
+    /// tools.
     ///
     /// # Errors
     /// The first corruption found.
@@ -126,7 +127,7 @@ impl<'a> Walk<'a> {
     fn key(&mut self, key: &CellKey<'a>) -> Result<&'a [u8], Corruption> {
         match &key.run {
             Some(reference) => self.run(reference, KIND_KEY),
-            None => Ok(key.here),
+            None => Ok(key.stored),
         }
     }
 

@@ -12,14 +12,14 @@ use crate::pages::{Outcome, Pages, TreeId};
 pub(crate) mod sealed {
     use super::{Pages, TreeId, TreeRoot};
 
-    /// A root and the pages below it.
+    /// Access to one state of all trees: their root pages and the pages below them.
     pub trait Rooted {
         #[doc(hidden)]
         fn pages(&self) -> Pages<'_>;
         #[doc(hidden)]
         fn tree_root(&self, tree: TreeId) -> TreeRoot;
         #[doc(hidden)]
-        fn has_stems(&self) -> bool;
+        fn has_key_prefixes(&self) -> bool;
         #[doc(hidden)]
         fn has_packed_values(&self) -> bool;
         #[doc(hidden)]
@@ -29,7 +29,7 @@ pub(crate) mod sealed {
 
 /// A consistent view of all trees.
 ///
-/// Implemented by [`ReadView`](super::ReadView) (a published root, on any thread) and by [`Store`](super::Store) (the writer's
+/// Implemented by [`ReadView`](super::ReadView) (a published state, on any thread) and by [`Store`](super::Store) (the writer's
 /// working root, including unpublished changes). A method that fails has no effect. Returned data borrows from the view.
 #[allow(private_bounds)]
 pub trait View: sealed::Rooted {
@@ -56,7 +56,8 @@ pub trait View: sealed::Rooted {
         Cursor::new(self.pages(), self.tree_root(tree), tree as u8)
     }
 
-    /// The number of live records with keys in `from..to`. `None` means no upper bound. Costs two descents.
+    /// The number of live records with keys in `from..to`. `None` means no upper bound. It costs two descents from the root to a
+    /// leaf.
     ///
     /// # Errors
     /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.

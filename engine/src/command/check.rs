@@ -43,8 +43,8 @@ pub fn delete_range(request: &DeleteRange<'_>) -> Result<(), Refusal> {
     key_given(request.key)
 }
 
-/// Checks a transaction. `max_operations` is the server's limit, 128 by default. It applies to the longest of the transaction's
-/// three lists, and a nested transaction gets what its parent leaves.
+/// Checks a transaction. `max_operations` is the server's limit, 128 by default. It applies to the longest of the compare, success
+/// and failure lists. The limit of a nested transaction is its parent's limit minus the length of the parent's longest list.
 ///
 /// # Errors
 /// The first rule that the request breaks.
@@ -103,8 +103,8 @@ struct Deletes<'a> {
 }
 
 impl<'a> Deletes<'a> {
-    /// Adds a delete. Unlike everywhere else, a range end of `"\0"` is taken literally, which makes the range empty. etcd therefore
-    /// allows a put together with an open-ended delete, and Reeve must too.
+    /// Adds a delete. In this check only, a range end of `"\0"` is taken literally and not as "all keys", which makes the range
+    /// empty. etcd therefore allows a put inside an open-ended delete range, and Reeve must too.
     fn add(&mut self, delete: &DeleteRange<'a>) {
         match delete.range_end {
             [] => self.insert(delete.key, (delete.key, true)),
@@ -155,8 +155,8 @@ impl<'a> Writes<'a> {
         Ok(())
     }
 
-    /// Adds the writes of a nested transaction. Only one of its branches runs, so they may share keys. Its deletes conflict only
-    /// with puts that are checked later.
+    /// Adds the writes of a nested transaction. Only one of its two branches runs, so both may put the same key. Its deletes
+    /// conflict only with puts that are checked later.
     fn nested(&mut self, then: Writes<'a>, otherwise: Writes<'a>) -> Result<(), Refusal> {
         for key in &then.puts {
             self.put(key, &BTreeSet::new())?;

@@ -29,11 +29,13 @@ const FRAME_BYTES: usize = 192;
 type Table = WIPOffset<TableFinishedWIPOffset>;
 type Tables = WIPOffset<Vector<'static, ForwardsUOffset<TableFinishedWIPOffset>>>;
 
-/// Encodes commands in a reusable buffer, so that each command needs only one allocation. Every reactor has one encoder.
+/// Encodes commands in a reusable buffer, so that each command needs only one allocation. Each thread that serves clients has one
+/// encoder.
 pub struct Encoder {
     builder: FlatBufferBuilder<'static>,
     packer: Packer,
-    /// While a command with packed values is being written, the number of bytes that it may still compress.
+    /// `Some` while a command with packed values (see [`crate::value`]) is being written. It holds the number of bytes that the
+    /// command may still compress.
     allowance: Option<usize>,
 }
 
@@ -148,7 +150,8 @@ impl Encoder {
 
     /// An empty string is omitted, and reads back as empty.
     fn write_optional_bytes(&mut self, bytes: &[u8]) -> Option<WIPOffset<&'static [u8]>> {
-        // A byte string is a byte vector with a trailing zero. Unlike a vector, the builder copies it in one piece.
+        // A flatbuffer byte string is a byte vector with a trailing zero. The builder copies a byte string in one piece, which it
+        // does not do for a vector.
         (!bytes.is_empty()).then(|| self.builder.create_byte_string(bytes))
     }
 

@@ -1,7 +1,7 @@
-//! Reads the key and value lengths of a command without verifying it.
+//! Reads the key and value lengths of a command without running the flatbuffer verifier.
 //!
-//! For nearly every command, these lengths bound the space that it needs in the store. The remaining commands need a full estimate
-//! before they are proposed. Every command passes through here, so this must be very cheap.
+//! For nearly every command, these lengths bound the space that the command needs in the store. The remaining commands need a full
+//! estimate before they are proposed. Every command passes through here, so this must be very cheap.
 
 use super::MAX_TXN_DEPTH;
 use super::schema::{command, delete_range, operation, put, txn};
@@ -65,9 +65,9 @@ impl<'a> UnverifiedTable<'a> {
     }
 }
 
-/// Calls `visit` with the key and value lengths of each put and single-key delete. For other kinds of command, it passes the
-/// command's length. Returns `None` if the command is unreadable, or if the lengths do not bound its space because it deletes a
-/// range, revokes a lease or uses `ignore_value`.
+/// Calls `visit` with the key and value lengths of each put and single-key delete. For a command that changes no keys, it passes
+/// the length of the whole command. Returns `None` if the command is unreadable. Also returns `None` if it deletes a range, revokes
+/// a lease or uses `ignore_value`, because the lengths then do not bound the space that it needs.
 pub(crate) fn visit_lengths(buffer: &[u8], visit: &mut impl FnMut(usize, usize)) -> Option<()> {
     let table = offset(buffer, 0)?;
     let root = UnverifiedTable { buffer, table };
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_that_lengths_do_not_bound_are_detected() {
+    fn commands_with_unbounded_space_needs_are_detected() {
         let put = Put {
             key: b"key",
             value: b"value",

@@ -1,4 +1,5 @@
-//! Commands: the encoded form in which a write request is passed to the sequencer, written to the WAL and replicated.
+//! Commands: the encoded form in which a write request is passed to the sequencer (the task that orders all writes), written to the
+//! WAL and replicated.
 //!
 //! The thread that receives a request validates it ([`check`]) and encodes it once as a flatbuffer ([`Encoder`]). All later stages
 //! handle those same bytes. Apply verifies them and reads them in place ([`Command::parse`]), so parsing a put neither allocates
@@ -43,8 +44,8 @@ pub(crate) use lengths::visit_lengths;
 pub const MAX_TXN_DEPTH: usize = 256;
 
 /// The highest command format that this release can read. A new command, field or flag that an older release would reject gets a
-/// higher number. It is proposed only once the committed cluster version includes that number, which guarantees that every member
-/// can read it.
+/// higher number. Such a command is proposed only once the committed cluster version has reached its format, which guarantees that
+/// every member can read it.
 ///
 /// Format 1 is the base. 2 adds alarms, 3 authorization, 4 downgrades and 5 packed values.
 pub const COMMAND_FORMAT: u64 = 5;
@@ -85,7 +86,7 @@ pub struct RequestId {
 /// What every command carries besides its body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// Identifies the client that waits for the response.
+    /// The request ID, which identifies the client that waits for the response.
     pub request: RequestId,
     /// The name of the authenticated user; empty when there is none.
     pub user: &'a [u8],
@@ -269,7 +270,7 @@ pub enum CompareTarget<'a> {
     Create(i64),
     /// The key's mod revision.
     Mod(i64),
-    /// The value. False for an absent key, whatever the relation.
+    /// The key's value. The compare is false for an absent key, whatever the relation.
     Value(&'a [u8]),
     /// The lease id.
     Lease(i64),
@@ -307,8 +308,8 @@ pub struct Compact {
 pub struct LeaseGrant {
     /// The lease ID. Never 0: the proposer generates one if the client did not.
     pub id: i64,
-    /// The TTL in seconds. The proposer has already raised it to its minimum (see `lease::clamp_ttl`), so that members with
-    /// different settings store the same value.
+    /// The TTL in seconds. The proposing member has already raised it to that member's minimum TTL (see `lease::clamp_ttl`), so
+    /// that members with different settings store the same value.
     pub ttl: i64,
 }
 
@@ -435,8 +436,8 @@ impl<'a> Txn<'a> {
         })
     }
 
-    /// Whether both branches contain only ranges. Such a transaction bypasses the Raft log. As in etcd, a nested transaction makes
-    /// it a write, even if that one only reads.
+    /// Whether both branches contain only ranges. Such a transaction bypasses the Raft log. As in etcd, a transaction that contains
+    /// a nested transaction counts as a write, even if the nested one only reads.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         let mut all = self.success.iter().chain(&self.failure);

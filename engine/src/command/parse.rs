@@ -14,7 +14,7 @@ use super::{
     Operation, Put, RangeRequest, Relation, RequestId, SortOrder, SortTarget, Txn, auth,
 };
 
-/// The must-understand bits that this version understands.
+/// The must-understand bits that this release knows. A reader must reject a command with any other bit set.
 const UNDERSTOOD: u64 = command::PACKED_VALUES;
 
 /// Why the bytes are not a command that this release can apply.
@@ -92,7 +92,8 @@ impl<'a> Command<'a> {
     }
 }
 
-/// Whether the values of the command's puts are packed. It has to be a command that [`Command::parse`] accepts.
+/// Whether the values of the command's puts are packed (see [`crate::value`]). The command must be one that [`Command::parse`]
+/// accepts.
 #[must_use]
 pub fn has_packed_values(command: &[u8]) -> bool {
     super::quick_put::must_understand(command)

@@ -1,4 +1,5 @@
-//! A fast path that parses a put without the flatbuffer verifier, which would take 5% of the sequencer's time.
+//! A fast path that parses a put without the flatbuffer verifier, which would take 5% of the time of the thread that applies all
+//! writes.
 //!
 //! Each field is checked as it is read, by the same rules as in the verifier. Anything irregular falls back to the verifier, which
 //! reports the error.
@@ -167,7 +168,7 @@ mod tests {
                     corrupt[at] = byte;
                     compare(&corrupt);
                 }
-                // Small values act as offsets to other positions in the buffer.
+                // Write small values, which the parser may interpret as offsets to other positions in the buffer.
                 for _ in 0..8 {
                     corrupt[random.draw() as usize % command.len()] = random.draw() as u8 % 64;
                     compare(&corrupt);

@@ -51,8 +51,8 @@ fn branch_cost(operations: &[Operation<'_>]) -> u64 {
     operations.iter().map(cost).sum()
 }
 
-/// Whether the request is a lease grant or contains a put. The NOSPACE alarm blocks such requests when they are applied, so the
-/// result must be the same in every release. Changing it requires a new command format.
+/// Whether the request is a lease grant or contains a put. The NOSPACE alarm blocks such requests when they are applied, so this
+/// function must return the same result in every release. Changing it requires a new command format.
 #[must_use]
 pub fn needs_space(body: &Body<'_>) -> bool {
     fn txn_puts(txn: &Txn<'_>) -> bool {
@@ -77,8 +77,8 @@ pub fn needs_space(body: &Body<'_>) -> bool {
     }
 }
 
-/// The length that counts against `--max-request-bytes`: that of the protobuf message in which etcd
-/// would propose the request.
+/// The length that is compared with `--max-request-bytes`. It is the length of the protobuf message in which etcd would propose the
+/// request.
 #[must_use]
 pub fn request_bytes(body: &Body<'_>) -> usize {
     ENVELOPE_HEADER + message_field(message_bytes(body))

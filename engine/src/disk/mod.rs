@@ -1,4 +1,5 @@
-//! Asynchronous file I/O. The engine's reads, writes and directory changes go through the [`Disk`] trait.
+//! Asynchronous file I/O. The engine's reads, writes and directory changes go through the [`Disk`] trait, except that clean pages
+//! are read through a memory mapping.
 //!
 //! A caller submits [`Operation`]s, each with a token of its choice, and later collects the [`Completion`]s. There is no runtime
 //! and no callback; only [`Disk::wait`] blocks. The implementations are:
@@ -249,7 +250,7 @@ pub trait Disk {
     fn reap(&mut self, into: &mut Vec<Completion>);
 
     /// Like [`Disk::reap`], but blocks until there is at least one completion. Returns at once if nothing is outstanding. It is for
-    /// startup, tests and threads that may block; a reactor polls the disk's descriptor instead.
+    /// startup, tests and threads that may block; an event loop polls the disk's descriptor instead.
     fn wait(&mut self, into: &mut Vec<Completion>);
 
     /// Number of submitted operations whose completion has not been returned yet.

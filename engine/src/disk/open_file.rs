@@ -34,8 +34,8 @@ pub(super) fn open_flags(options: OpenOptions, direct: bool) -> libc::c_int {
     if options.create || options.create_new {
         flags |= libc::O_CREAT;
     }
-    // A file system may create the file before rejecting O_DIRECT, so the retry must not use O_EXCL. If the file had already
-    // existed, the first attempt would have reported it.
+    // A file system may create the file before it rejects O_DIRECT, so the retry without O_DIRECT must not use O_EXCL. If the file
+    // had existed before, the first attempt would already have failed with EEXIST.
     if options.create_new && direct == options.direct {
         flags |= libc::O_EXCL;
     }

@@ -10,7 +10,8 @@ use super::{Completion, Disk, Operation, Outcome};
 pub struct OptionalFsync<D> {
     disk: D,
     is_disabled: bool,
-    /// Buffer addresses of the durable writes that were submitted as plain writes. Tokens need not be unique.
+    /// The buffer addresses of the durable writes that were submitted as plain writes. Addresses identify them because tokens need
+    /// not be unique.
     downgraded: Vec<usize>,
 }
 

@@ -20,8 +20,8 @@ pub(super) enum Direction {
     WriteDurable,
 }
 
-/// The next request for the kernel. If it has both a write and an fsync, they are linked: the fsync starts after a complete write
-/// and is cancelled otherwise.
+/// The next request for the kernel. If it has both a write and an fsync, they are linked: the fsync starts if the write transfers
+/// all its bytes, and is cancelled otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Request {
     /// Transfer the buffer from this offset to its end.
@@ -110,7 +110,8 @@ impl Transfer {
 
     /// Handles the results of the last request. Each is a byte count, zero, or a negative error number.
     pub(super) fn on_result(&mut self, moved: Option<i32>, flushed: Option<i32>) -> Progress {
-        // `RWF_DSYNC` is tried only once. After a short or rejected write, an fsync covers everything.
+        // `RWF_DSYNC` is tried only once. If that write is short or rejected, the rest is written normally and an fsync covers all
+        // of it.
         let dsync = mem::take(&mut self.dsync) && moved.is_some();
         if let Some(result) = moved {
             if dsync && [-libc::EOPNOTSUPP, -libc::EINVAL].contains(&result) {
@@ -221,7 +222,7 @@ mod transfer_test {
                 dsync: false
             }
         );
-        // After a block and a half, direct I/O resumes at the block boundary. The linked fsync is cancelled.
+        // The write stops after one and a half blocks, which cancels the linked fsync. Direct I/O resumes at the block boundary.
         assert_eq!(
             transfer.on_result(Some(6144), Some(-libc::ECANCELED)),
             Progress::Again

@@ -1,4 +1,4 @@
-//! The lessor, with which the leader decides when leases expire.
+//! The lessor, which tracks lease deadlines and with which the leader decides when leases expire.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,8 @@ struct Lease {
 }
 
 impl Lease {
-    /// The lifetime from a fresh start: the checkpointed remaining TTL if there is one, otherwise the full TTL.
+    /// The lifetime that the lease gets when its deadline is set: the remaining TTL from its last lease checkpoint if there is one,
+    /// otherwise the full TTL.
     fn lifetime_ms(&self) -> u64 {
         let seconds = if self.remaining > 0 {
             self.remaining
@@ -191,14 +192,14 @@ impl Lessor {
         Some(if left { seconds } else { -seconds })
     }
 
-    /// Becomes primary: every lease gets its full TTL again (or what a checkpoint left of it) plus
-    /// `extend_ms`, one election timeout, because no client could renew it while there was no leader.
+    /// Becomes primary. Every lease gets its full TTL again, or the remaining TTL from its last lease checkpoint, plus `extend_ms`.
+    /// That extension is one election timeout, because no client could renew a lease while there was no leader.
     pub fn promote(&mut self, extend_ms: u64, now_ms: u64) {
         self.primary = true;
         self.deadlines.clear();
         for (&id, lease) in &mut self.leases {
-            let life = lease.lifetime_ms().saturating_add(extend_ms);
-            lease.deadline_ms = now_ms.saturating_add(life);
+            let duration_ms = lease.lifetime_ms().saturating_add(extend_ms);
+            lease.deadline_ms = now_ms.saturating_add(duration_ms);
             lease.listed_ms = lease.deadline_ms;
             self.deadlines.insert(lease.listed_ms, id);
         }
@@ -254,17 +255,17 @@ impl Lessor {
     }
 }
 
-/// Loads all leases from a store at startup, in slices.
+/// Loads all leases from a store at startup, in slices (bounded steps).
 #[derive(Debug, Default)]
 pub struct LessorLoad {
     resume: Vec<u8>,
 }
 
 impl LessorLoad {
-    /// Runs one slice. The task is done when all leases are in the lessor.
+    /// Runs one slice: as much of the work as `budget` allows. The task is done when all leases are in the lessor.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step(
         &mut self,
         view: &impl View,
@@ -274,12 +275,12 @@ impl LessorLoad {
     ) -> Outcome<Step<()>> {
         let mut cursor = view.cursor(TreeId::Leases);
         let mut entry = cursor.seek(&self.resume)?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            let row = rows::decode(key, here.record().inline())?;
+            let row = rows::decode(key, current_entry.record().inline())?;
             let Ok(id) = key.try_into().map(i64::from_be_bytes) else {
                 return crate::rows::bad_record(TreeId::Leases, key, "the key is not a lease ID");
             };

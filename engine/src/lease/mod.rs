@@ -1,8 +1,8 @@
 //! Leases, which delete their attached keys unless a client keeps them alive.
 //!
-//! Leases and their attachments are durable and replicated: apply writes them as rows of two small trees (`rows`). Only the leader
-//! decides when a lease expires, using an in-memory [`Lessor`] that is passed the time and reads no clock. Expiry itself changes
-//! nothing. The leader proposes a revocation, which takes effect once it is committed.
+//! Leases and their attachments are durable and replicated: applying a command writes them as rows of two small trees (`rows`).
+//! Only the leader decides when a lease expires, using an in-memory [`Lessor`] that is passed the time and reads no clock. Expiry
+//! itself changes nothing. The leader proposes a revocation, which takes effect once it is committed.
 
 mod deadlines;
 mod lessor;
@@ -20,8 +20,8 @@ pub const MAX_TTL: i64 = 9_000_000_000;
 /// The TTL in seconds that is reported for a lease without a deadline. It is etcd's longest duration, 2^63 - 1 nanoseconds.
 pub const FOREVER_SECONDS: i64 = 9_223_372_036;
 
-/// The minimum TTL that a server grants, in seconds: 1.5 election timeouts in whole heartbeats, rounded up. It is 2 with the
-/// default settings (100 ms and 1,000 ms).
+/// The minimum TTL that a server grants, in seconds. It is 1.5 election timeouts, counted in whole heartbeat intervals and rounded
+/// up to a second. That is 2 s with the default settings (100 ms and 1,000 ms).
 #[must_use]
 pub fn minimum_ttl(heartbeat_ms: u64, election_ms: u64) -> i64 {
     let ticks = election_ms / heartbeat_ms.max(1);

@@ -7,7 +7,7 @@
 //! lease_keys  lease ID (8 bytes big-endian), user key     empty
 //! ```
 //!
-//! All rows count as live.
+//! All rows are marked as live, so the tree's subtree counts include them.
 
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
@@ -38,7 +38,7 @@ pub fn lease_key(id: i64, key: &[u8], into: &mut Vec<u8>) {
 /// Reads a lease, if it exists.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn load_lease(view: &impl View, id: i64) -> Outcome<Option<LeaseRow>> {
     let key = lease_row_key(id);
     match view.get(TreeId::Leases, &key)? {
@@ -50,7 +50,7 @@ pub fn load_lease(view: &impl View, id: i64) -> Outcome<Option<LeaseRow>> {
 /// Writes a lease.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having changed nothing.
+/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
 pub fn save_lease(store: &mut impl Writer, id: i64, lease: LeaseRow) -> Outcome<()> {
     let mut row = [0; 16];
     let (ttl, remaining) = row.split_at_mut(8);
@@ -67,7 +67,7 @@ pub(super) fn decode(key: &[u8], row: &[u8]) -> Outcome<LeaseRow> {
     }
 }
 
-/// Lists the keys attached to a lease in bytewise order, in slices.
+/// Lists the keys attached to a lease in bytewise order, in slices (bounded steps).
 #[derive(Debug)]
 pub struct LeaseKeysTask {
     prefix: [u8; 8],
@@ -85,11 +85,11 @@ impl LeaseKeysTask {
         }
     }
 
-    /// Runs one slice and passes each key to `sink` once. Later slices may use newer views, but the list is then not a consistent
-    /// snapshot.
+    /// Does as much of the work as `budget` allows (one slice), and passes each key to `sink` once. Later slices may use newer
+    /// views, but the list is then not a consistent snapshot.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -98,8 +98,8 @@ impl LeaseKeysTask {
     ) -> Outcome<Step<()>> {
         let mut cursor = view.cursor(TreeId::LeaseKeys);
         let mut entry = cursor.seek(&self.resume)?;
-        while let Some(here) = entry {
-            let row = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let row = &*current_entry.key()?;
             let Some(key) = row.strip_prefix(&self.prefix[..]) else {
                 break;
             };

@@ -9,8 +9,8 @@
 //! "downgrade"                         the downgrade's target version         downgrade commands
 //! ```
 //!
-//! Only applied entries write these rows, so all members have the same ones. Reactors read them from the published root like any
-//! other row.
+//! Only applied entries write these rows, so all members have the same ones. Other threads read them from the published state like
+//! any other row.
 
 mod record;
 mod table;
@@ -29,7 +29,7 @@ use crate::rows::{Refusal, Writer};
 /// Applies a member's published attributes. If the member does not exist, changes nothing and returns [`Refusal::MemberNotFound`].
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having changed nothing.
+/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
 pub(crate) fn set_attributes(
     store: &mut impl Writer,
     attributes: &MemberAttributes<'_>,
@@ -52,7 +52,7 @@ pub(crate) fn set_attributes(
 /// Sets the cluster version, unless that would lower the command format. Returns the resulting version.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having changed nothing.
+/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
 pub(crate) fn set_version(
     store: &mut impl Writer,
     version: &ClusterVersion<'_>,
@@ -73,7 +73,7 @@ pub(crate) fn set_version(
 /// Starts or ends a downgrade, and returns its target version, if any.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having changed nothing.
+/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
 pub(crate) fn set_downgrade(
     store: &mut impl Writer,
     downgrade: &Downgrade<'_>,
@@ -86,7 +86,7 @@ pub(crate) fn set_downgrade(
 /// The target version of the downgrade in progress, if any.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn load_downgrade(view: &impl View) -> Outcome<Option<String>> {
     table::load_downgrade(view)
 }
@@ -94,7 +94,7 @@ pub fn load_downgrade(view: &impl View) -> Outcome<Option<String>> {
 /// The committed cluster version, if one has been set.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn load_version(view: &impl View) -> Outcome<Option<AgreedVersion>> {
     table::load_version(view)
 }

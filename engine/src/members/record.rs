@@ -13,7 +13,7 @@ const LEARNER: u8 = 1;
 pub struct MemberRecord {
     /// The member ID, which is never 0.
     pub id: u64,
-    /// Its name. Empty until the member has started, unless it is a founding member.
+    /// Its name. For a member that was added to a running cluster, it is empty until the member has started.
     pub name: String,
     /// Its advertised peer URLs.
     pub peer_urls: Vec<String>,

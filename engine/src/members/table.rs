@@ -26,7 +26,7 @@ impl MemberTable {
     /// Reads the table.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let mut table = Self {
             version: load_version(view)?,
@@ -34,10 +34,12 @@ impl MemberTable {
         };
         let mut cursor = view.cursor(TreeId::Members);
         let mut entry = cursor.seek(MEMBER)?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             if let Some(id) = id_after_prefix(MEMBER, key) {
-                table.members.insert(id, decode(id, key, &here.record())?);
+                table
+                    .members
+                    .insert(id, decode(id, key, &current_entry.record())?);
             } else if let Some(id) = id_after_prefix(REMOVED, key) {
                 table.removed.insert(id);
             } else if key > VERSION {
@@ -52,7 +54,7 @@ impl MemberTable {
 /// Writes the record of a member.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having changed nothing.
+/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
 pub fn save_member(store: &mut impl Writer, record: &MemberRecord) -> Outcome<()> {
     let (key, row) = (key(MEMBER, record.id), record.to_bytes());
     store.insert(TreeId::Members, &key, &[], Some(&row), true)
@@ -71,7 +73,7 @@ pub fn remove_member(store: &mut impl Writer, id: u64) -> Outcome<()> {
 /// Writes the cluster version.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having changed nothing.
+/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
 pub fn save_version(store: &mut impl Writer, version: &AgreedVersion) -> Outcome<()> {
     let row = version.to_bytes();
     store.insert(TreeId::Members, VERSION, &[], Some(&row), true)

@@ -9,7 +9,7 @@ use crate::command::{Compare, CompareTarget, Interval};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
-/// The progress of evaluating one transaction's compares, kept between slices.
+/// The progress of evaluating one transaction's compares, kept between slices (bounded steps).
 #[derive(Debug, Default)]
 pub(crate) struct Compares {
     next: usize,
@@ -31,7 +31,7 @@ impl Compares {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            // A value may have to be decompressed to be compared.
+            // Comparing a value may require decompressing it, so its size counts against the budget.
             self.walk.reads_values = matches!(compare.target, CompareTarget::Value(_));
             let holds = match compare.interval() {
                 Interval::Key(key) => {

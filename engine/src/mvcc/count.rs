@@ -12,12 +12,12 @@ use crate::rows::{Budget, Step, bad_record};
 /// Looking up an older version costs about as much as reading this many consecutive changes.
 const CHANGES_PER_LOOKUP: u64 = 8;
 
-/// Counts keys, in slices.
+/// Counts keys, in slices (bounded steps).
 ///
-/// At the current revision, the tree's subtree counts give the result. For an older revision there are two strategies: walk the
-/// keys and look up each one, or take the current count and undo the creations and deletions since then, skipping updates. The
-/// subtree counts are used to pick the cheaper one. They exclude tombstones, so a walk that turns out to be more expensive is
-/// abandoned for the second strategy.
+/// At the current revision, the tree's subtree counts give the result. For an older revision there are two strategies. The first
+/// walks the keys and looks up each one at that revision. The second takes the current count and undoes the creations and deletions
+/// since then, skipping updates. The subtree counts are used to pick the cheaper strategy. They exclude tombstones, so a walk can
+/// turn out to be more expensive than estimated. It is then abandoned for the second strategy.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
     strategy: Strategy,
@@ -130,8 +130,8 @@ impl Count {
         };
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = cursor.seek_live(&next.key())?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
@@ -141,8 +141,8 @@ impl Count {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if !RevisionRow::is_plain_put(here.record().inline()) {
-                *count += effect(spec, revision, here.record())?;
+            if !RevisionRow::is_plain_put(current_entry.record().inline()) {
+                *count += effect(spec, revision, current_entry.record())?;
             }
             *next = Revision::new(revision.main, revision.sub + 1);
             entry = cursor.next_live()?;

@@ -8,7 +8,7 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The digest at one entry. Two digests are comparable if their `since` is equal.
+/// The digest after one Raft entry. Two digests can be compared only if they have the same `since`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
     /// Index of the last entry that the digest does not cover. It is not 0 if the store was imported, or created by an early

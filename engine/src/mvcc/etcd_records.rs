@@ -1,7 +1,7 @@
 //! Exports the history as the records of etcd's `key` bucket, for snapshots that etcd's tools can read.
 
 use super::compact::DeadRowLookup;
-use super::hash::{revision_of, stays};
+use super::hash::{revision_of, survives_compaction};
 use super::history::{changed_key, decode_revision_row, made_version};
 use super::key_value::KeyValue;
 use super::pieces::{next_change, seek_change};
@@ -26,7 +26,8 @@ pub struct EtcdRecord<'a> {
 
 /// Iterates over the changes that survive compaction, regardless of how much space has been reclaimed.
 ///
-/// All slices must use views of the same root, so pin it if the first slice does not finish.
+/// The task runs in slices (bounded steps), which must all see the same state of the store. Pin that state if the first slice does
+/// not finish.
 #[derive(Debug)]
 pub struct EtcdRecordsTask {
     reads_values: bool,
@@ -36,7 +37,7 @@ pub struct EtcdRecordsTask {
 }
 
 impl EtcdRecordsTask {
-    /// Creates a task. Unless `reads_values` is set, it reads only the pages that hold the rows.
+    /// Creates a task. Unless `reads_values` is set, it reports only the lengths of values and does not read their overflow pages.
     #[must_use]
     pub fn new(reads_values: bool) -> Self {
         Self {
@@ -47,10 +48,11 @@ impl EtcdRecordsTask {
         }
     }
 
-    /// Runs one slice and passes each change to `sink`, which returns false to end the slice.
+    /// Does as much of the work as `budget` allows (one slice), and passes each change to `sink`, which returns false to end the
+    /// slice.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -64,17 +66,17 @@ impl EtcdRecordsTask {
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = seek_change(&mut cursor, self.next)?;
-        while let Some(here) = entry {
+        while let Some(current_entry) = entry {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            let (key, record) = (&*here.key()?, here.record());
+            let (key, record) = (&*current_entry.key()?, current_entry.record());
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
-            let counts = stays(revision, &change, &state, &self.superseded)
+            let is_included = survives_compaction(revision, &change, &state, &self.superseded)
                 && (revision.main > state.compacted || !self.dead.contains(view, key)?);
-            let mut goes_on = true;
-            if counts {
+            let mut continues = true;
+            if is_included {
                 let key = changed_key(revision, record, &change)?;
                 let version = made_version(revision, record, &change);
                 let value;
@@ -91,14 +93,14 @@ impl EtcdRecordsTask {
                         pair.value = &value;
                     }
                 }
-                goes_on = sink(EtcdRecord {
+                continues = sink(EtcdRecord {
                     revision,
                     is_tombstone: version.is_none(),
                     pair,
                 });
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
-            if !goes_on {
+            if !continues {
                 return Ok(Step::Yield);
             }
             entry = next_change(&mut cursor)?;

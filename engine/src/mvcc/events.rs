@@ -1,7 +1,7 @@
 //! Watch events for one batch of commands, each encoded once for all watchers.
 //!
-//! The sequencer records compressed values without decompressing them. The first reader of the batch decompresses them all, on its
-//! own thread.
+//! The thread that applies commands records compressed values without decompressing them. The first reader of the batch
+//! decompresses them all, on its own thread.
 
 use super::Version;
 use super::history::{self, version_from};
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::OnceLock;
 
-/// The events of a revision are dropped if they exceed this size. Watchers then read them from the store, in slices.
+/// The events of a revision are dropped if they exceed this size. Watchers then read them from the store, a few at a time.
 const REVISION_BYTES_LIMIT: usize = 16 << 20;
 
 /// Limit on the total decompressed size of a batch's compressed values. Revisions that would exceed it are dropped.
@@ -98,7 +98,7 @@ pub fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
 /// did not exist then, or if that revision is compacted. `view` must contain the event.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn with_previous_pair<V: View, T>(
     view: &V,
     state: &State,
@@ -132,7 +132,7 @@ pub fn append_previous_pair(
 /// As [`with_previous_pair`], but a decompressed value stays in memory for as long as the view.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 #[deprecated(note = "use `with_previous_pair`, which frees a decompressed value at once")]
 pub fn previous_pair<'v, V: View>(
     view: &'v V,
@@ -371,7 +371,7 @@ impl Events {
             is_compressed,
         });
         if is_compressed {
-            // The lengths in the message may each grow by a byte or two.
+            // Allow for the length prefixes in the message, which may each grow by a byte or two after decompression.
             let frame = self.bytes.len() - start - bytes.len() + FIELD_HEAD_BYTES;
             self.deferred_bytes += frame + value.length();
         }

@@ -46,7 +46,8 @@ pub struct KvHash {
 
 /// Computes `HashKV`.
 ///
-/// All slices must use views of the same root, so pin it if the first slice does not finish.
+/// The task runs in slices (bounded steps), which must all see the same state of the store. Pin that state if the first slice does
+/// not finish.
 #[derive(Debug)]
 pub struct HashKvTask {
     requested: i64,
@@ -58,7 +59,7 @@ pub struct HashKvTask {
     message: Vec<u8>,
 }
 
-/// Whether any key existed at the hashed revision. If none did, etcd skips no records.
+/// Whether any key existed at the hashed revision. If none did, etcd's hash includes all stored records, even superseded ones.
 #[derive(Debug)]
 enum Live {
     Counting(Count),
@@ -80,10 +81,10 @@ impl HashKvTask {
         }
     }
 
-    /// Runs one slice.
+    /// Runs one slice: as much of the work as `budget` allows.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<KvHash>> {
         let state = State::load(view)?;
         let at = match self.requested {
@@ -138,7 +139,7 @@ impl HashKvTask {
                 live > 0
             }
         };
-        // etcd treats the bump record as an existing key.
+        // etcd treats the bump record (the empty record that `snapshot restore --bump-revision` adds) as an existing key.
         let bump = load_bump(view)?.filter(|bump| bump.main <= at);
         let any_live = any_live || bump.is_some();
         let newest_up_to = if any_live { at } else { state.compacted };
@@ -148,8 +149,8 @@ impl HashKvTask {
         }
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = seek_change(&mut cursor, self.next)?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             let revision = revision_of(key)?;
             if revision.main > at {
                 break;
@@ -158,16 +159,17 @@ impl HashKvTask {
                 return Ok(false);
             }
             self.write_bump(bump.filter(|bump| *bump < revision));
-            let change = decode_revision_row(revision, here.record())?;
-            // A change up to the compacted revision is included only if it is its key's latest as of `at`. If no key existed at
-            // `at`, the compacted revision is used instead, so everything that survived compaction is included. Tombstones are
-            // never included: compaction removes the earlier ones, and etcd skips those at the compacted revision.
-            let counts = revision.main > state.compacted
+            let change = decode_revision_row(revision, current_entry.record())?;
+            // A change at or before the compacted revision is included only if it is its key's latest change as of `at`. If no key
+            // existed at `at`, the compacted revision is used instead of `at`, so everything that survived compaction is included.
+            // Tombstones in this range are never included: compaction removes the earlier ones, and etcd skips those at the
+            // compacted revision.
+            let is_included = revision.main > state.compacted
                 || (change.kind != ChangeKind::Delete
                     && !self.superseded.contains(revision)
                     && !self.dead.contains(view, key)?);
-            if counts {
-                let written = self.write(view, revision, here.record(), &change);
+            if is_included {
+                let written = self.write(view, revision, current_entry.record(), &change);
                 written.map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
                 budget.take_bytes(self.message.len() as u64);
             }
@@ -232,7 +234,8 @@ pub(super) fn revision_of(key: &[u8]) -> Outcome<Revision> {
 
 /// Computes a hash of the replicated state: the replicated trees, the current revision and the compacted revision.
 ///
-/// All slices must use views of the same root, so pin it if the first slice does not finish.
+/// The task runs in slices (bounded steps), which must all see the same state of the store. Pin that state if the first slice does
+/// not finish.
 #[derive(Debug)]
 pub struct HashTask {
     crc: u32,
@@ -271,13 +274,13 @@ impl HashTask {
         }
     }
 
-    /// Runs one slice. When done, returns the hash and the current revision.
+    /// Runs one slice: as much of the work as `budget` allows. When done, returns the hash and the current revision.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
         let state = State::load(view)?;
-        let settled = CompactionProgress::load(view)?.finished >= state.compacted;
+        let is_fully_compacted = CompactionProgress::load(view)?.finished >= state.compacted;
         let superseded = &mut self.superseded;
         if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
@@ -287,7 +290,7 @@ impl HashTask {
                 self.crc = crc32c_append(self.crc, &[tree as u8]);
                 self.resume = Some(Vec::new());
             }
-            if !self.hash_tree(view, tree, &state, settled, budget)? {
+            if !self.hash_tree(view, tree, &state, is_fully_compacted, budget)? {
                 return Ok(Step::Yield);
             }
             self.tree += 1;
@@ -305,7 +308,7 @@ impl HashTask {
         view: &V,
         tree: TreeId,
         state: &State,
-        settled: bool,
+        is_fully_compacted: bool,
         budget: &mut Budget,
     ) -> Outcome<bool> {
         let Some(resume) = &mut self.resume else {
@@ -313,16 +316,17 @@ impl HashTask {
         };
         let mut cursor = view.cursor(tree).for_long_walks();
         let mut entry = cursor.seek(resume)?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             if !budget.take() {
                 return Ok(false);
             }
-            let record = here.record();
+            let record = current_entry.record();
             let is_skipped =
                 tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
             if !is_skipped
-                && (settled || is_common(view, tree, key, record, state, &self.superseded)?)
+                && (is_fully_compacted
+                    || outlasts_compaction(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)?;
                 budget.take_bytes(blob.len() as u64);
@@ -369,7 +373,7 @@ fn hashed_form<'v, V: View>(
 }
 
 /// Whether a row will still exist after physical compaction has finished.
-fn is_common<V: View>(
+fn outlasts_compaction<V: View>(
     view: &V,
     tree: TreeId,
     key: &[u8],
@@ -385,15 +389,15 @@ fn is_common<V: View>(
         TreeId::Revisions => {
             let revision = revision_of(key)?;
             let change = decode_revision_row(revision, record)?;
-            Ok(stays(revision, &change, state, superseded))
+            Ok(survives_compaction(revision, &change, state, superseded))
         }
         _ => Ok(true),
     }
 }
 
-/// Whether a change survives compaction. It does if it is later than the compacted revision, or if it is its key's latest change as
-/// of that revision and not an earlier tombstone.
-pub(super) fn stays(
+/// Whether a change survives compaction. A change after the compacted revision always does. Any other change survives if it is its
+/// key's latest as of the compacted revision, unless it is a tombstone before that revision.
+pub(super) fn survives_compaction(
     revision: Revision,
     change: &RevisionRow<'_>,
     state: &State,

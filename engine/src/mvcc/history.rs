@@ -90,7 +90,7 @@ impl<'v> StoredBytes<'v> {
 }
 
 impl<'v> Version<'v> {
-    /// The length of the value. Never needs a page.
+    /// The length of the value. This never requires loading a page.
     pub(crate) fn value_length(&self) -> u64 {
         match self.value {
             ValueLocation::Here(value) => value.len() as u64,
@@ -177,7 +177,7 @@ pub(crate) fn stored_key_row<'v, V: View>(view: &'v V, key: &[u8]) -> Outcome<Op
     }
 }
 
-/// Decodes a record of `keys`, following its slot into `facts` if it has one.
+/// Decodes a record of `keys`. If the record refers to a slot in the key metadata tree (`facts`), reads the metadata from there.
 pub(crate) fn decode_key_row<'v, V: View>(
     view: &'v V,
     key: &[u8],
@@ -208,7 +208,8 @@ fn metadata_at<'v, V: View>(view: &'v V, key: &[u8], slot: Revision) -> Outcome<
     metadata.ok_or_else(|| bad_record_error(TreeId::Keys, key, "its metadata is missing"))
 }
 
-/// The inline part of a record of `keys` in its canonical form, which does not depend on the large-store layout.
+/// The inline part of a record of `keys` in its canonical form, with the metadata in the row. That form is the same whether or not
+/// this member stores key metadata separately.
 pub(crate) fn common_key_row<'v, V: View>(
     view: &'v V,
     key: &[u8],
@@ -279,7 +280,8 @@ fn newest_before<V: View>(
     }
 }
 
-/// The oldest revision on the key's spine that is later than `at`.
+/// The oldest revision in the key's version index (its spine) that is later than `at`. The search for an older version starts
+/// there.
 fn latest_start(key: &[u8], row: &KeyRow<'_>, at: i64) -> Outcome<Revision> {
     let mut start = row.modified;
     let mut older = row.older_trees();
@@ -350,7 +352,7 @@ fn needed_revision<V: View>(
     row.ok_or_else(|| bad_record_error(TreeId::Revisions, &revision.key(), "it is missing"))
 }
 
-/// The user key of a change. Only a long key may need further pages.
+/// The user key of a change. Only a long key may require loading further pages.
 pub(crate) fn changed_key<'v>(
     revision: Revision,
     record: Record<'v>,

@@ -12,14 +12,14 @@ use crate::pages::Outcome;
 use crate::rows::Writer;
 use crate::value::{MIN_PACKED_BYTES, Packer, StoredValue};
 
-/// The key of the `meta` row with the revision of the last bump record. Older releases ignore this row.
+/// The key of the `meta` row that [`load_bump`] reads. Older releases ignore this row.
 const BUMP_KEY: &[u8] = b"bump";
 
 /// The revision of the empty record that the last `snapshot restore --bump-revision` added, if any. No key refers to that
 /// record, but etcd never compacts it and includes it in `HashKV`.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop).
+/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
 pub fn load_bump(view: &impl View) -> Outcome<Option<Revision>> {
     let row = view.get(TreeId::Meta, BUMP_KEY)?;
     Ok(row.and_then(|row| Revision::from_key(row.inline())))
@@ -38,7 +38,7 @@ pub fn save_bump(store: &mut impl Writer, revision: Revision) -> Outcome<()> {
 pub struct ImportedState {
     /// Its current revision.
     pub revision: i64,
-    /// The oldest revision that stays readable: that of the source's last compaction, or a later one.
+    /// The oldest revision that stays readable. It is the revision of the source's last compaction, or a later one.
     pub compacted: i64,
     /// Index and term of the entry after which the new store's Raft log continues.
     pub applied: (u64, u64),
@@ -92,8 +92,8 @@ impl HistoryImport {
         change.import(record, packed.unwrap_or(StoredValue::Plain(value)))
     }
 
-    /// Records the source's new current revision, whose changes must all have been added, and its compacted revision.
-    /// [`CompactTask`](super::CompactTask) reclaims the space.
+    /// Records the source's new current revision and compacted revision. All changes up to that current revision must have been
+    /// added. [`CompactTask`](super::CompactTask) reclaims the space.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop). The call can be retried.

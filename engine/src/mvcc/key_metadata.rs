@@ -1,8 +1,8 @@
 //! Key metadata stored separately from the keys, in the `facts` tree of a large store.
 //!
-//! A key's revisions, version, lease and spine take about 20 bytes. If they were stored next to the key, nearly every put in a
-//! large store would dirty a different page. So there the row in `keys` only refers to a *slot*, and 16 slots share one row of
-//! `facts`:
+//! A key's revisions, version, lease and version index (spine) take about 20 bytes. If they were stored next to the key, nearly
+//! every put in a large store would dirty a different page. In a large store, the row in `keys` only refers to a *slot*, and 16
+//! slots share one row of `facts`:
 //!
 //! ```text
 //! key     if the slot's sub revision is 0: main revision / 16; otherwise: main revision, sub revision / 16
@@ -24,7 +24,7 @@ use crate::rows::{RowReader, Writer, bad_record_error, put_varint};
 /// Slots in one row of `facts`.
 const SLOTS_PER_ROW: i64 = 16;
 
-/// The key of a row of `metadata`.
+/// The key of a row of `facts`.
 #[derive(Clone, Copy, Debug)]
 struct RowKey {
     bytes: [u8; 16],
@@ -70,10 +70,10 @@ fn find(row: &[u8], wanted: u8) -> Option<Found<'_>> {
                 after: from,
             });
         }
-        let here = reader.byte()?;
+        let index = reader.byte()?;
         let length = reader.length()?;
         let metadata = reader.take(length)?;
-        if here == wanted {
+        if index == wanted {
             return Some(Found {
                 before,
                 metadata: Some(metadata),
@@ -156,9 +156,9 @@ pub(super) fn check_slots(view: &impl View) -> Outcome<()> {
         if let Some(slot) = row.slot {
             assert!(
                 get(view, slot)?.is_some(),
-                "{key:?} has nothing at {slot:?}"
+                "the slot {slot:?} of {key:?} is empty"
             );
-            assert!(slots.insert(slot), "{slot:?} is taken twice");
+            assert!(slots.insert(slot), "two keys share the slot {slot:?}");
         }
     }
     let mut filled = 0;
@@ -170,7 +170,7 @@ pub(super) fn check_slots(view: &impl View) -> Outcome<()> {
             (row, filled) = (found.after, filled + 1);
         }
     }
-    assert_eq!(filled, slots.len(), "slots without a key");
+    assert_eq!(filled, slots.len(), "some slots belong to no key");
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The row format of the `keys` tree, which holds the current state of each user key.
 //!
-//! The row's key is the user key. The row counts as live unless the key is deleted. It has no blob, and its inline part is:
+//! The row's key is the user key. The row is marked as live, and so included in subtree counts, unless the key is deleted. It has
+//! no blob, and its inline part is:
 //!
 //! ```text
 //! offset  field
@@ -51,7 +52,7 @@ pub(crate) struct KeyRow<'a> {
     pub(crate) value_length: u64,
     /// The value, unless it is stored only in the revision's row.
     pub(crate) value: Option<&'a [u8]>,
-    /// The key's slot in `facts`, if it has one.
+    /// The key's slot in the key metadata tree (`facts`), if it has one.
     pub(crate) slot: Option<Revision>,
 }
 
@@ -122,11 +123,11 @@ impl<'a> KeyRow<'a> {
         };
         let value_length = if live { reader.varint()? } else { 0 };
         let value = (flags & VALUE_HERE != 0).then_some(reader.rest());
-        let whole = match value {
+        let is_complete = match value {
             Some(value) => value.len() as u64 == value_length,
             None => reader.is_empty(),
         };
-        whole.then_some(Self {
+        is_complete.then_some(Self {
             live,
             modified: Revision::new(main, sub),
             create,
@@ -180,12 +181,12 @@ impl NewKeyRow<'_> {
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         let lease = self.pair.map_or(0, |pair| pair.lease);
         let value = self.pair.map(|pair| pair.value);
-        let here = value.and_then(|value| value.uncompressed());
-        let here = here.filter(|value| value.len() <= VALUE_INLINE_LIMIT);
+        let inline_value = value.and_then(|value| value.uncompressed());
+        let inline_value = inline_value.filter(|value| value.len() <= VALUE_INLINE_LIMIT);
         let has_spine = self.rank > 1 || !self.older.is_empty();
         into.push(
             flag(self.pair.is_none(), DELETED)
-                | flag(here.is_some(), VALUE_HERE)
+                | flag(inline_value.is_some(), VALUE_HERE)
                 | flag(lease != 0, LEASED)
                 | flag(self.modified.sub != 0, HAS_SUB)
                 | flag(has_spine, HAS_SPINE)
@@ -214,8 +215,8 @@ impl NewKeyRow<'_> {
         if let Some(value) = value {
             put_varint(into, value.length() as u64);
         }
-        if let Some(here) = here {
-            into.extend_from_slice(here);
+        if let Some(inline_value) = inline_value {
+            into.extend_from_slice(inline_value);
         }
     }
 }

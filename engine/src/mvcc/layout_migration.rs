@@ -1,12 +1,13 @@
-//! Migration to the large-store layout: assigns each existing key a metadata slot in `facts`.
+//! Migration to the large-store layout: assigns each existing key a slot in the key metadata tree (`facts`).
 //!
 //! The migration runs once, in key order, so that neighbouring keys get neighbouring slots. Keys created after it starts get a slot
-//! immediately. The assigned slots have the revision at which the migration started as their main revision, and sub revisions from
-//! 1. They cannot collide with other slots, because none existed at that revision.
+//! immediately. The assigned slots have the revision at which the migration started as their main revision, and sub revisions that
+//! count up from one. They cannot collide with other slots, because none existed at that revision.
 //!
-//! Progress is saved before the first slot is assigned and after each slice. The saved progress may lag, for example if the disk is
-//! full. That is safe: a resumed migration first meets all keys that got a slot since, including deleted ones, which keep their
-//! slots. Only then does it meet a key without one. The progress row is:
+//! Progress is saved before the first slot is assigned and after each slice (bounded step). The saved progress may lag, for example
+//! if the disk is full. That is safe: before a resumed migration reaches a key without a slot, it passes all keys that got a slot
+//! after the last save, and continues after their slot numbers. This includes deleted keys, which keep their slots. The progress
+//! row is:
 //!
 //! ```text
 //! inline  start revision, next slot number or 0 when finished (8 bytes little-endian each)
@@ -91,7 +92,7 @@ impl LayoutMigrationTask {
     /// Whether a migration is unfinished, or should start because the store has at least `least` keys.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn is_due(view: &impl View, least: u64) -> Outcome<bool> {
         match Progress::load(view)? {
             Some(progress) => Ok(progress.next > 0),
@@ -104,10 +105,11 @@ impl LayoutMigrationTask {
         key == PROGRESS_KEY
     }
 
-    /// Runs one slice. The task is done when every key has a slot. Its changes become part of the next published root.
+    /// Runs one slice: as much of the work as `budget` allows. The task is done when every key has a slot. Readers see its changes
+    /// after the store's next publication.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt.
     pub fn step<W: Writer>(&mut self, store: &mut W, budget: &mut Budget) -> Outcome<Step<()>> {
         let mut progress = match self.progress.take() {
             Some(progress) => progress,
@@ -166,8 +168,8 @@ impl LayoutMigrationTask {
                 self.done += 1;
             }
             if !self.gather(store, &progress.last_key)? {
-                // The next slot is occupied but unowned if it still holds the placeholder, or if a key was deleted between the
-                // write of its metadata and that of its row.
+                // Clear the next slot, which may be occupied although no key owns it. That happens if it still holds the
+                // placeholder, or if a key was deleted after its metadata was written but before its row was.
                 key_metadata::remove(store, Revision::new(progress.began, progress.next))?;
                 (progress.next, progress.last_key) = (0, Vec::new());
             }
@@ -182,10 +184,10 @@ impl LayoutMigrationTask {
         let mut cursor = view.cursor(TreeId::Keys);
         let mut next = || -> Outcome<bool> {
             let mut entry = cursor.seek(last_key)?;
-            while let Some(here) = entry
+            while let Some(current_entry) = entry
                 && self.keys.len() < BATCH
             {
-                let key = here.key()?;
+                let key = current_entry.key()?;
                 if *key > *last_key {
                     self.keys.push(key.into());
                 }
@@ -194,7 +196,7 @@ impl LayoutMigrationTask {
             Ok(!self.keys.is_empty())
         };
         match next() {
-            // If a page is missing, use the partial batch.
+            // If the scan stopped at a page that is not in memory, continue with the keys read so far.
             Err(_) if !self.keys.is_empty() => Ok(true),
             gathered => gathered,
         }

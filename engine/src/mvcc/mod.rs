@@ -5,10 +5,10 @@
 //! key to its older ones. A large store keeps key metadata in a third tree ([`key_metadata`]). Small trees hold the leases and the
 //! store-wide [`state`].
 //!
-//! [`apply`](crate::apply) performs writes, one command at a time, on the store's working root. Reads need only a
+//! [`apply`](crate::apply) performs writes, one command at a time, on the store's unpublished state. Reads need only a
 //! [`View`](crate::btree::View): see [`RangeTask`], [`ReadTxnTask`], [`WatchScan`], [`HashKvTask`] and [`HashTask`]. These tasks
-//! run in slices. A call of `step` returns when the task is done, its [`Budget`] is spent or pages are missing, and the next call
-//! resumes the work.
+//! run in *slices*, which are steps with a bounded amount of work. A call of `step` returns when the task is done, its [`Budget`]
+//! is spent or pages are missing, and the next call resumes the work.
 
 mod compact;
 mod compare;
@@ -78,10 +78,10 @@ pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob};
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{Flat, TxnProgress};
-pub(crate) use write::{Change, NewValue, Scratch, refuse_put};
+pub(crate) use write::{Change, NewValue, Scratch, validate_put};
 
-/// Values up to this size are also stored in the key's row, so that reading them takes one lookup. The limit is an estimate of
-/// where the copy costs as much as the cache misses of a second lookup.
+/// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the
+/// copy is estimated to cost as much as the cache misses of a second lookup.
 pub const VALUE_INLINE_LIMIT: usize = 64;
 
 /// Keys longer than this are stored in the blob of a revision's row instead of its inline part.

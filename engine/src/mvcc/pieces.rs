@@ -1,8 +1,9 @@
-//! Stores a packed value in pieces, so that its size is not rounded up to whole pages.
+//! Stores a packed value (a large value, see [`crate::value`]) in pieces, so that its size is not rounded up to whole pages.
 //!
 //! The first piece is the blob of the change's row in `revisions`. Each further piece is the blob of a following row, whose key is
 //! the revision's key plus one byte that counts from 1. Changes are only ever appended, so pieces can be sized to fill the last
-//! leaf exactly. The whole pages of a long value go to overflow pages. The row of a long user key is never split.
+//! leaf exactly. The whole pages of a long value go to overflow pages. If the user key is so long that it is stored in the blob,
+//! the value is not split.
 //!
 //! The piece boundaries depend on the member's page layout, so hashes and snapshots use only whole values. A change is removed
 //! before its pieces, so a reader finds either a whole value or no change. Scans skip pieces.
@@ -48,18 +49,18 @@ pub(super) fn next_change<'v>(cursor: &mut Cursor<'v>) -> Outcome<Option<Entry<'
     }
 }
 
-/// Appends the row of a change with a packed value. `blob` is that value, preceded by the user key if the key is long. Safe to
-/// retry after a stop.
+/// Appends the row of a change with a packed value. `blob` is that value, preceded by the user key if the key is long. The call can
+/// be retried after a page fault or lack of space.
 pub(super) fn append_packed<W: Writer>(
     store: &mut W,
     revision: Revision,
-    (row, counts): (&[u8], bool),
+    (row, is_counted): (&[u8], bool),
     blob: &[u8],
 ) -> Outcome<()> {
     store.note_packed_value();
     let key = revision.key();
     if RevisionRow::has_key_in_blob(row) {
-        return store.insert(TreeId::Revisions, &key, row, Some(blob), counts);
+        return store.insert(TreeId::Revisions, &key, row, Some(blob), is_counted);
     }
     let (mut end, was_begun) = TreeEnd::of_revisions(store, &key)?;
     if was_begun {
@@ -68,7 +69,7 @@ pub(super) fn append_packed<W: Writer>(
         (end, _) = TreeEnd::of_revisions(store, &key)?;
     }
     let (first, mut rest) = blob.split_at(end.take(key.len(), row.len(), blob.len()));
-    store.insert(TreeId::Revisions, &key, row, Some(first), counts)?;
+    store.insert(TreeId::Revisions, &key, row, Some(first), is_counted)?;
     let mut number = 0;
     while !rest.is_empty() {
         number += 1;
@@ -80,22 +81,23 @@ pub(super) fn append_packed<W: Writer>(
     Ok(())
 }
 
-/// Appends a record of `revisions` whose blob came from [`whole_blob`] on another member. Safe to retry after a stop.
+/// Appends a record of `revisions` whose blob came from [`whole_blob`] on another member. The call can be retried after a page
+/// fault or lack of space.
 pub(crate) fn append_whole<W: Writer>(
     store: &mut W,
     key: &[u8],
-    (row, counts): (&[u8], bool),
+    (row, is_counted): (&[u8], bool),
     blob: Option<&[u8]>,
 ) -> Outcome<()> {
     match (Revision::from_key(key), blob) {
         (Some(revision), Some(blob)) if RevisionRow::is_packed(row) => {
-            append_packed(store, revision, (row, counts), blob)
+            append_packed(store, revision, (row, is_counted), blob)
         }
-        _ => store.insert(TreeId::Revisions, key, row, blob, counts),
+        _ => store.insert(TreeId::Revisions, key, row, blob, is_counted),
     }
 }
 
-/// Removes a change and any of its pieces that remain. Safe to retry after a stop.
+/// Removes a change and any of its pieces that remain. The call can be retried after a page fault or lack of space.
 pub(super) fn remove_change<W: Writer>(store: &mut W, revision: Revision) -> Outcome<()> {
     let key = revision.key();
     store.remove(TreeId::Revisions, &key)?;

@@ -1,4 +1,4 @@
-//! Page prefetching: predicts the rows that an operation will read, and finds their missing pages.
+//! Page prefetching: predicts the rows that an operation will read, and finds the pages that are *missing*, that is, not in memory.
 
 use super::key_metadata;
 use crate::btree::{Cursor, Entry, TreeId, View};
@@ -88,7 +88,7 @@ pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFaul
     }
 }
 
-/// Adds the missing overflow pages of the next wanted records to `stop`.
+/// Adds to `stop` the missing overflow pages of the records after the cursor for which `is_wanted` returns true.
 pub(crate) fn with_blobs_ahead<'v>(
     mut cursor: Cursor<'v>,
     stop: Stop,

@@ -1,4 +1,4 @@
-//! Range requests: reading a key or a key range at the current or an older revision, in slices.
+//! Range requests: reading a key or a key range at the current or an older revision, in slices (bounded steps).
 
 use super::count::Count;
 use super::history::{ReadPoint, Version, version_from};
@@ -37,8 +37,8 @@ pub enum Values {
 
 /// One range request, read in slices.
 ///
-/// The first slice fixes the revision. Later slices may use newer views and return the same result, unless that revision has been
-/// compacted in the meantime, in which case the range is refused. Using views of one pinned root prevents that.
+/// The first slice fixes the revision. Later slices may use newer views and still return the same result. If that revision is
+/// compacted in the meantime, the range is refused. A caller can prevent that by using views of one pinned state.
 #[derive(Debug)]
 pub struct RangeTask<'r> {
     request: RangeRequest<'r>,
@@ -69,17 +69,18 @@ impl<'r> RangeTask<'r> {
         self
     }
 
-    /// Uses `total`, if the caller knows it, as the number of keys in the interval, instead of counting the keys beyond the limit.
+    /// Uses `total`, if it is `Some`, as the number of keys in the range. The task then does not count the keys beyond the limit.
     #[must_use]
     pub fn with_total(mut self, total: Option<i64>) -> Self {
         self.progress.known_total = total;
         self
     }
 
-    /// Runs one slice and passes the key-values to `sink` in response order, each exactly once.
+    /// Does as much of the work as `budget` allows (one slice), and passes the key-values to `sink` in response order, each exactly
+    /// once.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -105,7 +106,7 @@ pub(crate) struct RangeProgress {
     stage: Stage,
 }
 
-/// The revisions that the first slice fixes.
+/// The current revision and the revision to read at, both fixed by the first slice.
 #[derive(Clone, Copy, Debug)]
 struct Pinned {
     current: i64,
@@ -127,7 +128,7 @@ enum Stage {
     Count { count: Count, more: bool },
 }
 
-/// The counters of a walk.
+/// The counters of a walk over the keys of the range.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Found {
     /// Keys that existed at the revision.

@@ -3,8 +3,8 @@
 /// Maximum bytes of key-values in one response. They stay in memory until the client has received them.
 pub const ANSWER_BYTES: u64 = 256 << 20;
 
-/// Whether a client on this member waits for the command's response. If none does, apply skips the work that only the response
-/// needs: previous key-values, and ranges in transactions.
+/// Whether a client on this member waits for the command's response. If none does, applying the command skips the work that only
+/// the response needs: previous key-values, and ranges in transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// A client waits for the response.
@@ -13,12 +13,12 @@ pub enum Answer {
     Unwanted,
 }
 
-/// The remaining size allowance of a response. It never affects what a command changes or whether it is refused, because the other
-/// members build no response.
+/// The remaining size allowance of a response. The allowance must never affect what a command changes or whether it is refused,
+/// because the other members build no response and must reach the same result.
 #[derive(Debug)]
 pub(crate) struct ResponseBudget {
     response: Answer,
-    /// `None` once the response has exceeded [`ANSWER_BYTES`].
+    /// `None` once the response has exceeded its limit, which is at most [`ANSWER_BYTES`].
     left: Option<u64>,
 }
 

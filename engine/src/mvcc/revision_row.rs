@@ -1,7 +1,8 @@
 //! The row format of the `revisions` tree. Each row holds one change of one user key.
 //!
-//! The row's key is the revision ([`Revision::key`]). Only creates and deletes count as live. Early releases counted updates too,
-//! so readers must also check the kind. The blob is the value, and is absent if the value is empty. The inline part is:
+//! The row's key is the revision ([`Revision::key`]). Only creates and deletes are marked as live, and so included in subtree
+//! counts. Early releases marked updates too, so readers must also check the kind. The blob is the value, and is absent if the
+//! value is empty. The inline part is:
 //!
 //! ```text
 //! offset  field

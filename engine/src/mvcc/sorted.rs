@@ -1,8 +1,8 @@
 //! Ranges that are sorted by something other than the key.
 //!
-//! Key-values are collected with their sort field and merge-sorted in slices. Only a prefix of each value is kept, and two values
-//! with the same prefix are read again to compare them. With a limit, about twice that many entries are held. Ties are returned in
-//! key order, although etcd guarantees no order for them.
+//! Key-values are collected with their sort field and merge-sorted in slices (bounded steps). Only a prefix of each value is kept,
+//! and two values with the same prefix are read again to compare them. If the request has a limit, about twice the limit of entries
+//! are held in memory. Ties are returned in key order, although etcd guarantees no order for them.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::VecDeque;
@@ -51,13 +51,13 @@ struct Candidate {
     modified: Revision,
 }
 
-/// Candidates in sorted order.
+/// A sorted run of the merge sort.
 type Run = VecDeque<Candidate>;
 
 /// The state of sorting one range.
 #[derive(Debug)]
 pub(crate) struct Sorted {
-    /// The first two runs are merged into `merged`, which is then appended.
+    /// The sorted runs. The first two are merged into `merged`, which is then appended as a new run.
     runs: VecDeque<Run>,
     merged: Run,
     /// Candidates in `runs` and `merged`.
@@ -156,7 +156,7 @@ impl Sorted {
             found.visited += 1;
             Ok(Flow::Continue)
         });
-        // This is also needed after a page fault, because the walk does not revisit these keys.
+        // Keep the collected candidates even after a page fault, because the walk does not revisit their keys.
         if !run.is_empty() {
             run.sort_unstable();
             run.truncate(self.limit);
@@ -166,7 +166,7 @@ impl Sorted {
         step
     }
 
-    /// Merges until one run is left (true) or the budget is spent.
+    /// Merges the runs until one is left. Returns false if the budget ran out first.
     fn merge<V: View>(&mut self, view: &V, compacted: i64, budget: &mut Budget) -> Outcome<bool> {
         while self.runs.len() > 1 {
             let source = match (self.runs[0].front(), self.runs[1].front()) {

@@ -10,7 +10,7 @@
 //! in a large store, per key                    the common prefix that its leaf stored once, and the row's growth again
 //! ```
 //!
-//! The estimate is too low for keys longer than 1 KiB. For a transaction, it is that of the more expensive branch.
+//! The estimate is too low for keys longer than 1 KiB. The estimate for a transaction is that of its more expensive branch.
 
 use super::VALUE_INLINE_LIMIT;
 use super::history::stored_key_row;
@@ -24,7 +24,7 @@ use crate::pages::{Outcome, PAGE_BYTES, Stop};
 /// Length of a key of `revisions`.
 const REVISION_KEY_BYTES: usize = 16;
 
-/// Maximum size of a put's two rows and its spine, excluding key and value.
+/// The maximum size of a put's two rows, including the key's version index but excluding key and value.
 const PUT_BYTES: u64 = 256;
 
 /// Maximum number of bytes by which a deletion's row exceeds the key's previous row.
@@ -36,7 +36,8 @@ const LARGE_VALUE_BYTES: usize = PAGE_BYTES / 4;
 /// A long key is stored in `keys`, `lease_keys` and `revisions`, and may also become a separator.
 const LONG_KEY_COPIES: u32 = 4;
 
-/// Deleting up to this many keys is estimated like as many small commands, whose page copies the next checkpoints reclaim.
+/// Deleting up to this many keys is estimated as that many single-key deletes. Their page copies are not counted, because the next
+/// checkpoints reclaim them.
 const FEW_KEYS: u64 = 8;
 
 /// Approximate upper bound on the pages that one change copies: the leaves with its key and leases, and their ancestors.
@@ -45,28 +46,28 @@ const COPIES_PER_CHANGE: u64 = 8;
 /// Pages that any command also copies in the other trees.
 const COPIES_PER_COMMAND: u64 = 64;
 
-/// If a command changes at most this many individual keys, its page copies fit in the reserve. This covers both branches of a
-/// transaction at the default operation limit.
+/// If a command changes at most this many individual keys, its page copies fit in the store's reserve of free pages. The number
+/// covers both branches of a transaction at the default operation limit.
 const MAX_SCATTERED_KEYS: u64 = 256;
 
-/// Maximum number of leaves to count. A deletion that touches more needs gigabytes.
+/// The maximum number of leaves to count. A deletion that touches more leaves needs gigabytes of space anyway.
 const MAX_COUNTED_LEAVES: u64 = 1 << 17;
 
 /// A deletion that touches at most this many leaves is considered small.
 const FEW_LEAVES: u64 = 64;
 
-/// For a key and a value of these lengths, returns the bytes needed in shared pages and the number of overflow pages.
+/// For a key and a value of these lengths, returns the bytes needed in leaves and the number of overflow pages.
 fn stored(key: usize, value: usize) -> (u64, u32) {
     let is_large = value >= LARGE_VALUE_BYTES;
     let in_rows = if is_large {
         VALUE_INLINE_LIMIT
     } else {
-        // Pages are half full after a split.
+        // Count the value twice, because pages are only half full after a split.
         2 * value
     };
-    let beside = if key > KEY_INLINE_LIMIT { key } else { 0 };
+    let key_in_blob = if key > KEY_INLINE_LIMIT { key } else { 0 };
     let pages = if is_large {
-        blob_pages(REVISION_KEY_BYTES, beside + value)
+        blob_pages(REVISION_KEY_BYTES, key_in_blob + value)
     } else {
         0
     };
@@ -87,7 +88,7 @@ fn key_pages(key: usize) -> u32 {
 pub struct Demand {
     /// Total size in bytes.
     pub bytes: u64,
-    /// How many of those pages must be contiguous.
+    /// The number of pages, out of the total, that must be in contiguous runs.
     pub adjacent: u64,
     /// The number of keys that are changed individually.
     pub changed: u64,
@@ -144,10 +145,11 @@ impl From<&SpaceEstimate> for Demand {
 /// What a command needs space for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SpacePurpose {
-    /// Anything else, such as a compaction. These commands need little space and often free some.
+    /// Any other command, such as a compaction. These commands need little space and often free some.
     #[default]
     Upkeep,
-    /// The command only deletes keys, or it changes users and roles, which needs little space and should not be delayed.
+    /// The command only deletes keys, or it changes users and roles. Auth changes are in this class because they need little space
+    /// and should not be delayed.
     Deletion,
     /// The command stores data.
     Growth,
@@ -164,7 +166,7 @@ pub struct SpaceEstimate {
     pub runs: Vec<u32>,
     /// The number of keys that range deletes and lease revocations remove.
     pub deleted: u64,
-    /// Bytes needed in shared pages.
+    /// Bytes needed in leaves, as opposed to overflow pages.
     bytes: u64,
     /// The most keys that any one command changes individually. Their page copies are not included in `pages`, because checkpoints
     /// reclaim them.
@@ -172,8 +174,8 @@ pub struct SpaceEstimate {
 }
 
 impl SpaceEstimate {
-    /// The number of pages that should be free before a committed command starts, because no checkpoint can reclaim any until it
-    /// ends. Returns the size of the reserve if the estimate needs pages that are not in memory.
+    /// The number of pages that should be free before a committed command starts, because no checkpoint can reclaim pages while the
+    /// command runs. Returns the size of the reserve if computing the estimate would require loading pages.
     #[must_use]
     pub fn free_before(store: &Store, command: &[u8]) -> u64 {
         let reserve = store.reserve_pages();
@@ -191,7 +193,7 @@ impl SpaceEstimate {
     /// Estimates the space for applying these commands, given the state before the first one.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn of<'a>(
         view: &impl View,
         commands: impl IntoIterator<Item = &'a [u8]>,
@@ -336,7 +338,7 @@ impl SpaceEstimate {
             let attached =
                 view.count_leaves(TreeId::LeaseKeys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves, leaves, attached.min(keys));
-            if view.has_stems() {
+            if view.has_key_prefixes() {
                 self.bytes += keys * (KEY_PREFIX_LIMIT as u64 + TOMBSTONE_EXTRA_BYTES);
             }
         }
@@ -356,7 +358,7 @@ impl SpaceEstimate {
             let leaves =
                 view.count_leaves(TreeId::Keys, &[], None, keys.min(MAX_COUNTED_LEAVES))?;
             self.add_deleted(keys, leaves.min(keys), attached, attached);
-            if view.has_stems() {
+            if view.has_key_prefixes() {
                 // With prefix compression, rows are short and a tombstone may be several times longer. `lease_keys` stores whole
                 // keys.
                 self.bytes += keys * TOMBSTONE_EXTRA_BYTES;
@@ -371,8 +373,8 @@ impl SpaceEstimate {
         self.deleted += keys;
     }
 
-    /// Adds the space for deleting `keys` keys. They are spread over `leaves` leaves of the `keys` tree, amount to `full` full
-    /// pages, and occupy `attached` pages of `lease_keys`.
+    /// Adds the space for deleting `keys` keys. The keys are spread over `leaves` leaves of the `keys` tree, would fill `full`
+    /// pages if stored together, and occupy `attached` pages of `lease_keys`.
     fn add_deleted(&mut self, keys: u64, leaves: u64, full: u64, attached: u64) {
         let copies = 2 * leaves + attached;
         // The ancestors of those leaves are copied too.
@@ -495,9 +497,12 @@ mod tests {
     fn check(what: &str, (estimate, taken): &(SpaceEstimate, u64), slack: u64) {
         assert_eq!(estimate.purpose, SpacePurpose::Deletion, "{what}");
         let pages = estimate.pages;
-        assert!(*taken <= pages, "{what}: {taken} pages taken, not {pages}");
+        assert!(*taken <= pages, "{what}: used {taken}, estimated {pages}");
         // An estimate that is too high would reject requests unnecessarily.
-        assert!(pages <= 3 * taken + slack, "{what}: {pages}, not {taken}");
+        assert!(
+            pages <= 3 * taken + slack,
+            "{what}: estimated {pages}, used {taken}"
+        );
     }
 
     #[test]
@@ -609,7 +614,7 @@ mod tests {
                 ignore_value: true,
                 ..put
             };
-            assert_eq!(check(&Body::Put(again)), runs, "the value is repeated");
+            assert_eq!(check(&Body::Put(again)), runs, "ignore_value put");
             let txn = Txn {
                 success: vec![Operation::DeleteRange(ALL)],
                 failure: vec![Operation::Txn(Txn {

@@ -2,9 +2,9 @@
 //!
 //! Each version points to its predecessor, and may also have a jump pointer to an older version. The jump targets follow the
 //! skew-binary number system. A key's versions form a list of complete trees of size 2^rank - 1, newest first. If the two newest
-//! trees have the same rank, a new version becomes their common root; otherwise it forms a tree by itself. Its jump pointer skips
-//! its whole tree. See E. W. Myers, "An applicative random-access stack", Information Processing Letters 17, 1983; the formulation
-//! as a list of trees is Okasaki's.
+//! trees have the same rank, a new version becomes their common root; otherwise it forms a tree by itself. A version's jump pointer
+//! skips the whole tree of which the version is the root. See E. W. Myers, "An applicative random-access stack", Information
+//! Processing Letters 17, 1983; the formulation as a list of trees is Okasaki's.
 //!
 //! The roots of these trees form the *spine*, which is stored in the key's row and takes a few bytes for each of at most log2(n)
 //! trees. A put therefore never reads an older version, whose page may not be in memory.

@@ -23,7 +23,7 @@ const COMPACTION_KEY: &[u8] = b"compaction";
 /// The compacted revision of a store that was never compacted, both on disk and in responses.
 pub const NEVER_COMPACTED: i64 = -1;
 
-/// A root's position in the replicated history.
+/// The position of one state of the store in the replicated history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct State {
     /// The current revision; 1 for an empty store.
@@ -55,7 +55,7 @@ impl State {
     /// Reads the state from a view. If none was ever written, returns the state of an empty store.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let Some(record) = view.get(TreeId::Meta, STATE_KEY)? else {
             return Ok(Self::default());
@@ -90,7 +90,7 @@ impl State {
     /// Writes the state.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         let row = [
             self.revision,

@@ -1,8 +1,8 @@
 //! The set of changes up to the compacted revision that a later change of the same key has superseded.
 //!
 //! Up to the revision of the last finished compaction, only each key's latest change remains. Every later change points to its
-//! predecessor, so one sequential scan of those changes finds everything that has been superseded since. Looking up the key of each
-//! change instead would read the whole `keys` tree in random order.
+//! predecessor, so one sequential scan of those changes finds everything that has been superseded since. The alternative, looking
+//! up the key of each change, would read the whole `keys` tree in random order.
 
 use super::hash::revision_of;
 use super::history::decode_revision_row;
@@ -20,12 +20,12 @@ use std::collections::BTreeSet;
 const MAINS: i64 = 1 << 44;
 const SUBS: i64 = 1 << 20;
 
-/// All slices must use views of the same root.
+/// The set is built in slices (bounded steps), which must all see the same state of the store.
 #[derive(Debug, Default)]
 pub(super) struct SupersededSet {
     /// Where the scan resumes, or `None` before it starts.
     next: Option<Revision>,
-    is_whole: bool,
+    is_complete: bool,
     /// Ordered by sub revision first, so that consecutive main revisions map to adjacent bits.
     marks: RoaringTreemap,
     /// The few revisions that do not fit in the bitmap.
@@ -41,7 +41,7 @@ impl SupersededSet {
         up_to: i64,
         budget: &mut Budget,
     ) -> Outcome<bool> {
-        if self.is_whole || state.compacted < 0 {
+        if self.is_complete || state.compacted < 0 {
             return Ok(true);
         }
         let next = match self.next {
@@ -51,27 +51,28 @@ impl SupersededSet {
         self.next = Some(next);
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = seek_change(&mut cursor, next)?;
-        while let Some(here) = entry {
-            let revision = revision_of(&here.key()?)?;
+        while let Some(current_entry) = entry {
+            let revision = revision_of(&current_entry.key()?)?;
             if revision.main > up_to {
                 break;
             }
             if !budget.take() {
                 return Ok(false);
             }
-            let change = decode_revision_row(revision, here.record())?;
+            let change = decode_revision_row(revision, current_entry.record())?;
             if let Some(previous) = change.previous {
-                // The predecessor of a create is a tombstone, and callers ask about tombstones only at the compacted revision
-                // itself.
-                let counts = change.kind != ChangeKind::Create || previous.main == state.compacted;
-                if counts && previous.main <= state.compacted {
+                // The predecessor of a create is a tombstone. It is recorded only if it is exactly at the compacted revision,
+                // because callers do not look up earlier tombstones.
+                let is_needed =
+                    change.kind != ChangeKind::Create || previous.main == state.compacted;
+                if is_needed && previous.main <= state.compacted {
                     self.insert(previous);
                 }
             }
             self.next = Some(Revision::new(revision.main, revision.sub + 1));
             entry = next_change(&mut cursor)?;
         }
-        self.is_whole = true;
+        self.is_complete = true;
         Ok(true)
     }
 

@@ -1,9 +1,9 @@
 //! Transactions: branch selection for all of them, and execution of the read-only ones. [`apply`](crate::apply) executes those that
 //! write.
 //!
-//! A transaction has three stages, each of which may take several slices. First all compares are evaluated, including those of
-//! nested transactions in the chosen branches. Then the operations of those branches are validated, and finally they are executed
-//! in order. As in etcd, the first two stages see the state before the transaction.
+//! A transaction has three stages, each of which may take several slices (bounded steps). First all compares are evaluated,
+//! including those of nested transactions in the chosen branches. Then the operations of those branches are validated, and finally
+//! they are executed in order. As in etcd, the first two stages see the state before the transaction.
 
 use super::compare::Compares;
 use super::history::ReadPoint;
@@ -11,7 +11,7 @@ use super::key_value::KeyValues;
 use super::range::{RangeProgress, Values};
 use super::response::{Answer, ResponseBudget};
 use super::state::State;
-use super::write::refuse_put;
+use super::write::validate_put;
 use crate::btree::View;
 use crate::command::{DeleteRange, Operation, Put, RangeRequest, Txn};
 use crate::pages::Outcome;
@@ -107,7 +107,7 @@ impl TxnProgress {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(refusal) = refuse(view, operation, before)? {
+            if let Some(refusal) = validate_operation(view, operation, before)? {
                 return Ok(Step::Refused(refusal));
             }
             self.checked += 1;
@@ -252,11 +252,16 @@ fn flatten_branch<'a>(
 }
 
 /// Validates an operation against the state before the transaction, and returns the reason to refuse it, if any.
-fn refuse<V: View>(view: &V, operation: &Flat<'_>, before: ReadPoint) -> Outcome<Option<Refusal>> {
+fn validate_operation<V: View>(
+    view: &V,
+    operation: &Flat<'_>,
+    before: ReadPoint,
+) -> Outcome<Option<Refusal>> {
     let ReadPoint { current, compacted } = before;
     Ok(match operation {
-        Flat::Put(put) => return refuse_put(view, put, compacted),
-        // Unlike in a standalone range, a negative revision does not mean the current one here.
+        Flat::Put(put) => return validate_put(view, put, compacted),
+        // Only revision 0 always means the current revision here. Unlike in a standalone range, a negative revision is checked
+        // against the compacted revision.
         Flat::Range(range) if range.revision == 0 => None,
         Flat::Range(range) if range.revision > current => Some(Refusal::FutureRevision { current }),
         Flat::Range(range) if range.revision < compacted => Some(Refusal::Compacted { compacted }),
@@ -269,7 +274,7 @@ fn refuse<V: View>(view: &V, operation: &Flat<'_>, before: ReadPoint) -> Outcome
 
 /// A read-only transaction, which does not go through the Raft log.
 ///
-/// All slices must use views of the same root, so pin it if the first slice does not finish.
+/// All slices must see the same state of the store. Pin that state if the first slice does not finish.
 #[derive(Debug)]
 pub struct ReadTxnTask<'r> {
     txn: &'r Txn<'r>,
@@ -296,7 +301,7 @@ impl<'r> ReadTxnTask<'r> {
     /// itself. Returns the header's revision and whether the compares held.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn decide<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(i64, bool)>> {
         let state = State::load(view)?;
         let point = ReadPoint {
@@ -314,10 +319,10 @@ impl<'r> ReadTxnTask<'r> {
         )
     }
 
-    /// Runs one slice. When done, returns the header's revision and the result.
+    /// Runs one slice: as much of the work as `budget` allows. When done, returns the header's revision and the result.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,

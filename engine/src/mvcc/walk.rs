@@ -1,4 +1,4 @@
-//! Iterates over the keys of a range as of a revision, in slices.
+//! Iterates over the keys of a range as of a revision. Such a *walk* runs in slices (bounded steps).
 
 use super::history::{ReadPoint, Version, current_version, decode_key_row, key_row, version_at};
 use crate::btree::{Cursor, Entry, TreeId, View};
@@ -81,15 +81,15 @@ impl Walk {
         }
         let mut cursor = view.cursor(TreeId::Keys);
         let mut entry = self.begin(&mut cursor, spec)?;
-        while let Some(here) = entry {
-            let key = here.key()?;
+        while let Some(current_entry) = entry {
+            let key = current_entry.key()?;
             if is_past(spec, &key) {
                 break;
             }
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(version) = version_here(view, spec, &key, &here)? {
+            if let Some(version) = version_here(view, spec, &key, &current_entry)? {
                 let mut bytes = key.len() as u64;
                 if self.reads_values {
                     bytes += version.value_length();

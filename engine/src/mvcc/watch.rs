@@ -1,4 +1,4 @@
-//! Reads past events from the store, for watchers that start at an old revision or have fallen behind.
+//! Reads historical events from the store, for watchers that start at an old revision or have fallen behind.
 
 use super::events::{Event, encode_event};
 use super::history::{changed_key, decode_revision_row, made_version};
@@ -16,7 +16,8 @@ use std::ops::ControlFlow;
 
 /// Reads the events of a key range between two main revisions, in order.
 ///
-/// Several watchers can share one scan whose range covers all of theirs. Later slices may use newer views.
+/// Several watchers can share one scan whose range covers all of theirs. A scan runs in slices (bounded steps), and later slices
+/// may use newer views.
 #[derive(Debug)]
 pub struct WatchScan<'r> {
     interval: Interval<'r>,
@@ -91,11 +92,11 @@ impl<'r> WatchScan<'r> {
         self
     }
 
-    /// Runs one slice and passes the events to `sink` in order, each exactly once. The scan is refused if its next revision has
-    /// been compacted. For `prev_kv`, call [`super::with_previous_pair`].
+    /// Does as much of the work as `budget` allows (one slice), and passes the events to `sink` in order, each exactly once. The
+    /// scan is refused if its next revision has been compacted. For `prev_kv`, call [`super::with_previous_pair`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -124,8 +125,8 @@ impl<'r> WatchScan<'r> {
         let last = self.last.min(state.revision);
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = seek_change(&mut cursor, self.next)?;
-        while let Some(here) = entry {
-            let key = &*here.key()?;
+        while let Some(current_entry) = entry {
+            let key = &*current_entry.key()?;
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
@@ -142,14 +143,14 @@ impl<'r> WatchScan<'r> {
                 }
                 return Ok(Step::Yield);
             }
-            let visited = self.visit(view, revision, here.record(), observer);
+            let visited = self.visit(view, revision, current_entry.record(), observer);
             visited.map_err(|stop| {
                 with_blobs_ahead(cursor.clone(), stop, &mut |next| self.wants(next, observer))
             })?;
             self.next = Revision::new(revision.main, revision.sub + 1);
             entry = next_change(&mut cursor)?;
         }
-        // A start revision in the future must not move backwards.
+        // If the scan's start revision is in the future, the next scan must start there too and not earlier.
         let next = last.saturating_add(1).max(self.next.main);
         Ok(self.summary(next))
     }
@@ -161,8 +162,8 @@ impl<'r> WatchScan<'r> {
         })
     }
 
-    /// Whether the value of a change will be read. Returns false for a long key, which is stored in the blob and may not be in
-    /// memory.
+    /// Whether the scan will read the value of this change. Returns false for a long key, because that key is stored in the blob,
+    /// which may not be in memory.
     fn wants(&self, change: &Entry<'_>, observer: &mut dyn Observer) -> bool {
         let revision = change.key().ok().and_then(|key| Revision::from_key(&key));
         let change =

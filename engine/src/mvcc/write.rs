@@ -2,8 +2,8 @@
 //!
 //! A change touches up to five rows: the revision's row, the key's row or its metadata slot (rarely both), and the attachments to
 //! the old and the new lease. The row with the key's state is written last, and all earlier writes are idempotent. If any write
-//! hits a missing page, the whole change is retried from the start. The retry has the same result, because the key's state has not
-//! changed.
+//! needs a page that is not in memory, the whole change is retried from the start. The retry has the same result, because the key's
+//! state has not changed.
 
 mod import;
 
@@ -89,15 +89,15 @@ impl Before {
 
 /// Everything that a change reads before it writes.
 #[derive(Clone, Copy, Debug)]
-struct Start {
+struct KeyLookup {
     /// The key's previous state, unless it has no row or only a compacted tombstone.
     before: Option<Before>,
     pushed: Pushed,
-    /// The key's slot in `facts`, if it has one.
+    /// The key's slot in the key metadata tree (`facts`), if it has one.
     slot: Option<Revision>,
 }
 
-impl Start {
+impl KeyLookup {
     fn live(&self) -> Option<Before> {
         self.before.filter(|before| before.live)
     }
@@ -152,12 +152,13 @@ impl<W: Writer> Change<'_, W> {
         previous: Option<&mut KeyValues>,
     ) -> Outcome<()> {
         let keep_value = new.value.is_none();
-        let start = self.read(revision, new.key, keep_value, previous)?;
-        let live = start.live();
+        let lookup = self.read(revision, new.key, keep_value, previous)?;
+        let live = lookup.live();
         let kept = std::mem::take(&mut self.scratch.value);
         let kept_packed = std::mem::take(&mut self.scratch.packed);
-        let (value, digested) = match new.value {
-            // Every member has the same compressed bytes from the command, so none needs to decompress them.
+        let (value, digest_input) = match new.value {
+            // Hash a compressed value as it is. Every member gets the same compressed bytes from the command, so the digests match
+            // without decompression.
             Some(value) => (value, value.uncompressed().unwrap_or(value.bytes())),
             None => {
                 let packed = PackedValue::parse(&kept_packed).map(StoredValue::Packed);
@@ -176,12 +177,12 @@ impl<W: Writer> Change<'_, W> {
             create: live.map_or(revision.main, |live| live.create),
             version: live.map_or(1, |live| live.version + 1),
             lease: new.lease.unwrap_or(old_lease),
-            previous: start.before.map(|before| before.modified),
-            jump: start.pushed.jump,
+            previous: lookup.before.map(|before| before.modified),
+            jump: lookup.pushed.jump,
         };
-        let outcome = self.write_put(&change, value, &start, old_lease);
+        let outcome = self.write_put(&change, value, &lookup, old_lease);
         if outcome.is_ok() {
-            self.add_to_digest(&change, digested);
+            self.add_to_digest(&change, digest_input);
         }
         (self.scratch.value, self.scratch.packed) = (kept, kept_packed);
         outcome
@@ -192,7 +193,7 @@ impl<W: Writer> Change<'_, W> {
         &mut self,
         change: &NewRevisionRow<'_>,
         value: StoredValue<'_>,
-        start: &Start,
+        lookup: &KeyLookup,
         old_lease: i64,
     ) -> Outcome<()> {
         self.write_revision(change, value)?;
@@ -200,13 +201,13 @@ impl<W: Writer> Change<'_, W> {
             self.detach(old_lease, change.key)?;
             self.attach(change.lease, change.key)?;
         }
-        let pair = LiveFields {
+        let live_fields = LiveFields {
             create: change.create,
             version: change.version,
             lease: change.lease,
             value,
         };
-        self.write_key(change.revision, change.key, start, Some(pair))?;
+        self.write_key(change.revision, change.key, lookup, Some(live_fields))?;
         let pair = KeyValue {
             key: change.key,
             create_revision: change.create,
@@ -230,8 +231,8 @@ impl<W: Writer> Change<'_, W> {
         key: &[u8],
         previous: Option<&mut KeyValues>,
     ) -> Outcome<bool> {
-        let start = self.read(revision, key, false, previous)?;
-        let Some(before) = start.live() else {
+        let lookup = self.read(revision, key, false, previous)?;
+        let Some(before) = lookup.live() else {
             return Ok(false);
         };
         let change = NewRevisionRow {
@@ -242,11 +243,11 @@ impl<W: Writer> Change<'_, W> {
             version: 0,
             lease: 0,
             previous: Some(before.modified),
-            jump: start.pushed.jump,
+            jump: lookup.pushed.jump,
         };
         self.write_revision(&change, StoredValue::Plain(&[]))?;
         self.detach(before.lease, key)?;
-        self.write_key(revision, key, &start, None)?;
+        self.write_key(revision, key, &lookup, None)?;
         self.events.delete(revision, key, change.previous);
         self.add_to_digest(&change, &[]);
         Ok(true)
@@ -266,15 +267,16 @@ impl<W: Writer> Change<'_, W> {
         changed.bytes(value);
     }
 
-    /// Reads the key's current state and pushes the new version onto its spine, leaving the older trees in `scratch.spine`. If
-    /// `keep_value` is set, copies the old value to `scratch.value`.
+    /// Reads the key's current state, and adds the new version to the key's version index (see [`spine`](super::spine)). The
+    /// encoded roots of the older version trees go to `scratch.spine`. If `keep_value` is set, copies the old value to
+    /// `scratch.value`.
     fn read(
         &mut self,
         revision: Revision,
         key: &[u8],
         keep_value: bool,
         previous: Option<&mut KeyValues>,
-    ) -> Outcome<Start> {
+    ) -> Outcome<KeyLookup> {
         self.scratch.spine.clear();
         self.scratch.value.clear();
         self.scratch.packed.clear();
@@ -286,7 +288,7 @@ impl<W: Writer> Change<'_, W> {
         let row = stored_key_row(store, key)?;
         let slot = row.and_then(|row| row.slot);
         let Some(row) = row.filter(|row| is_visible(row, self.compacted)) else {
-            return Ok(Start {
+            return Ok(KeyLookup {
                 before: None,
                 pushed: first,
                 slot,
@@ -326,7 +328,7 @@ impl<W: Writer> Change<'_, W> {
         if older.is_malformed() {
             return bad_record(TreeId::Keys, key, "its older versions are malformed");
         }
-        Ok(Start {
+        Ok(KeyLookup {
             before: Some(Before::new(&row)),
             pushed,
             slot,
@@ -350,50 +352,52 @@ impl<W: Writer> Change<'_, W> {
         } else {
             value.bytes()
         };
-        // An update is left out of the tree's counts, so that counting keys at a past revision can skip it.
-        let counts = change.kind != ChangeKind::Put;
+        // An update is left out of the tree's subtree counts, so that counting the keys at an old revision can skip it.
+        let is_counted = change.kind != ChangeKind::Put;
         if let StoredValue::Packed(_) = value {
-            return append_packed(self.store, change.revision, (row, counts), blob);
+            return append_packed(self.store, change.revision, (row, is_counted), blob);
         }
         let blob = (!blob.is_empty()).then_some(blob);
         let key = change.revision.key();
         self.store
-            .insert(TreeId::Revisions, &key, row, blob, counts)
+            .insert(TreeId::Revisions, &key, row, blob, is_counted)
     }
 
     fn write_key(
         &mut self,
         modified: Revision,
         key: &[u8],
-        start: &Start,
+        lookup: &KeyLookup,
         pair: Option<LiveFields<'_>>,
     ) -> Outcome<()> {
-        let (lives, lived) = (pair.is_some(), start.live().is_some());
-        let slot = match start.slot {
+        let (is_live, was_live) = (pair.is_some(), lookup.live().is_some());
+        let slot = match lookup.slot {
             // In a large store, a newly created key gets a slot immediately. An existing key without one waits for the layout
             // migration.
-            None if lives && !lived && key_metadata::is_separate(self.store)? => Some(modified),
+            None if is_live && !was_live && key_metadata::is_separate(self.store)? => {
+                Some(modified)
+            }
             slot => slot,
         };
         let row = &mut self.scratch.row;
         row.clear();
         let new = NewKeyRow {
             modified,
-            rank: start.pushed.rank,
+            rank: lookup.pushed.rank,
             older: &self.scratch.spine,
             pair,
-            slot: slot.filter(|_| !lives),
+            slot: slot.filter(|_| !is_live),
         };
         new.encode(row);
-        if let Some(slot) = slot.filter(|_| lives) {
+        if let Some(slot) = slot.filter(|_| is_live) {
             key_metadata::put(self.store, slot, row, &mut self.scratch.metadata)?;
-            if lived {
+            if was_live {
                 return Ok(());
             }
             row.clear();
             encode_slot(slot, row);
         }
-        self.store.insert(TreeId::Keys, key, row, None, lives)
+        self.store.insert(TreeId::Keys, key, row, None, is_live)
     }
 
     fn attach(&mut self, lease: i64, key: &[u8]) -> Outcome<()> {
@@ -417,7 +421,7 @@ impl<W: Writer> Change<'_, W> {
 }
 
 /// Validates a put against the view, and returns the reason to refuse it, if any.
-pub(crate) fn refuse_put(
+pub(crate) fn validate_put(
     view: &impl View,
     put: &Put<'_>,
     compacted: i64,

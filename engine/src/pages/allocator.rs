@@ -2,13 +2,13 @@
 //!
 //! A page is in one of four states:
 //!
-//! - *used*: reachable from the working root, or a fixed page (see `zone`);
+//! - *used*: reachable from the writer's current state (the working root), or a fixed page (see `zone`);
 //! - *in limbo*: no longer used, but possibly visible to a reader or a pin;
 //! - *kept*: part of the checkpoint in either meta page, or of the one being written;
 //! - *free*.
 //!
-//! Only free pages are allocated, so a checkpoint's pages are not overwritten until two later checkpoints are complete. In this
-//! module, a checkpoint's *image* is the bitmap of its used pages.
+//! Only free pages are allocated, so a checkpoint's pages are not overwritten until two later checkpoints are complete. A *run* is
+//! a sequence of contiguous pages. In this module, a checkpoint's *image* is the bitmap of its used pages.
 
 use super::bitmap::Bitmap;
 use super::identity::PageNumber;
@@ -16,7 +16,7 @@ use super::zone;
 use crate::planted::{PlantedBug, is_planted};
 use std::sync::Arc;
 
-/// Free extents examined before a multi-page run is allocated at the end of the file instead.
+/// The number of free extents that are examined before a multi-page run is allocated at the end of the file instead.
 const RUN_SEARCH_LIMIT: u32 = 1024;
 
 /// The state of every page number.
@@ -103,7 +103,7 @@ impl Allocator {
         self.fixed_past_end = zone::fixed_between(self.end, self.allocated);
     }
 
-    /// Marks as free those `candidates` in word `index` that are neither owned nor kept.
+    /// Marks as free those `candidates` in bitmap word `index` that are not used, in limbo or kept by a checkpoint.
     fn refresh_word(&mut self, index: usize, candidates: u64) {
         let flight = self.in_flight.as_ref().map_or(0, |image| image.word(index));
         let mut kept = self.current.word(index) | self.previous.word(index) | flight;
@@ -140,7 +140,7 @@ impl Allocator {
         self.used.count()
     }
 
-    /// Fixed pages among the used ones.
+    /// The number of fixed pages, which all count as used.
     pub(crate) fn fixed(&self) -> u64 {
         let zones = self.end.div_ceil(zone::ZONE_PAGES);
         (0..zones)
@@ -385,7 +385,8 @@ mod tests {
         }
     }
 
-    /// A full allocator with more isolated free pages than the search limit, followed by two adjacent free pages.
+    /// An allocator whose file is full except for many isolated free pages, more than the search limit, and two adjacent free pages
+    /// after them.
     fn scattered() -> Allocator {
         let mut allocator = Allocator::new(zone::ZONE_PAGES, 4 * RUN_SEARCH_LIMIT);
         let taken: Vec<_> = std::iter::from_fn(|| allocator.take()).collect();
@@ -408,7 +409,7 @@ mod tests {
         assert_eq!(
             allocator.available(),
             available,
-            "has_runs allocates nothing"
+            "has_runs must not allocate pages"
         );
         assert!(allocator.take_run(2).is_some());
         assert_eq!(allocator.available(), available - 2);

@@ -1,4 +1,4 @@
-//! Cell encoding: the entries of B+tree pages.
+//! Cell encoding: the entries of B+tree pages. A key or blob that is too large for a cell is stored in a *run* of contiguous pages.
 //!
 //! A reference (24 bytes):
 //!
@@ -42,8 +42,8 @@ pub(crate) const CELL_LIMIT: usize = CAPACITY / 2 - SLOT_BYTES;
 
 /// Bytes of a long key that are stored in the page, counting the page's key prefix.
 pub(crate) const LONG_KEY_HERE: usize = 256;
-/// Maximum of key prefix length plus head offset. It keeps the slot heads within the stored part of every key, so heads sort like
-/// the whole keys.
+/// The maximum sum of a page's key prefix length and head offset. A slot holds four key bytes (its head) from that position. The
+/// limit keeps them within the stored part of every key, so that heads sort like the whole keys.
 pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_HERE - 4;
 
 const AMOUNT_LIMIT: u64 = 1 << 48;
@@ -114,7 +114,7 @@ impl RunShape {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CellKey<'a> {
     /// The key, or only its start if `run` is set.
-    pub(crate) here: &'a [u8],
+    pub(crate) stored: &'a [u8],
     /// The run that holds the whole of a long key.
     pub(crate) run: Option<Reference>,
 }
@@ -123,7 +123,7 @@ impl CellKey<'_> {
     /// Length of the whole key in bytes.
     pub(crate) fn length(&self) -> usize {
         self.run
-            .map_or(self.here.len(), |run| RunShape::of(&run).length as usize)
+            .map_or(self.stored.len(), |run| RunShape::of(&run).length as usize)
     }
 }
 
@@ -147,14 +147,14 @@ impl<'a> InnerCell<'a> {
         let (child, rest) = split_reference(rest)?;
         let key = match *flags {
             0 => CellKey {
-                here: rest,
+                stored: rest,
                 run: None,
             },
             LONG_KEY => {
-                let (here, run) =
+                let (stored, run) =
                     rest.split_at_checked(rest.len().checked_sub(REFERENCE_BYTES)?)?;
                 CellKey {
-                    here,
+                    stored,
                     run: Some(split_reference(run)?.0),
                 }
             }
@@ -167,7 +167,7 @@ impl<'a> InnerCell<'a> {
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         into.push(if self.key.run.is_some() { LONG_KEY } else { 0 });
         into.extend_from_slice(&encode_reference(&self.child));
-        into.extend_from_slice(self.key.here);
+        into.extend_from_slice(self.key.stored);
         if let Some(run) = &self.key.run {
             into.extend_from_slice(&encode_reference(run));
         }
@@ -201,7 +201,7 @@ impl<'a> LeafCell<'a> {
         let flags = head[0];
         let key_bytes = usize::from(u16::from_le_bytes([head[1], head[2]]));
         let inline_bytes = usize::from(u16::from_le_bytes([head[3], head[4]]));
-        let (here, rest) = rest.split_at_checked(key_bytes)?;
+        let (stored, rest) = rest.split_at_checked(key_bytes)?;
         let (inline, mut rest) = rest.split_at_checked(inline_bytes)?;
         let mut run = None;
         if flags & LONG_KEY != 0 {
@@ -215,7 +215,7 @@ impl<'a> LeafCell<'a> {
             _ => return None,
         };
         Some(LeafCell {
-            key: CellKey { here, run },
+            key: CellKey { stored, run },
             inline,
             blob,
         })
@@ -229,9 +229,9 @@ impl<'a> LeafCell<'a> {
             CellBlob::Run(_) => BLOB_RUN,
         };
         into.push(blob_flag | if self.key.run.is_some() { LONG_KEY } else { 0 });
-        into.extend_from_slice(&(self.key.here.len() as u16).to_le_bytes());
+        into.extend_from_slice(&(self.key.stored.len() as u16).to_le_bytes());
         into.extend_from_slice(&(self.inline.len() as u16).to_le_bytes());
-        into.extend_from_slice(self.key.here);
+        into.extend_from_slice(self.key.stored);
         into.extend_from_slice(self.inline);
         if let Some(run) = &self.key.run {
             into.extend_from_slice(&encode_reference(run));

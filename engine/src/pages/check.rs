@@ -1,5 +1,8 @@
 #![allow(unsafe_code)]
 //! Verification of pages from the file against the checksums in their parents.
+//!
+//! A page is *resident* once it has been loaded through the memory mapping. A *run* is a sequence of contiguous pages with one
+//! checksum.
 
 use super::fault::{Corruption, CorruptionKind, PageFault};
 use super::fill::is_filled;
@@ -84,7 +87,7 @@ impl PageSpace {
         true
     }
 
-    /// Verifies a resident page or run that is reachable from the caller's root. Unless it is unchanged, it is marked as not
+    /// Verifies a resident page or run that the caller's view can reach. If it has changed or been evicted, it is marked as not
     /// resident and must be loaded again.
     pub(super) fn verify_again(&self, fault: &PageFault) -> Recheck {
         let is_same = || {
@@ -104,7 +107,8 @@ impl PageSpace {
         found
     }
 
-    /// Whether the kernel has evicted a page or run. A page found in the page cache counts as cached until checks next expire.
+    /// Whether the kernel has evicted a page or run from the page cache. A page that is found in the cache counts as cached until
+    /// the next call of [`PageSpace::expire_checks`].
     pub(super) fn is_dropped(&self, page: PageNumber, count: u32) -> bool {
         let Some(source) = &self.source else {
             return true;
@@ -115,12 +119,12 @@ impl PageSpace {
         if count > 1 {
             return !source.is_cached(page, count);
         }
-        let look = |block| source.cached_around(page, block, BLOCK_PAGES);
-        !self.residency.is_cached(page, look)
+        let query = |block| source.cached_around(page, block, BLOCK_PAGES);
+        !self.residency.is_cached(page, query)
     }
 
-    /// Probes the source with pages that were just read. If it reports them as cached, its cache queries work and are trusted from
-    /// now on.
+    /// Tests whether page cache queries work, using pages that were just read and so must be cached. Once a query has reported such
+    /// pages as cached, queries are trusted.
     pub(super) fn note_read(&self, fault: &PageFault) {
         if !self.can_query_cache.load(Ordering::Relaxed)
             && let Some(source) = &self.source
@@ -151,7 +155,8 @@ pub(super) fn check_page(fault: &PageFault, page: &PageBytes) -> Result<(), Corr
     compare(fault, xxh3_64(page), page)?;
     if header::is_tree_page(page) {
         validate_tree_page(page).map_err(|what| Corruption::malformed(fault.page, what))?;
-        // A reader that followed an unfilled reference would wait forever for a write-out to fill it.
+        // A reference without a checksum is valid only in memory. A reader that followed one from the file would wait forever for
+        // the checksum.
         if !is_filled(page) {
             return Err(Corruption::malformed(
                 fault.page,
@@ -162,7 +167,7 @@ pub(super) fn check_page(fault: &PageFault, page: &PageBytes) -> Result<(), Corr
     Ok(())
 }
 
-/// Compares `found`, the checksum of the page or run that starts with `page`, with the parent's.
+/// Compares `found`, the checksum of the page or run that starts with `page`, with the checksum in its parent.
 pub(super) fn compare(fault: &PageFault, found: u64, page: &PageBytes) -> Result<(), Corruption> {
     let (number, generation) = (header::number(page), header::generation(page));
     if found == fault.checksum && generation == fault.generation {

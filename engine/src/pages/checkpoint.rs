@@ -4,6 +4,9 @@
 //! children's checksums. It then writes the used-page map, fsyncs, and finally writes the meta page durably. A crash before that
 //! leaves the previous checkpoint intact, because only free pages have been written.
 //!
+//! The same job type also performs plain *write-outs*, which write dirty pages without a meta page. An *image* is the in-memory
+//! buffer of a dirty page.
+//!
 //! The job performs no I/O itself. It submits operations to a [`Disk`] and is handed their completions, on any thread. The caller
 //! paces it by limiting the bytes written per step.
 
@@ -22,8 +25,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const WRITE_BYTES: usize = 256 << 10;
 /// Maximum writes in flight.
 const WRITES_IN_FLIGHT: usize = 4;
-/// Maximum writes in flight after [`CheckpointJob::hurry`]. In a fragmented file each write is small, and the job can only submit
-/// new ones once per turn of its caller.
+/// Maximum writes in flight after [`CheckpointJob::hurry`]. In a fragmented file each write is small, and the job can submit new
+/// writes only once per iteration of its caller's event loop.
 const HURRIED_WRITES_IN_FLIGHT: usize = 24;
 /// Size limit of the job's buffer pool.
 const POOL_BYTES: usize = HURRIED_WRITES_IN_FLIGHT * WRITE_BYTES;
@@ -69,9 +72,9 @@ pub struct CheckpointJob {
     pub(super) frozen: Frozen,
     pub(super) generation: Generation,
     pub(super) checkpoint: Option<Box<CheckpointParts>>,
-    /// The job writes all pages that were dirty when it started.
+    /// The job writes all pages that were dirty when it started, and not only a part of them.
     pub(super) is_whole: bool,
-    /// Checksums from earlier write-outs, for unfilled references to clean pages.
+    /// Checksums from earlier write-outs, for references to clean pages that do not hold their checksum yet.
     pub(super) known: Vec<Arc<WrittenPages>>,
     /// Checksums of the pages written, and of those looked up in `known`.
     pub(super) written: WrittenPages,
@@ -83,7 +86,7 @@ pub struct CheckpointJob {
     next: usize,
     in_flight: usize,
     max_in_flight: usize,
-    /// An fsync is in flight. No other operation is.
+    /// An fsync is in flight, and no other operation of this job is.
     is_syncing: bool,
     unsynced: u64,
     /// Bytes that the current step may still write.
@@ -91,7 +94,7 @@ pub struct CheckpointJob {
     pub(super) written_bytes: u64,
     buffers: BufferPool,
     pub(super) failure: Option<DiskError>,
-    /// The store has taken over `written`.
+    /// The store has taken the checksums in `written`.
     pub(super) is_noted: bool,
     /// Number of images that the store has marked clean, counted from the last one written.
     pub(super) cleaned: usize,
@@ -266,14 +269,14 @@ impl CheckpointJob {
     /// Copies the next images into one write buffer, as long as their pages are adjacent.
     fn gather_pages(&mut self) -> (PageNumber, AlignedBuffer) {
         let first = self.frozen.pages()[self.next];
-        let least = usize::from(first.pages) * PAGE_BYTES;
-        let mut buffer = self.buffers.take(least.max(WRITE_BYTES));
-        let most = self.sync_bytes.min(WRITE_BYTES as u64) as usize;
+        let min_bytes = usize::from(first.pages) * PAGE_BYTES;
+        let mut buffer = self.buffers.take(min_bytes.max(WRITE_BYTES));
+        let max_bytes = self.sync_bytes.min(WRITE_BYTES as u64) as usize;
         let mut end = first.page;
         while let Some(frozen) = self.frozen.pages().get(self.next).copied() {
             let bytes = usize::from(frozen.pages) * PAGE_BYTES;
             let at = buffer.len();
-            if frozen.page != end || (at > 0 && at + bytes > most) {
+            if frozen.page != end || (at > 0 && at + bytes > max_bytes) {
                 break;
             }
             buffer.set_length(at + bytes);
@@ -411,7 +414,7 @@ fn fill(reference: &mut Reference, written: &mut WrittenPages, known: &[Arc<Writ
     let found = written.get(&page).copied().or_else(|| {
         let found = known.iter().find_map(|map| map.get(&page).copied());
         if let Some(found) = found {
-            // Keep it for the next job: a copy of this page made in the meantime may still lack it.
+            // Keep the checksum for the next job. A copy of the parent page that was made in the meantime may still lack it.
             written.insert(page, found);
         }
         found

@@ -3,6 +3,9 @@
 //!
 //! It uses crossbeam's implementation of Fraser, "Practical lock-freedom" (2004). Each store has its own collector, so that a store
 //! driven by a single thread is deterministic.
+//!
+//! A *grace period* ends once all readers that were active at its start have finished. Each is identified by an increasing number,
+//! its *ticket*.
 
 use crate::sync::{AtomicU64, Ordering};
 use crossbeam_epoch::{Atomic, Collector, Guard, LocalHandle, Owned};
@@ -95,7 +98,8 @@ impl Participant {
 
     /// Raises [`Participant::passed`] to `ticket` once all current guards are dropped.
     ///
-    /// This takes up to three more calls, by any participant, because crossbeam advances one epoch at a time.
+    /// That happens only after up to three more calls of this method, by any participant, because crossbeam advances one epoch at a
+    /// time.
     pub(crate) fn mark(&self, ticket: u64) {
         let passed = Arc::clone(&self.passed);
         self.after_epoch(move || {

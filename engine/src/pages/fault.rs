@@ -44,7 +44,7 @@ impl From<BadRecord> for Stop {
     }
 }
 
-/// A page or run that an operation needs but that is not in memory.
+/// A page, or a run of contiguous pages, that an operation needs but that is not in memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PageFault {
     /// First page.
@@ -53,10 +53,11 @@ pub struct PageFault {
     pub count: u32,
     /// The XXH3-64 checksum stored in the parent.
     pub checksum: u64,
-    /// The checkpoint that wrote the page, according to the parent. It is [`Generation::NONE`] if the view has outlived a
-    /// checkpoint and no longer knows; the operation must then be retried on a new view.
+    /// The checkpoint that wrote the page, according to the parent. It is [`Generation::NONE`] if the view is so old that the
+    /// page's checksum is no longer known. The operation must then be retried on a new view.
     pub generation: Generation,
-    /// Number of write-outs started when the fault was created. It distinguishes a stale fault from corruption.
+    /// The number of write-outs (jobs that write dirty pages) that had started when the fault was created. If another has started
+    /// since, the page may have been reused, so a mismatch is not corruption.
     pub write_out: u64,
 }
 

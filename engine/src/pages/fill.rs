@@ -1,4 +1,7 @@
 //! Fills in the checksums of a tree page's references before the page is written.
+//!
+//! A reference is *unfilled* until it holds the checksum and generation of its target, which are known only once the target is
+//! written.
 
 use super::cell::{
     BLOB_RUN, INNER_KEY, LEAF_KEY, LONG_KEY, REFERENCE_BYTES, decode_reference, encode_reference,
@@ -38,7 +41,7 @@ pub(crate) fn is_filled(page: &PageBytes) -> bool {
     })
 }
 
-/// The offset and value of each reference to a run in a valid tree page.
+/// The offset and value of each reference to overflow pages (a run) in a valid tree page.
 pub(crate) fn run_references(page: &PageBytes) -> Vec<(usize, Reference)> {
     let (mut offsets, mut runs) = ([0; 2], Vec::new());
     let Some(node) = Node::new(page) else {

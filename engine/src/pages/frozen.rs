@@ -1,5 +1,8 @@
 #![allow(unsafe_code)]
-//! The immutable set of page images that a write-out writes.
+//! The immutable set of dirty pages that one write job (a *write-out*) writes to the file.
+//!
+//! An *image* is the in-memory buffer of a dirty page. Each image is *born* at a stamp, which is the number of the batch that
+//! created it. Once a stamp is *sealed* (ended), its images no longer change.
 
 use super::bitmap::Bitmap;
 use super::header;
@@ -23,7 +26,8 @@ const RANKS: usize = header::LEVEL_LIMIT as usize + 2;
 
 /// The images of one write-out.
 ///
-/// [`Frozen::gather`] looks them up in slices, because there may be tens of thousands and clients wait while it runs.
+/// [`Frozen::gather`] looks them up a limited number at a time, because there may be tens of thousands and clients wait while it
+/// runs.
 #[derive(Debug)]
 pub(super) struct Frozen {
     /// The images in write order, once all are gathered.
@@ -34,7 +38,7 @@ pub(super) struct Frozen {
     numbers: Bitmap,
     /// The next page number to look up.
     next: Option<u32>,
-    // Owns the images, including those in limbo, so they stay valid even if the store is dropped.
+    // Owns the images, including those that were freed in the meantime, so they stay valid even if the store is dropped.
     space: Arc<PageSpace>,
 }
 
@@ -87,7 +91,8 @@ impl Frozen {
 
     /// Looks up at most `limit` more images. Returns true when all are gathered.
     pub(super) fn gather(&mut self, limit: usize) -> bool {
-        // SAFETY: a guard only protects images and chunks that leave the table. These do not; see `Frozen::new`.
+        // SAFETY: a guard is needed only for images and chunks that may be removed from the table. These images stay in it; see
+        // `Frozen::new`.
         let guard = unsafe { crossbeam_epoch::unprotected() };
         for _ in 0..limit {
             let Some(number) = self.next else {

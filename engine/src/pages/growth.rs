@@ -39,7 +39,8 @@ impl Workspace {
         if missing == 0 || allocated >= limit {
             return None;
         }
-        // Larger files grow in larger steps, unless the disk has been full before: a large step could take all its space.
+        // Larger files grow in larger steps, unless the disk has been full before. In that case a large step could take all of the
+        // disk's remaining space.
         let step = if self.allocator.was_refused() {
             HEADROOM
         } else {
@@ -108,8 +109,8 @@ impl Workspace {
             return None;
         }
         self.allocator.end_file_at(pages as u32);
-        // The lock waits for running page checks, and `cut_at` stops new ones from reading past the end. Incrementing `write_outs`
-        // makes earlier faults stale, so a truncated page is not reported as corruption.
+        // Taking the lock waits for running page checks, and `cut_at` stops new checks from reading past the end. Incrementing
+        // `write_outs` makes earlier page faults stale, so that a truncated page is not reported as corruption.
         let space = self.space();
         let paging = lock(&space.paging);
         space.cut_at.store(pages as u32, Ordering::Release);

@@ -1,6 +1,7 @@
 //! The page header.
 //!
-//! All integers are little-endian. Layout of a tree page (leaf or inner):
+//! A *stamp* is the sequence number of a batch of changes, and a *run* is a sequence of contiguous overflow pages. All integers are
+//! little-endian. Layout of a tree page (leaf or inner):
 //!
 //! ```text
 //!   0  u32  page number
@@ -100,7 +101,8 @@ field!(
     garbage, set_garbage, u16, 26
 );
 field!(
-    /// Bytes that all keys share after the key prefix. Slot heads start at this offset.
+    /// The number of bytes that all keys share after the key prefix. The four key bytes in each slot (its head) start at this
+    /// offset.
     head_offset, set_head_offset, u8, 28
 );
 field!(
@@ -120,7 +122,7 @@ field!(
     run_owner_level, set_run_owner_level, u8, 28
 );
 field!(
-    /// Length of a run's hint.
+    /// The length of a run's hint, which is the start of its owner's key.
     run_hint, set_run_hint, u8, 29
 );
 field!(

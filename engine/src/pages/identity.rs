@@ -57,9 +57,10 @@ pub struct Reference {
     pub page: PageNumber,
     /// XXH3-64 of all its bytes in the file. Not valid while `generation` is [`Generation::NONE`].
     pub checksum: u64,
-    /// The checkpoint that wrote it, or [`Generation::NONE`] until the reference is filled.
+    /// The checkpoint that wrote the target, or [`Generation::NONE`] until the reference is filled with the target's checksum.
     pub generation: Generation,
-    /// For a child, the live records in its subtree; for a run, its size. At most 48 bits.
+    /// For a child page, the number of live records in its subtree. For an overflow run, its length and page count. At most 48
+    /// bits.
     pub amount: u64,
 }
 

@@ -5,8 +5,8 @@ use super::identity::{PAGE_BYTES, PageBytes};
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
-/// Images are aligned to an OS page. With that alignment the server's allocator has no overhead; with any smaller one it uses a
-/// quarter more memory.
+/// Images are aligned to an OS page. With that alignment the server's allocator has no overhead. With any smaller alignment it uses
+/// a quarter more memory.
 const ALIGNMENT: usize = 4096;
 
 /// The buffer for `pages` contiguous pages.

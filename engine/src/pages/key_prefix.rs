@@ -1,8 +1,8 @@
 //! Prefix compression: a leaf stores the common prefix of its keys once.
 //!
-//! The prefix is at the very end of the page, and each cell holds its key's suffix. Slot heads and the head offset refer to the
-//! suffixes, so after comparing the prefix a search proceeds as in an uncompressed page. Inner pages have no prefix. The prefix is
-//! computed only when a page is rebuilt, so it may be shorter than the longest common one.
+//! The prefix is at the very end of the page, and each cell holds its key's suffix. The key bytes that are cached in slots (heads)
+//! are taken from the suffixes, so after comparing the prefix a search proceeds as in an uncompressed page. Inner pages have no
+//! prefix. The prefix is computed only when a page is rebuilt, so it may be shorter than the longest common one.
 
 use super::cell::{LEAF_KEY, LeafCell, SLOT_BYTES};
 
@@ -69,7 +69,7 @@ impl<'a> MovedCell<'a> {
 
     /// The stored part of a leaf cell's key, as prefix and suffix.
     pub(crate) fn key(&self) -> [&'a [u8]; 2] {
-        let rest = LeafCell::parse(self.bytes).map(|cell| cell.key.here);
+        let rest = LeafCell::parse(self.bytes).map(|cell| cell.key.stored);
         [self.key_prefix, rest.unwrap_or_default()]
     }
 
@@ -85,14 +85,14 @@ impl<'a> MovedCell<'a> {
             return into.copy_from_slice(self.bytes);
         }
         let (head, rest) = self.bytes.split_at(LEAF_KEY);
-        let regained = self.key_prefix.get(key_prefix..).unwrap_or_default();
+        let restored = self.key_prefix.get(key_prefix..).unwrap_or_default();
         let rest = &rest[key_prefix.saturating_sub(self.key_prefix.len())..];
         let key_bytes = usize::from(u16::from_le_bytes([head[1], head[2]]));
         let key_bytes = (key_bytes + self.key_prefix.len() - key_prefix) as u16;
         into[..LEAF_KEY].copy_from_slice(head);
         into[1..3].copy_from_slice(&key_bytes.to_le_bytes());
-        let (front, back) = into[LEAF_KEY..].split_at_mut(regained.len());
-        front.copy_from_slice(regained);
+        let (front, back) = into[LEAF_KEY..].split_at_mut(restored.len());
+        front.copy_from_slice(restored);
         back.copy_from_slice(rest);
     }
 }

@@ -1,7 +1,9 @@
-//! Limbo: pages that the working root no longer reaches but that readers may still see.
+//! Limbo: pages that the writer has freed but that readers may still see.
 //!
-//! A page is visible to the roots with stamps in `born..freed`. It waits first for a grace period of the short readers, then for
-//! the pins in that interval. Dropping a long-lived pin can release any number of pages, so they are reclaimed in slices.
+//! Each published state of the store (a *root*) has a sequence number, its *stamp*. A page is visible to the roots with stamps in
+//! `born..freed`. A freed page first waits for a grace period, which ends when all short reads that were running have finished. It
+//! then waits for the long reads (*pins*) of roots in that interval. Dropping a long-lived pin can release any number of pages, so
+//! pages are reclaimed a limited number at a time.
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use super::pins::Pins;
@@ -17,14 +19,14 @@ pub(crate) struct Freed {
     pub(crate) born: u64,
     /// The first stamp whose root no longer reaches it.
     pub(crate) freed: u64,
-    /// Its position in a version chain, so that its buffer can be recycled.
+    /// Its position among the successive versions of a page, so that its buffer can be recycled (see `recycle`).
     pub(crate) chain_version: Option<ChainVersion>,
 }
 
 /// The freed pages that cannot be reused yet.
 #[derive(Debug, Default)]
 pub(crate) struct Limbo {
-    /// Pages waiting for a grace period, with its ticket.
+    /// Pages waiting for a grace period, with the ticket that identifies that period.
     epochs: VecDeque<(u64, Vec<Freed>)>,
     /// Pages waiting for a pin, keyed by one of the pinned stamps that see them.
     pinned: BTreeMap<u64, Vec<Freed>>,
@@ -40,7 +42,7 @@ impl Limbo {
         self.pages * PAGE_BYTES as u64
     }
 
-    /// Bytes held by the pinned root `stamp`.
+    /// Bytes of freed pages that are waiting for the pin of root `stamp`.
     pub(crate) fn bytes_of_pin(&self, stamp: u64) -> u64 {
         let pages = |freed: &Vec<Freed>| {
             freed
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_of_a_long_pin_are_released_in_slices() {
+    fn pages_of_a_dropped_pin_are_released_in_batches() {
         let (mut limbo, mut pins) = (Limbo::default(), Pins::default());
         let (long, short) = (pins.add(5, 0), pins.add(7, 0));
         let page = |page| Freed {
@@ -149,7 +151,7 @@ mod tests {
             page: PageNumber(page),
             count: 1,
             born: 1,
-            // The newer pin sees half of them.
+            // Half of the pages are freed late enough to be visible to the newer pin.
             freed: if page % 2 == 0 { 6 } else { 8 },
         };
         limbo.wait_for_epoch(1, (0..1000).map(page).collect());

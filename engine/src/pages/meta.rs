@@ -36,7 +36,8 @@ const MAGIC: [u8; 8] = *b"reevepgs";
 pub const FORMAT_VERSION: u32 = 1;
 /// Number of trees that the first release knows. It would drop the roots of the others.
 const FIRST_RELEASE_TREES: usize = TreeId::Dead as usize;
-/// Feature bit: one of the later trees is in use. They share a bit because every release that accepts it knows both.
+/// Feature bit: the tree `dead` or `facts` is in use. The two trees share a bit because every release that accepts the bit knows
+/// both.
 const LATER_TREES: u64 = 1;
 /// Feature bit: leaves may have a key prefix, which the first release would report as corruption.
 const KEY_PREFIXES: u64 = 2;
@@ -122,15 +123,15 @@ pub struct CheckpointSummary {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Meta {
     pub(crate) summary: CheckpointSummary,
-    /// The stamp of its root.
+    /// The sequence number (stamp) of the published state that the checkpoint holds.
     pub(crate) stamp: u64,
     /// Minimum file length in pages.
     pub(crate) pages: u64,
     /// Root and level of each tree.
     pub(crate) roots: [(Reference, u8); ROOT_LIMIT],
     /// Leaves may have key prefixes.
-    pub(crate) has_stems: bool,
-    /// Values may be packed.
+    pub(crate) has_key_prefixes: bool,
+    /// Values may be packed (see [`crate::value`]).
     pub(crate) has_packed_values: bool,
     pub(crate) directories: Vec<Option<MapLocation>>,
 }
@@ -195,7 +196,7 @@ impl Meta {
         let has_later_trees = is_any_used(&self.roots[FIRST_RELEASE_TREES..]);
         let feature = |is_used, bit| if is_used { bit } else { 0 };
         let features = feature(has_later_trees, LATER_TREES)
-            | feature(self.has_stems, KEY_PREFIXES)
+            | feature(self.has_key_prefixes, KEY_PREFIXES)
             | feature(self.has_packed_values, PACKED_VALUES);
         put(AT_FEATURES, &features.to_le_bytes());
         put(AT_IDENTITY, &self.summary.identity[0].to_le_bytes());
@@ -260,7 +261,7 @@ impl Meta {
             stamp: header::born(page),
             pages: u64_at(page, AT_PAGES),
             roots: decode_roots(page)?,
-            has_stems: features & KEY_PREFIXES != 0,
+            has_key_prefixes: features & KEY_PREFIXES != 0,
             has_packed_values: features & PACKED_VALUES != 0,
             directories: decode_directories(page)?,
         })

@@ -123,7 +123,8 @@ impl<'a> Node<'a> {
         &self.page[PAGE_BYTES - usize::from(header::key_prefix(self.page))..]
     }
 
-    /// Bytes that all keys share after the key prefix. Slot heads start at this offset.
+    /// The number of bytes that all keys share after the key prefix. The four key bytes in each slot (its head) start at this
+    /// offset.
     #[inline]
     pub(crate) fn head_offset(&self) -> usize {
         usize::from(header::head_offset(self.page))
@@ -214,7 +215,7 @@ impl<'a> Node<'a> {
             .sum()
     }
 
-    /// Live records below the cells `range` of an inner page. `None` if a cell is malformed.
+    /// The number of live records in the subtrees of the cells `range` of an inner page. `None` if a cell is malformed.
     pub(crate) fn live_below(&self, range: std::ops::Range<usize>) -> Option<u64> {
         let mut sum = 0u64;
         for index in range {

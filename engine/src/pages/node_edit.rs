@@ -1,4 +1,7 @@
 //! In-place modification of a B+tree page that this process created or validated.
+//!
+//! Each slot caches four bytes of its key, called the *head*. They start at the page's *head offset*, after the bytes that all keys
+//! share.
 
 use super::cell::{
     CAPACITY, InnerCell, PREFIX_LIMIT, REFERENCE_BYTES, SLOT_BYTES, encode_reference,
@@ -21,7 +24,7 @@ impl<'a> NodeEdit<'a> {
         NodeEdit { page: page.into() }
     }
 
-    /// Formats a page as an empty tree page. It must be zeroed except for its number and birth stamp.
+    /// Formats a page as an empty tree page. It must be zeroed except for its page number and creation stamp.
     pub(crate) fn format(page: &'a mut PageBytes, tree: u8, level: u8) -> NodeEdit<'a> {
         assert!(
             level <= header::LEVEL_LIMIT,
@@ -152,10 +155,11 @@ impl<'a> NodeEdit<'a> {
         if prefix == 0 {
             return true;
         }
-        // Any other key would do, but the new one may be at either end, so compare with both.
+        // Comparing with any one other key would be enough. But the new key may be the first or the last, so compare with both of
+        // those.
         let others = [node.first_key(), node.count() - 1];
         others.iter().all(|index| {
-            let other = node.key(*index).map_or(&[][..], |key| key.here);
+            let other = node.key(*index).map_or(&[][..], |key| key.stored);
             key.len() >= prefix && other.get(..prefix) == key.get(..prefix)
         })
     }
@@ -165,14 +169,14 @@ impl<'a> NodeEdit<'a> {
         let node = self.node();
         let (first, count) = (node.first_key(), node.count());
         let mut prefix = 0;
-        // With a single key the offset would cover all of it, and the next insert would invalidate it.
+        // With a single key, the head offset would cover the whole key, and the next insert would invalidate it. So it stays 0.
         if count > first + 1
             && let (Some(low), Some(high)) = (node.key(first), node.key(count - 1))
         {
             let same = low
-                .here
+                .stored
                 .iter()
-                .zip(high.here)
+                .zip(high.stored)
                 .take_while(|(a, b)| a == b)
                 .count();
             prefix = same.min(PREFIX_LIMIT - node.key_prefix().len());
@@ -183,7 +187,7 @@ impl<'a> NodeEdit<'a> {
             let head = self
                 .node()
                 .key(index)
-                .map_or(0, |key| head_of(key.here, prefix));
+                .map_or(0, |key| head_of(key.stored, prefix));
             let (offset, length) = (slot.offset() as u16, slot.length() as u16);
             self.set_slot(index, Slot::new(head, offset, length, slot.is_live()));
         }

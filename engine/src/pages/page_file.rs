@@ -20,7 +20,7 @@ use std::sync::Arc;
 use thiserror::Error;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The stamp of the roots in a new file.
+/// The sequence number (stamp) of the empty state in a new file.
 const FIRST_STAMP: u64 = 1;
 
 /// Why a page file cannot be opened.
@@ -102,7 +102,8 @@ pub fn create_page_file(
     let file = open_file(disk, &draft, options)?.0;
     perform(disk, Operation::Truncate { file, length: 0 })?;
     let empty = EmptyFile::new(identity);
-    // Allocate the whole range to avoid holes: later checkpoints write the map copies that are skipped here.
+    // Allocate the whole range to avoid holes. Some copies of the used-page map are not written now, but later checkpoints write
+    // them.
     let (offset, length) = (0, empty.bytes());
     perform(
         disk,
@@ -346,8 +347,9 @@ impl<D: Disk> Opening<'_, D> {
         Ok((image, locations))
     }
 
-    /// Allocates the file's holes, which a sparse copy may have left. Returns the number of pages that have file space. On a full
-    /// disk only the pages up to `last` count, and the rest must be requested like any growth.
+    /// Allocates the file's holes, which a sparse copy of the file may have left. Returns the number of pages that have file space.
+    /// If the disk is full, only the pages up to `last` count as allocated, and the store must request the rest as if it were
+    /// growing the file.
     fn fill_holes(&mut self, last: u32) -> Result<u32, OpenError> {
         let (file, offset, length) = (self.file, 0, self.length);
         let reserved = perform(
@@ -365,11 +367,11 @@ impl<D: Disk> Opening<'_, D> {
         }
     }
 
-    /// Copies the chosen checkpoint over the other, unusable meta page, as the newest `generation`.
+    /// Copies the chosen checkpoint over the other, unusable meta page, and gives the copy the newest `generation`.
     ///
-    /// This leaves the chosen meta page untouched, which may be the only durable one. It also destroys the other checkpoint. That
-    /// is necessary because its pages are now free, yet it could look usable again once the WAL is longer or an unreadable page
-    /// becomes readable.
+    /// This leaves the chosen meta page untouched, which matters because it may be the only durable one. It also destroys the other
+    /// checkpoint, which is necessary because that checkpoint's pages are now free. Otherwise it could look usable again later,
+    /// once the WAL is longer or an unreadable page becomes readable.
     fn renew_meta(
         &mut self,
         meta: &mut Meta,
@@ -385,9 +387,10 @@ impl<D: Disk> Opening<'_, D> {
     /// Makes the chosen checkpoint durable by rewriting its meta page.
     ///
     /// The process that wrote the page may have been killed before its fsync, or the fsync may have failed, in which case another
-    /// fsync proves nothing. Without the rewrite, a later power loss could bring back a checkpoint whose pages have been reused.
+    /// fsync would succeed without writing the page. Without the rewrite, a later power loss could bring back a checkpoint whose
+    /// pages have been reused.
     ///
-    /// A power loss during the rewrite may leave the page unreadable, so the WAL must also continue from the other checkpoint.
+    /// A power loss during the rewrite may leave the page unreadable, so the WAL must also be replayable from the other checkpoint.
     fn confirm_meta(&mut self, slot: u32) -> Result<(), OpenError> {
         let page = self.page(PageNumber(slot))?;
         self.write_meta(slot, &page)

@@ -1,4 +1,7 @@
 //! Loads pages from the file, and evicts them to stay within the cache budget.
+//!
+//! To *populate* a page is to have the kernel read and map it. A page is *resident* once it is also recorded as loaded. Eviction
+//! works on *blocks* of 64 KiB.
 
 use super::check::check_page;
 use super::epoch::Participant;
@@ -9,7 +12,7 @@ use super::space::{PageSpace, lock};
 use crate::sync::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Extra blocks evicted per sweep, so that not every page load needs a sweep.
+/// Extra blocks evicted per eviction pass, so that not every page load needs such a pass.
 const SWEEP_AHEAD: u64 = 16;
 
 /// Reads separated by at most this many pages are merged. Reading the gap is faster than starting another read.
@@ -19,7 +22,8 @@ const GAP_PAGES: u32 = 4;
 #[derive(Debug)]
 pub(super) struct Paging {
     participant: Participant,
-    /// Blocks marked as not resident, with the ticket whose grace period must end before they are unmapped.
+    /// Blocks that are marked as not resident but still mapped. They are unmapped once the readers that might use them have
+    /// finished, which is the grace period that the ticket identifies.
     leaving: VecDeque<(u64, Vec<u32>)>,
     /// The latest ticket of each such block. A block may be reloaded and evicted again in the meantime.
     last_tickets: BTreeMap<u32, u64>,
@@ -71,17 +75,18 @@ impl PageSpace {
             .iter()
             .filter(|fault| self.is_wanted(fault))
             .collect();
-        // Read the counter before populating: any later eviction may affect these pages.
+        // Read the eviction counter before populating. If it changes afterwards, these pages may have been evicted again.
         let evictions = self.evictions.load(Ordering::Acquire);
         let populated = match (&self.source, &wanted[..]) {
             (Some(source), [_, _, ..]) => {
                 for (first, count) in coalesce_reads(&wanted, GAP_PAGES) {
                     source.prefetch(first, count);
                 }
-                // Populate without the gaps, whose pages may be in use.
+                // Populate only the requested pages, without the gaps between them, because pages in the gaps may be in use.
                 let mut ranges = coalesce_reads(&wanted, 0).into_iter();
-                let are_there = ranges.all(|(first, count)| source.populate(first, count).is_ok());
-                are_there.then_some(evictions)
+                let all_populated =
+                    ranges.all(|(first, count)| source.populate(first, count).is_ok());
+                all_populated.then_some(evictions)
             }
             _ => None,
         };
@@ -92,14 +97,14 @@ impl PageSpace {
         Ok(())
     }
 
-    /// Calls `look` repeatedly, loading the pages that it misses, until it completes. Blocks during loads. `look` must not keep a
+    /// Calls `read` repeatedly, loading the pages that it misses, until it completes. Blocks during loads. `read` must not keep a
     /// view after it returns.
     ///
     /// # Errors
     /// Any [`Stop`] except missing pages.
-    pub fn with_pages<T>(&self, mut look: impl FnMut() -> Outcome<T>) -> Outcome<T> {
+    pub fn with_pages<T>(&self, mut read: impl FnMut() -> Outcome<T>) -> Outcome<T> {
         loop {
-            match look() {
+            match read() {
                 Err(Stop::NeedPages(faults)) => self.bring_in(&faults)?,
                 outcome => return outcome,
             }
@@ -141,7 +146,8 @@ impl PageSpace {
         fault.count > 0 && u64::from(fault.page.0) + u64::from(fault.count) <= u64::from(pages)
     }
 
-    /// `populated` is the value of `evictions` at which the caller populated the pages, if it did.
+    /// Loads and verifies the pages of one fault. If the caller has already populated them, `populated` is the value that
+    /// `evictions` had at that time.
     fn bring_in_one(&self, fault: &PageFault, populated: Option<u64>) -> Result<(), Corruption> {
         let Some(source) = &self.source else {
             return Ok(());
@@ -169,13 +175,13 @@ impl PageSpace {
         if checked.is_err() && !is_stale() {
             // The bit flip may be in memory only, so read the page from disk again.
             source.forget(fault.page, fault.count);
-            // That also evicted neighbouring pages.
+            // Dropping the page from the page cache also evicted neighbouring pages.
             self.evictions.fetch_add(1, Ordering::AcqRel);
             checked = self.check_populated(fault, source.populate(fault.page, fault.count));
         }
         if is_stale() {
-            // A write-out has started since the fault was created. The page may have been freed and reused, so the result is
-            // meaningless. A reader that still needs the page will fault again.
+            // A job has started to write dirty pages since the fault was created. The page may have been freed and reused, so the
+            // result is meaningless. A reader that still needs the page will fault again.
             return Ok(());
         }
         checked?;
@@ -280,7 +286,7 @@ impl PageSpace {
     }
 }
 
-/// Merges nearby pages into ranges to read; history scans mostly request neighbours. Pages at most `gap` apart are merged.
+/// Merges requested pages that are at most `gap` pages apart into ranges to read. History scans mostly request neighbouring pages.
 fn coalesce_reads(wanted: &[&PageFault], gap: u32) -> Vec<(PageNumber, u32)> {
     let mut pages: Vec<(u32, u32)> = wanted
         .iter()

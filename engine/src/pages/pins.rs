@@ -1,4 +1,6 @@
-//! Pins: references that keep a root and its pages alive during long reads.
+//! Pins: references that keep one published state of the store (a *root*) and its pages alive during a long read.
+//!
+//! A root is identified by its sequence number, the *stamp*. A *write-out* is a job that writes dirty pages to the file.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,7 +22,7 @@ struct Pin {
     /// Number of write-outs finished when the root was published.
     write_outs: u64,
     aborted: bool,
-    /// The pin protects a write-out's images rather than a reader.
+    /// The pin belongs to a write-out, whose dirty pages it protects, and not to a reader.
     is_job: bool,
 }
 
@@ -112,8 +114,8 @@ impl Pins {
         self.version
     }
 
-    /// Records a finished write-out and returns its number. A partial write-out shares the number of the next full one, which fills
-    /// the references to its pages.
+    /// Records a finished write-out and returns its number. A partial write-out gets the same number as the next full one, because
+    /// the full one stores the checksums of the partial one's pages in their parents.
     pub(crate) fn finish_write_out(&mut self, is_whole: bool) -> u64 {
         let number = self.write_outs + 1;
         self.write_outs += u64::from(is_whole);
@@ -126,8 +128,9 @@ impl Pins {
         self.write_outs
     }
 
-    /// Whether the published root or a pinned one may have unfilled references to pages of write-out `index`. That holds for three
-    /// write-outs: the last one finished when the root was published, the one running then, and the next.
+    /// Whether the published root or a pinned root may refer to pages of write-out `index` without holding their checksums. For
+    /// each root, that is possible for three write-outs: the last one that had finished when the root was published, the one that
+    /// was running then, and the next.
     pub(crate) fn wants_write_out(&self, index: u64) -> bool {
         let in_window = |from: u64| (from..=from + 2).contains(&index);
         let readers = || self.pins.values().filter(|pin| !pin.is_job);

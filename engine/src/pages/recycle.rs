@@ -11,7 +11,8 @@ use super::lines::Lines;
 /// Maximum number of chains, each with one spare (32 MiB). A chain ends when its page is written.
 const MAX_CHAINS: usize = if cfg!(test) { 16 } else { 4096 };
 
-/// Spares take at most 1/16 of the cache budget, but `MIN_CHAINS` always covers the root-to-leaf paths.
+/// Spares take at most 1/16 of the cache budget. `MIN_CHAINS` chains are always allowed, which is enough for the root-to-leaf
+/// paths.
 const CACHE_DIVISOR: u64 = 16;
 const MIN_CHAINS: usize = 16;
 
@@ -94,7 +95,8 @@ impl BufferRecycler {
         Some(self.chains[number].newest_changes())
     }
 
-    /// Copies the `bytes` of `page` for its successor `copy`. Returns the new image and the position of `page` in its chain.
+    /// Copies the `bytes` of `page` into a buffer for its next version, which has the page number `copy`. Returns that buffer and
+    /// the position of `page` in its chain.
     pub(super) fn copy(
         &mut self,
         (page, bytes): (PageNumber, &PageBytes),
@@ -151,7 +153,7 @@ impl BufferRecycler {
         })
     }
 
-    /// Keeps an unreferenced image as its chain's spare, or returns it to the pool.
+    /// Keeps a buffer that no reader uses any more as its chain's spare, or returns it to the pool.
     pub(super) fn keep(&mut self, image: Image, origin: ChainVersion, pool: &mut ImagePool) {
         let chain = &mut self.chains[usize::from(origin.chain)];
         let newer = chain
@@ -166,7 +168,7 @@ impl BufferRecycler {
         }
     }
 
-    /// Ends the chain of `page`, whose image is removed without a successor.
+    /// Ends the chain of `page`, because the page's buffer is removed without a next version.
     #[inline]
     pub(super) fn end(&mut self, page: PageNumber, pool: &mut ImagePool) {
         let Some(number) = self.find(page) else {

@@ -1,4 +1,5 @@
-//! Moves runs towards the start of the file, for defragmentation. Single pages move whenever they are copied.
+//! Moves runs (the contiguous pages of a large key or value) towards the start of the file, for defragmentation. Single pages need
+//! no special handling, because they move whenever they are copied.
 
 use super::fault::Outcome;
 use super::header;
@@ -112,20 +113,20 @@ mod tests {
     fn failed_searches_are_cached() {
         let mut cache = RunSearchCache::default();
         let mut searches = 0;
-        let mut ask = |page, count, first| {
+        let mut has_free_run = |page, count, first| {
             cache.has_before(page, count, || {
                 searches += 1;
                 first
             })
         };
-        assert!(!ask(500, 2, None));
-        assert!((501..600).all(|page| !ask(page, 2, None)));
+        assert!(!has_free_run(500, 2, None));
+        assert!((501..600).all(|page| !has_free_run(page, 2, None)));
         // Runs of another length may fit.
-        assert!(ask(500, 3, Some(100)));
-        // That free run has been allocated since, and the next one is at a higher page.
-        assert!(!ask(500, 3, Some(700)));
-        assert!(!ask(600, 3, Some(700)));
-        assert!(ask(800, 3, Some(700)));
+        assert!(has_free_run(500, 3, Some(100)));
+        // Simulate that the free run at page 100 has been allocated, so that the next one is at page 700.
+        assert!(!has_free_run(500, 3, Some(700)));
+        assert!(!has_free_run(600, 3, Some(700)));
+        assert!(has_free_run(800, 3, Some(700)));
         assert_eq!(searches, 4);
     }
 }

@@ -14,15 +14,15 @@
 //!   fast path.
 //! - The kernel evicts pages that have been idle for long, so their verification has expired by the next access. That access first
 //!   asks the kernel whether the page is cached, to avoid blocking on the disk. The result covers the whole block and is valid as
-//!   long as a verification, unless the kernel is seen evicting pages. A scan that finds an evicted page also checks the pages
-//!   ahead.
+//!   long as a verification, unless another page has been found evicted since then. A scan that finds an evicted page also checks
+//!   the pages ahead.
 //! - A page about to be modified is copied first, and the copy is verified. Corrupt data therefore never gets a valid checksum.
 //! - A [`Scrub`](crate::btree::Scrub) cycles through the resident pages, to find corruption in pages that are not being read.
 //! - Every few milliseconds the caller checks whether another process has written to the file
 //!   ([`PageSpace::detect_external_writes`](super::PageSpace::detect_external_writes)). If so, all verifications expire at once.
 //!
-//! One window remains: a verified page may change and be read before the next check for external writes or, during a write-out,
-//! before the interval ends.
+//! One window remains: a verified page may change and be read before the next check for external writes. While this process is
+//! writing dirty pages, that check is suspended, and the window lasts until the verifications expire.
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use crate::sync::{AtomicBool, AtomicU32, AtomicU64, Ordering, zeros};
@@ -34,8 +34,9 @@ pub(crate) const BLOCK_BYTES: u64 = 65536;
 
 const _: () = assert!(64 % BLOCK_PAGES == 0, "a block's bits are in one word");
 
-/// The clock's reference bit in a block's state: a page was accessed since the hand last passed. Below it are two sets of per-page
-/// bits, both cleared when verifications expire. The lowest mark verified pages, and the next mark pages seen in the page cache.
+/// The clock algorithm's reference bit in a block's state: a page was accessed since the clock hand last passed. The bits below it
+/// form two sets with one bit per page, and both sets are cleared when verifications expire. The lower set marks verified pages,
+/// and the upper set marks pages seen in the page cache.
 const USED: u32 = 1 << (2 * BLOCK_PAGES);
 
 /// The state of a page of the file.
@@ -190,9 +191,14 @@ impl Residency {
         }
     }
 
-    /// Whether `page` is in the page cache, or was seen there since verifications last expired. If that is unknown, it calls `look`
-    /// with the block's first page to get a bitmask for the whole block, which costs no more than querying one page.
-    pub(crate) fn is_cached(&self, page: PageNumber, look: impl FnOnce(PageNumber) -> u32) -> bool {
+    /// Whether `page` is in the page cache, or was seen there since verifications last expired. If that is unknown, this calls
+    /// `query` with the block's first page to get a bitmask for the whole block. Querying a block costs no more than querying one
+    /// page.
+    pub(crate) fn is_cached(
+        &self,
+        page: PageNumber,
+        query: impl FnOnce(PageNumber) -> u32,
+    ) -> bool {
         let Some(state) = self.states.get((page.0 / BLOCK_PAGES) as usize) else {
             return false;
         };
@@ -200,13 +206,13 @@ impl Residency {
         if is_known && !self.has_dropped.load(Ordering::Relaxed) {
             return true;
         }
-        let found = look(PageNumber(page.0 - page.0 % BLOCK_PAGES)) << BLOCK_PAGES;
+        let found = query(PageNumber(page.0 - page.0 % BLOCK_PAGES)) << BLOCK_PAGES;
         state.fetch_or(found & (USED - 1), Ordering::Relaxed);
-        let is_there = found & cached_bit(page.0) != 0;
-        if !is_there {
+        let is_in_cache = found & cached_bit(page.0) != 0;
+        if !is_in_cache {
             self.has_dropped.store(true, Ordering::Relaxed);
         }
-        is_there
+        is_in_cache
     }
 
     fn forget_check(&self, page: u32) {
@@ -258,8 +264,8 @@ impl Residency {
     /// Advances the clock until `wanted` blocks are marked as not resident, or for one revolution. Returns those blocks, which may
     /// be unmapped after a grace period.
     ///
-    /// The limit of one revolution keeps every page accessed between two sweeps. A retried operation therefore makes progress even
-    /// if it needs more pages than the budget allows.
+    /// Because of the limit of one revolution, no page that was accessed since the previous call is evicted. A retried operation
+    /// therefore makes progress even if it needs more pages than the budget allows.
     pub(crate) fn sweep(&self, wanted: u64) -> Vec<u32> {
         let total = self.end.load(Ordering::Relaxed);
         let mut victims = Vec::new();
@@ -301,25 +307,25 @@ mod tests {
         let residency = Residency::new(64);
         residency.set_run(PageNumber(0), 64, true);
         residency.expire_checks();
-        let looks = Cell::new(0);
+        let queries = Cell::new(0);
         let is_cached = |page| {
             residency.is_cached(PageNumber(page), |block| {
                 assert_eq!(block, PageNumber(8));
-                looks.set(looks.get() + 1);
+                queries.set(queries.get() + 1);
                 0b1110_1111
             })
         };
         assert!(is_cached(9) && is_cached(15) && is_cached(8));
-        assert_eq!(looks.get(), 1);
-        // A missing page may have been cached since, so it is queried again.
+        assert_eq!(queries.get(), 1);
+        // A page that was not cached may have been read since, so it is queried again.
         assert!(!is_cached(12) && !is_cached(12));
-        assert_eq!(looks.get(), 3);
-        // The kernel is evicting pages, so this one may be gone too.
+        assert_eq!(queries.get(), 3);
+        // After one page was found evicted, other pages may be gone too, so they are queried again.
         assert!(is_cached(9) && is_cached(9));
-        assert_eq!(looks.get(), 5);
+        assert_eq!(queries.get(), 5);
         residency.expire_checks();
         assert!(is_cached(9) && is_cached(9));
-        assert_eq!(looks.get(), 6);
+        assert_eq!(queries.get(), 6);
         assert_eq!(residency.touch(PageNumber(9)), Presence::Unchecked);
     }
 }

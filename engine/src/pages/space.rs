@@ -1,5 +1,9 @@
 #![allow(unsafe_code)]
 //! The page space: a store's pages, shared by all threads.
+//!
+//! A *root* is one state of all trees, and its *stamp* is its sequence number. An *image* is the in-memory buffer of a dirty page,
+//! which is *born* at the stamp that created it. A *write-out* is a job that writes dirty pages to the file, and a *run* is a
+//! sequence of contiguous pages.
 
 use super::check::Recheck;
 use super::epoch::{Epochs, Participant};
@@ -33,11 +37,12 @@ pub struct PageSpace {
     pub(super) write_outs: AtomicU64,
     /// Counts the events that may have unmapped or changed populated pages. Changed only under the `paging` lock.
     pub(super) evictions: AtomicU64,
-    /// The source's page cache queries are known to work.
+    /// Whether the source's page cache queries are known to work.
     pub(super) can_query_cache: AtomicBool,
     /// A write-out is running.
     pub(super) is_writing: AtomicBool,
-    /// The page at which the file was truncated. Lowered only under the `paging` lock.
+    /// The page number at which the file was last truncated. No page from here on may be accessed. It is lowered only under the
+    /// `paging` lock.
     pub(super) cut_at: AtomicU32,
 }
 
@@ -123,7 +128,8 @@ impl std::fmt::Debug for Pages<'_> {
 
 impl<'a> Pages<'a> {
     /// # Safety
-    /// `stamp` must be published or sealed, or the caller must be the writer and modify nothing while this value lives.
+    /// `stamp` must be published or sealed (ended without publication), so that its images no longer change. Alternatively, the
+    /// caller must be the writer and modify nothing while this value lives.
     pub(crate) unsafe fn new(space: &'a PageSpace, guard: &'a Guard, stamp: u64) -> Pages<'a> {
         Pages {
             space,
@@ -199,7 +205,7 @@ impl<'a> Pages<'a> {
         }
         match self.space.residency.touch(page) {
             Presence::Absent => false,
-            // Report evicted pages too, so that a scan can load them in one batch.
+            // Report a page that the kernel has evicted as absent too, so that a scan can load such pages in one batch.
             Presence::Unchecked => !self.space.is_dropped(page, 1),
             Presence::Checked => true,
         }
@@ -236,7 +242,7 @@ impl<'a> Pages<'a> {
             return false;
         }
         let fault = self.describe(reference, count);
-        // A view that has outlived a checkpoint lacks the checksum. A newer view will verify the page.
+        // The view is so old that the page's checksum is no longer known. Accept the page; a newer view will verify it.
         if fault.generation == Generation::NONE {
             return true;
         }

@@ -41,7 +41,7 @@ impl Workspace {
         Err(pages.fault(reference, 1))
     }
 
-    /// The bytes of a page that is staged or has an image.
+    /// The bytes of a page that is staged, or that is dirty and so already has an in-memory buffer.
     pub(crate) fn staged(&self, page: PageNumber) -> Option<&PageBytes> {
         if let Some(found) = self.space.table.get(page, self.participant.hold()) {
             // SAFETY: this is the writer, and the borrow of `self` prevents it from modifying the page.
@@ -68,7 +68,7 @@ impl Workspace {
         if known.generation == Generation::NONE {
             return Err(Corruption::malformed(page, "its checksum is unknown").into());
         }
-        // As in `stage`.
+        // Force a reload, which diagnoses the corruption.
         self.space.residency.clear_run(page, u32::from(count));
         Err(pages.fault(reference, u32::from(count)))
     }

@@ -63,7 +63,7 @@ fn leaf() -> PageBytes {
         };
         let cell = LeafCell {
             key: CellKey {
-                here: &[number],
+                stored: &[number],
                 run: None,
             },
             inline: b"",

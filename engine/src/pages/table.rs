@@ -1,5 +1,5 @@
 #![allow(unsafe_code)]
-//! The page table: a concurrent map from page numbers to images.
+//! The page table: a concurrent map from page numbers to *images*, the in-memory buffers of dirty pages.
 //!
 //! It has one writer and any number of lock-free readers. A directory covers all page numbers and points to chunks, which exist
 //! only where there are images. The table's size therefore depends on the number of images rather than the file size.
@@ -15,7 +15,8 @@ const CHUNK_SLOTS: usize = 512;
 
 struct Slot {
     bytes: AtomicPtr<u8>,
-    /// The image's birth stamp (48 bits) and page count (16 bits). Stored before `bytes`.
+    /// The stamp (batch number) at which the image was created (48 bits), and its page count (16 bits). It is stored before `bytes`
+    /// is.
     metadata: AtomicU64,
 }
 
@@ -116,8 +117,8 @@ impl PageTable {
             .chunks
             .get(page.0 as usize / CHUNK_SLOTS)?
             .load(Ordering::Acquire);
-        // SAFETY: a chunk is freed one grace period after it leaves the directory, and the guard
-        // is older than that.
+        // SAFETY: a chunk is freed only after all guards that existed when it left the directory are dropped. The caller's guard
+        // existed before the pointer was loaded.
         let chunk = unsafe { chunk.as_ref() }?;
         let slot = &chunk.slots[page.0 as usize % CHUNK_SLOTS];
         let bytes = NonNull::new(slot.bytes.load(Ordering::Acquire))?;

@@ -4,11 +4,11 @@
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum TreeId {
-    /// User key to its current revision (and small value).
+    /// Maps each user key to its current revision, and to its value if that is small.
     Keys = 0,
-    /// Revision to event.
+    /// Maps each revision to the change made at that revision.
     Revisions = 1,
-    /// Lease ID to its TTL.
+    /// Maps each lease ID to its TTL.
     Leases = 2,
     /// Pairs of lease ID and attached key.
     LeaseKeys = 3,
@@ -20,7 +20,7 @@ pub enum TreeId {
     Meta = 6,
     /// Compacted rows of `Revisions` that are still stored. Local to this member.
     Dead = 7,
-    /// The key metadata that puts modify, in a large store. Local to this member.
+    /// In a large store, the part of each key's metadata that puts modify. It is local to this member.
     Facts = 8,
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct MapLocations {
 /// A fixed page to write, with its page number.
 pub(crate) type FixedPage = (PageNumber, Box<PageBytes>);
 
-/// A copy that neither of the last two checkpoints refers to.
+/// Chooses one of the three copies of a map or directory page that neither of the last two checkpoints refers to.
 fn free_copy(current: Option<&Option<MapLocation>>, previous: Option<&Option<MapLocation>>) -> u8 {
     let taken = |copy: u8| {
         let is = |known: Option<&Option<MapLocation>>| {

@@ -45,11 +45,11 @@ fn check_cell(node: &Node<'_>, index: usize, start: usize) -> Result<usize, &'st
         return Err("a cell is outside the cell area");
     }
     let key = node.key(index).ok_or("malformed cell")?;
-    if index >= node.first_key() && head_of(key.here, node.head_offset()) != slot.head() {
+    if index >= node.first_key() && head_of(key.stored, node.head_offset()) != slot.head() {
         return Err("a slot's head does not match its key");
     }
-    let here = key_prefix + key.here.len();
-    if key.run.is_some() && (here != LONG_KEY_HERE || key.length() <= LONG_KEY_HERE) {
+    let stored = key_prefix + key.stored.len();
+    if key.run.is_some() && (stored != LONG_KEY_HERE || key.length() <= LONG_KEY_HERE) {
         return Err("a long key has an invalid length");
     }
     Ok(slot.length())
@@ -65,7 +65,7 @@ fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
     for index in first..node.count() {
         let key = node.key(index).ok_or("malformed cell")?;
         let before = last.unwrap_or(key);
-        if key.here.len() < prefix || key.here.get(..prefix) != before.here.get(..prefix) {
+        if key.stored.len() < prefix || key.stored.get(..prefix) != before.stored.get(..prefix) {
             return Err("a key lacks the page's common prefix");
         }
         if last.is_some_and(|last| !may_precede(&last, &key, key_prefix)) {
@@ -79,9 +79,10 @@ fn check_order(node: &Node<'_>) -> Result<(), &'static str> {
 /// Whether the stored parts of two keys are consistent with this order.
 fn may_precede(before: &CellKey<'_>, after: &CellKey<'_>, key_prefix: usize) -> bool {
     if before.run.is_none() && after.run.is_none() {
-        return before.here < after.here;
+        return before.stored < after.stored;
     }
-    // Compare the stored parts. If they are equal, only the runs can decide.
+    // Compare the parts of the keys that the page stores. If they are equal, the order depends on the overflow pages, which are not
+    // read here.
     let known = |key: &[u8]| key.len().min(LONG_KEY_HERE - key_prefix);
-    before.here[..known(before.here)] <= after.here[..known(after.here)]
+    before.stored[..known(before.stored)] <= after.stored[..known(after.stored)]
 }

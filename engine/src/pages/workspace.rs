@@ -1,5 +1,9 @@
 #![allow(unsafe_code)]
 //! The writer's workspace: creates, copies and frees pages.
+//!
+//! An *image* is the in-memory buffer of a dirty page, and a *run* is a sequence of contiguous pages. A *root* is one state of all
+//! trees. A *write-out* is a job that writes dirty pages to the file. A *grace period* ends once all readers that were active at
+//! its start have finished.
 
 use super::allocator::Allocator;
 use super::bitmap::Bitmap;
@@ -27,10 +31,11 @@ const POOL_IMAGES: usize = 512;
 
 /// Pages and runs reclaimed per call. This takes about a millisecond.
 const RELEASE_LIMIT: usize = 8192;
-/// Batches of written images freed per call. A batch has about a thousand images or fewer if its checkpoint finished in slices.
+/// The number of batches of written images that one call frees. A batch has at most about a thousand images if the caller released
+/// its checkpoint's pages in steps.
 const BATCH_LIMIT: usize = 8;
 
-/// Calls of [`Participant::mark`] needed for a grace period to end when no reader is pinned.
+/// The number of calls of [`Participant::mark`] that end a grace period if no reader is active.
 const EPOCHS_TO_PASS: usize = 4;
 
 /// The single writer's side of a [`PageSpace`].
@@ -61,12 +66,12 @@ pub(crate) struct Workspace {
     /// Images of written pages, kept until their grace period ends.
     written: VecDeque<(u64, Vec<Image>)>,
     ticket: u64,
-    /// Pages reserved for operations that do not grow the store.
+    /// The number of free pages reserved for operations that do not grow the store.
     reserve: u64,
     /// Runs allocated in advance for the current operation.
     runs: Vec<(PageNumber, u32)>,
-    /// Free pages needed at the end of the file by the last operation that found no contiguous run. 0 once an operation has
-    /// succeeded.
+    /// The number of free pages at the end of the file that the last operation needed, if it found no contiguous run. It is 0 once
+    /// an operation has succeeded.
     wanted_at_end: u32,
     images: u64,
     /// Number of pages in the running write-out.
@@ -221,7 +226,8 @@ impl Workspace {
                     self.allocator.retire(first, count);
                     self.allocator.release(first, count);
                 }
-                // Ask for the full amount on top of the existing free tail, which may end at a zone's fixed pages.
+                // Request the full size of the runs in addition to the free pages at the end of the file. Those free pages may be
+                // unusable, because a run cannot span a zone's fixed pages.
                 self.wanted_at_end = self.allocator.available_at_end().saturating_add(in_runs);
                 return Err(self.no_space().into());
             };
@@ -337,7 +343,7 @@ impl Workspace {
         }
     }
 
-    /// The planted bug `SweptPageMissed`, which the interleaving tests must detect.
+    /// Simulates the deliberate bug `SweptPageMissed`, which the interleaving tests must detect.
     fn misses_swept(&self, page: PageNumber) -> bool {
         is_planted(PlantedBug::SweptPageMissed)
             && self.space.residency.touch(page) == Presence::Absent
@@ -529,7 +535,8 @@ impl Workspace {
         self.participant.mark(self.ticket);
     }
 
-    /// Also reclaims pages that were freed just now, unless a reader holds them. Otherwise that takes several more publications.
+    /// Like [`Workspace::collect`], but also reclaims pages that were freed just now, unless a reader holds them. Without this
+    /// call, they would be reclaimed only after several more publications.
     pub(crate) fn catch_up(&mut self) {
         self.participant.release();
         for _ in 0..EPOCHS_TO_PASS {

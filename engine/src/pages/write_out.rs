@@ -1,5 +1,8 @@
 #![allow(unsafe_code)]
-//! The writer's side of a write-out: freezes dirty pages at the start and marks them clean at the end.
+//! The writer's side of a *write-out*, which is a job that writes dirty pages to the file, with or without a checkpoint.
+//!
+//! The writer freezes the pages' in-memory buffers (*images*) at the start, and marks the pages clean at the end. A *stamp* is the
+//! sequence number of a batch of changes.
 
 use super::bitmap::Bitmap;
 use super::checkpoint::{CheckpointJob, CheckpointParts, WritePlan};
@@ -95,8 +98,8 @@ impl Workspace {
         CheckpointJob::new(frozen, self.next_generation(), None, true, plan)
     }
 
-    /// Starts writing the settled pages ahead of the next checkpoint, so that history and values do not accumulate in memory until
-    /// then.
+    /// Starts writing the settled pages (those that are unlikely to change again) ahead of the next checkpoint, so that history and
+    /// values do not accumulate in memory until then.
     pub(crate) fn begin_advance(&mut self, plan: WritePlan) -> CheckpointJob {
         let stamp = self.seal();
         let frozen = self.freeze(stamp, Workspace::take_settled);
@@ -119,9 +122,9 @@ impl Workspace {
         unsafe { Frozen::new(dirty, Arc::clone(self.space())) }
     }
 
-    /// Fills a reference that is being moved out of its page. Its target may have been written since that page was created. No
-    /// later write-out would find the reference in a page, so the checksum would otherwise be lost.
-    pub(crate) fn completed(&self, reference: &Reference) -> Reference {
+    /// Fills in the checksum of a reference that is being moved out of its page, if the target has been written since that page was
+    /// created. Write-outs fill only references that are in a page, so the checksum would otherwise be lost.
+    pub(crate) fn with_checksum(&self, reference: &Reference) -> Reference {
         let pages = self.pages();
         if reference.is_filled() || pages.has_image(reference.page) {
             return *reference;
@@ -140,17 +143,18 @@ impl Workspace {
             return true;
         }
         if !std::mem::replace(&mut job.is_noted, true) {
-            // Drop the job's references to the old maps, so that the new checksums can be merged into them.
+            // Drop the job's references to the checksum maps of earlier write-outs, so that the new checksums can be merged into
+            // those maps.
             job.known.clear();
             self.note_written(std::mem::take(&mut job.written), job.is_whole);
         }
-        // Inner pages first, because they are accessed most often.
+        // Process the pages in reverse write order, so that inner pages become resident first. They are accessed most often.
         let left = &job.frozen.pages()[..job.frozen.pages().len() - job.cleaned];
-        let some = &left[left.len().saturating_sub(limit)..];
-        if !some.is_empty() {
-            self.make_clean(some);
+        let batch = &left[left.len().saturating_sub(limit)..];
+        if !batch.is_empty() {
+            self.make_clean(batch);
         }
-        job.cleaned += some.len();
+        job.cleaned += batch.len();
         job.cleaned == job.frozen.pages().len()
     }
 
@@ -203,7 +207,8 @@ impl Workspace {
                     .residency
                     .set_run(page.page, u32::from(page.pages), false);
             } else {
-                // Clear bits left by an earlier page with this number, or by a late fault.
+                // Clear any residency bits that were left by an earlier page with this number, or by a page load that finished
+                // late.
                 space.residency.clear_run(page.page, u32::from(page.pages));
             }
             images.extend(self.take_image(page.page));

@@ -1,8 +1,8 @@
 //! Checksums of recently written pages, for references that do not hold them yet.
 //!
-//! A checkpoint fills references only in the copy that it writes. Afterwards the child is clean, but an image copied from its
-//! parent in the meantime still has an unfilled reference to it. The checksum is looked up here until the next checkpoint fills
-//! that reference.
+//! A job that writes dirty pages (a *write-out*) stores a child's checksum only in the on-disk copy of the parent. Afterwards the
+//! child is clean, but an in-memory copy of the parent that was made in the meantime still lacks the child's checksum. The checksum
+//! is looked up here until the next checkpoint stores it in that copy.
 
 use super::identity::{Generation, PageNumber};
 use std::collections::{HashMap, VecDeque};
@@ -25,11 +25,11 @@ impl WrittenMaps {
             .find_map(|(_, map)| map.get(&page).copied())
     }
 
-    /// Adds the map of write-out `index`, and drops the older maps unless `wanted` says that a published root may need them. Pages
-    /// written ahead of a write-out share its index.
+    /// Adds the map of write-out `index`, and drops each older map unless `wanted` says that a published state may need it. A
+    /// partial write-out has the same index as the next full one.
     ///
-    /// The map of a full write-out (`is_whole`) holds every checksum that the in-memory images lack. That of a partial one does
-    /// not, so nothing is dropped then.
+    /// The map of a full write-out (`is_whole`) holds every checksum that the in-memory pages lack. The map of a partial write-out
+    /// does not, so no older map is dropped in that case.
     pub(crate) fn add(
         &mut self,
         index: u64,

@@ -1,4 +1,5 @@
-//! Building blocks for everything stored in the trees: row encoding, work in slices, and the reasons for refusing a request.
+//! Building blocks for everything stored in the trees: row encoding, running long tasks in bounded steps, and the reasons for
+//! refusing a request.
 
 mod codec;
 mod error;
@@ -19,7 +20,7 @@ pub trait Writer: View {
     /// As [`Store::insert`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
     fn insert(
         &mut self,
         tree: TreeId,
@@ -32,16 +33,16 @@ pub trait Writer: View {
     /// As [`Store::remove`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool>;
 
     /// As [`Store::pack`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()>;
 
-    /// Marks the page file as one with packed values, which earlier releases must refuse.
+    /// Sets the page file's feature flag for packed values (see [`crate::value`]), so that earlier releases refuse the file.
     fn note_packed_value(&mut self);
 }
 

@@ -7,13 +7,13 @@ pub enum Refusal {
     /// A key is empty.
     #[error("key is not provided")]
     KeyNotProvided,
-    /// `ignore_value` or `ignore_lease` on an absent key, or an empty operation in a transaction.
+    /// A put has `ignore_value` or `ignore_lease` but its key does not exist, or a transaction has an empty operation.
     #[error("key not found")]
     KeyNotFound,
-    /// `ignore_value` together with a value.
+    /// A put has both `ignore_value` and a value.
     #[error("value is provided")]
     ValueProvided,
-    /// `ignore_lease` together with a lease.
+    /// A put has both `ignore_lease` and a lease.
     #[error("lease is provided")]
     LeaseProvided,
     /// A transaction with more operations than the server allows, or nested too deep.
@@ -93,8 +93,8 @@ pub enum AuthRefusal {
     /// Users or roles have changed since the credentials were issued.
     #[error("revision of auth store is old")]
     OldRevision,
-    /// The token is unknown to the member or not signed by the cluster. This is detected when the token is presented, never when a
-    /// command is applied.
+    /// The member does not know the token, or the token was not signed by the cluster. This is detected when a client presents the
+    /// token, never when a command is applied.
     #[error("invalid auth token")]
     InvalidToken,
     /// Authentication is not enabled.

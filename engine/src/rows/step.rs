@@ -1,4 +1,4 @@
-//! Types for running long operations in bounded slices.
+//! Types for running long operations in *slices*, which are steps with a bounded amount of work.
 
 use super::Refusal;
 use crate::pages::{Outcome, PageSpace};
@@ -13,7 +13,7 @@ pub enum Step<T> {
     Done(T),
     /// The request is refused. The task has changed nothing and must not be stepped again.
     Refused(Refusal),
-    /// The budget is spent. Step the task again after other work has had a turn.
+    /// The budget is spent. Let other work run, and then step the task again.
     Yield,
 }
 
@@ -68,7 +68,7 @@ impl Budget {
         left
     }
 
-    /// Spends up to `units` units. Returns false if none is left afterwards.
+    /// Spends `units` units, or all that are left if there are fewer. Returns false if none is left afterwards.
     pub(crate) fn take_all(&mut self, units: u32) -> bool {
         if self.left != u32::MAX {
             self.left = self.left.saturating_sub(units);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The number of records that one step inserts.
 const RECORDS_PER_STEP: usize = 256;
 
-/// The number of final checkpoints. Two make both meta pages describe the whole snapshot.
+/// The number of checkpoints written at the end. With two, both meta pages describe the whole snapshot.
 const LAST_CHECKPOINTS: u8 = 2;
 
 /// The settings of a [`SnapshotBuilder`].
@@ -119,7 +119,7 @@ enum Phase {
     Gone,
 }
 
-/// Builds a new page file from a stream, next to the file in use and on a shared disk.
+/// Builds a new page file from a stream, next to the page file that is in use. It shares the caller's [`Disk`].
 ///
 /// Call [`SnapshotBuilder::step`] until it returns [`Building::Hungry`], then [`SnapshotBuilder::feed`]. At the end of the stream,
 /// call [`SnapshotBuilder::finish`] with the sender's summary. The options bound its memory.
@@ -323,7 +323,7 @@ impl SnapshotBuilder {
         };
         if self.phase == Phase::Length {
             self.phase = Phase::FirstPage(0);
-            // Allocate rather than leave a hole, because checkpoints later write to the pages that are skipped here.
+            // Allocate the whole range to avoid holes. Some pages are not written now, but later checkpoints write them.
             let (offset, length) = (0, empty.bytes());
             return Ok(Some(Operation::Allocate {
                 file,
@@ -501,8 +501,8 @@ impl SnapshotBuilder {
     }
 }
 
-/// Resolves the reason why an operation on the new store stopped. Blocking is acceptable, because any missing page was written
-/// moments ago.
+/// Loads the pages or waits for the space that an operation on the new store needs, and returns any other error. Blocking is
+/// acceptable, because any missing page was written moments ago.
 fn resolve(store: &mut Store, stop: Stop) -> Result<(), Stop> {
     match stop {
         Stop::NeedPages(faults) => {

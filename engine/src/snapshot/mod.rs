@@ -1,11 +1,11 @@
 //! Snapshots between members: the replicated contents of the trees as one ordered stream of records.
 //!
-//! A [`SnapshotReader`] scans the trees of one pinned root and produces the stream in chunks. A [`SnapshotBuilder`] builds a new
-//! page file from it, and rejects a stream that is out of order, truncated or has the wrong checksum. Neither is concerned with
-//! transport.
+//! A [`SnapshotReader`] scans the trees of one pinned state of the store and produces the stream in chunks. A [`SnapshotBuilder`]
+//! builds a new page file from it, and rejects a stream that is out of order, truncated or has the wrong checksum. Neither is
+//! concerned with transport.
 //!
-//! The stream is logical and does not mention pages, so two members may use different page layouts. Rows that are listed as dead
-//! are omitted. The record format is described in `record`.
+//! The stream is logical and does not mention pages, so two members may use different page layouts. Compacted rows that are still
+//! stored are omitted. The record format is described in `record`.
 
 mod builder;
 mod reader;

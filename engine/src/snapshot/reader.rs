@@ -1,4 +1,4 @@
-//! Produces a snapshot stream from a pinned root.
+//! Produces a snapshot stream from one state of the store.
 
 use super::record::StreamRecord;
 use super::{StreamHasher, StreamSummary};
@@ -6,9 +6,9 @@ use crate::btree::{TreeId, View};
 use crate::mvcc::{DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob};
 use crate::pages::Outcome;
 
-/// Scans all trees of one root, in slices.
+/// Scans all trees in steps of bounded size.
 ///
-/// All slices must use views of the same root, so pin it.
+/// All steps must see the same state of the store, so the caller must pin that state.
 #[derive(Debug, Default)]
 pub struct SnapshotReader {
     /// The index of the current tree in [`TreeId::ALL`].
@@ -35,13 +35,14 @@ impl SnapshotReader {
         while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
             let mut cursor = view.cursor(tree);
             let mut entry = cursor.seek(&self.resume)?;
-            while let Some(here) = entry {
+            while let Some(current_entry) = entry {
                 if into.len() >= limit {
                     return Ok(false);
                 }
-                let (key, record) = (&*here.key()?, here.record());
+                let (key, record) = (&*current_entry.key()?, current_entry.record());
                 let is_included = match tree {
-                    // Omit dead rows. The `dead` tree is not sent, so the receiver would never remove them.
+                    // Omit dead rows (compacted but still stored). The `dead` tree, which lists them, is not sent, so the receiver
+                    // would never remove them. Pieces of a value are sent as part of their change.
                     TreeId::Revisions => !is_piece(key) && !self.dead.contains(view, key)?,
                     TreeId::Meta => !LayoutMigrationTask::is_progress(key),
                     _ => true,

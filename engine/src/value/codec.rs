@@ -8,20 +8,22 @@ use std::cell::RefCell;
 use std::sync::LazyLock;
 use zstd_safe::{CCtx, CDict, DCtx, DDict};
 
-/// Field names and default values of Kubernetes objects. It does no harm to other data.
+/// The dictionary holds field names and default values of Kubernetes objects. It does not make other data compress worse.
 pub(super) const DICTIONARY: &[u8] = include_bytes!("kubernetes-1.dict");
 
-/// Level 3 saves 4 % more and takes up to twice the CPU time.
+/// The Zstandard compression level. Level 3 would save 4% more space and take up to twice the CPU time.
 const LEVEL: i32 = 1;
 
-/// Compression has to save one part in this many to pay for decompression on every read.
+/// A value is stored compressed only if that saves at least its length divided by this number. A smaller saving is not worth
+/// decompressing it on every read.
 const MIN_SAVING_PART: usize = 8;
 
-/// The entropy probe reads this many windows of this many bytes.
+/// The check for incompressible data samples `PROBE_WINDOWS` windows of `PROBE_WINDOW_BYTES` bytes each.
 const PROBE_WINDOWS: usize = 4;
 const PROBE_WINDOW_BYTES: usize = 64;
 
-/// 256 random bytes hold 162 distinct values, with a standard deviation of 5. Text and protobuf hold fewer than 100.
+/// A sample with at least this many distinct byte values counts as random. 256 random bytes hold 162 distinct values on average,
+/// with a standard deviation of 5. Text and protobuf hold fewer than 100.
 const RANDOM_DISTINCT_BYTES: u32 = 136;
 
 /// A packer keeps a buffer up to this size between values.
@@ -34,11 +36,11 @@ static DECOMPRESSION_DICTIONARY: LazyLock<DDict<'static>> =
     LazyLock::new(|| DDict::create(DICTIONARY));
 
 thread_local! {
-    /// About 100 KB, allocated when the thread first reads a compressed value.
+    /// The thread's decompression context. It takes about 100 KB, and is allocated when the thread first reads a compressed value.
     static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
 }
 
-/// Packs values one after another. It allocates nothing until the first one.
+/// Packs values one after another. It allocates no memory until it packs the first value.
 #[derive(Default)]
 pub(crate) struct Packer {
     compressor: Option<CCtx<'static>>,
@@ -52,7 +54,8 @@ impl std::fmt::Debug for Packer {
 }
 
 impl Packer {
-    /// Packs `value`. It is compressed if that pays and `allowance` covers its length, which is then deducted.
+    /// Packs `value`. Compression is tried if the value looks compressible and `allowance` is at least its length. That length is
+    /// then deducted from `allowance`.
     pub(crate) fn pack(&mut self, value: &[u8], allowance: &mut usize) -> &[u8] {
         self.buffer.clear();
         let sizes = MIN_PACKED_BYTES..=MAX_COMPRESSED_BYTES.min(*allowance);
@@ -76,7 +79,7 @@ impl Packer {
         }
     }
 
-    /// `None` if it saves too little.
+    /// Compresses `value` into the buffer. Returns `None` if that saves too little space.
     fn compress(&mut self, value: &[u8]) -> Option<()> {
         let dictionary = COMPRESSION_DICTIONARY.as_ref()?;
         if self.compressor.is_none() {
@@ -95,7 +98,7 @@ impl Packer {
     }
 }
 
-/// `None` if the frame is corrupt or holds more than `limit` bytes.
+/// Decompresses a Zstandard frame. Returns `None` if the frame is corrupt or holds more than `limit` bytes.
 pub(super) fn decompress(frame: &[u8], limit: usize) -> Option<Vec<u8>> {
     let mut value = Vec::with_capacity(limit);
     let written = DECOMPRESSOR.with_borrow_mut(|decompressor| {
@@ -104,8 +107,8 @@ pub(super) fn decompress(frame: &[u8], limit: usize) -> Option<Vec<u8>> {
     written.ok().map(|_| value)
 }
 
-/// Whether a sample of the value looks encrypted or already compressed. The sample leaves out the start, where such data has its
-/// plain header.
+/// Whether a sample of the value looks encrypted or already compressed. The sample leaves out the start of the value, where such
+/// data often has a plaintext header.
 fn looks_random(value: &[u8]) -> bool {
     let mut seen = [0_u64; 4];
     for part in value.chunks_exact(value.len() / PROBE_WINDOWS) {

@@ -1,7 +1,7 @@
-//! Packed values: the form in which a large value travels from its connection to the page file.
+//! Packed values: the possibly compressed form in which a large value is replicated and stored.
 //!
-//! The connection's reactor packs a value once, when it encodes the command. The WAL, replication and the page file all carry
-//! those bytes, and only a reader unpacks them. A packed value is:
+//! The thread that serves the client's connection packs a value once, when it encodes the command. The WAL, replication and the
+//! page file all carry those bytes, and only a reader unpacks them. A packed value is:
 //!
 //! ```text
 //! 0  u8   codec: 0 none, 1 Zstandard with the dictionary `kubernetes-1.dict`
@@ -27,13 +27,15 @@ use std::borrow::Cow;
 const UNCOMPRESSED: u8 = 0;
 const ZSTD_KUBERNETES_1: u8 = 1;
 
-/// Codec, length and checksum.
+/// The size of a compressed value's header: codec, length and checksum.
 const COMPRESSED_HEADER_BYTES: usize = 9;
 
-/// Shorter values are stored as they are: they fill a leaf well, and compression would cost more CPU than the rest of the put.
+/// Values shorter than this are not packed. They fill a leaf well, and compressing them would cost more CPU time than the rest of
+/// the put.
 pub const MIN_PACKED_BYTES: usize = 768;
 
-/// The most bytes that one command compresses, and so the most that one value decompresses to. This takes a few milliseconds.
+/// The maximum number of bytes that one command compresses, which is also the maximum length of a decompressed value. Compressing
+/// this much takes a few milliseconds.
 pub const MAX_COMPRESSED_BYTES: usize = 2 << 20;
 
 /// A value in the form in which it is stored.

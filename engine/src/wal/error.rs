@@ -107,7 +107,7 @@ pub enum AppendError {
         /// Last index in the log.
         last: u64,
     },
-    /// An entry would replace one that the snapshot point includes.
+    /// An entry would replace an entry that is already included in the latest snapshot.
     #[error("entry {index} would replace one that the snapshot at {snapshot} includes")]
     Settled {
         /// The rejected index.
@@ -130,8 +130,8 @@ pub enum AppendError {
 /// A recovery event that should be logged for the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// The last group was incomplete, because the process or machine stopped while writing it, and was truncated. It was never
-    /// acknowledged.
+    /// The last group (the records of one fsync) was incomplete, because the process or machine stopped while writing it. Recovery
+    /// has truncated that group, which was never acknowledged.
     TornTail {
         /// The segment.
         path: PathBuf,
@@ -144,12 +144,13 @@ pub enum Notice {
         /// The last remaining entry.
         last_index: u64,
     },
-    /// The WAL was not sealed: the process was killed or the machine stopped while it was open.
+    /// The WAL does not end with a seal, the record that marks a clean shutdown or an idle WAL. The process was killed or the
+    /// machine stopped while the WAL was open.
     NotSealed {
         /// The last durable group.
         group: u64,
     },
-    /// An incomplete segment left by an interrupted preparation was removed.
+    /// Recovery removed an incomplete segment file, which was left by an interruption while the file was being prepared.
     RemovedSpare {
         /// The file.
         path: PathBuf,

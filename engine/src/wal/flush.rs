@@ -1,4 +1,5 @@
-//! Group commit: one group is written and fsynced at a time, and records appended meanwhile form the next.
+//! Group commit: one group of records is written and fsynced at a time. Records that are appended in the meantime form the next
+//! group.
 
 use super::gather::{ClosedGroup, Watermark};
 use super::group::GroupBuilder;
@@ -18,7 +19,7 @@ pub(super) struct InFlight {
     pub(super) is_first: bool,
     file: FileHandle,
     offset: u64,
-    /// The group's bytes, if the write failed because the disk was full.
+    /// The group's bytes while it is waiting to be written: initially, and after a write failed because the disk was full.
     refused: Option<AlignedBuffer>,
     /// Retry the write: space may be available now.
     pub(super) again: bool,
@@ -80,7 +81,7 @@ impl Wal {
         self.write(group, is_first, disk);
     }
 
-    /// Prepends a head record, which summarizes the state after all earlier groups.
+    /// Prepends a head record, which starts each segment and summarizes the state after all earlier groups.
     fn with_head(&mut self, builder: GroupBuilder) -> GroupBuilder {
         let builder = builder.with_prefix(&self.written.encode(), &mut self.pool);
         let blocks = builder.blocks();
@@ -151,8 +152,8 @@ impl Wal {
         match (completion.result, &completion.buffer) {
             (Ok(Outcome::Durable), _) => {}
             (Ok(other), _) => unreachable!("a durable write ends with {other:?}"),
-            // On a copy-on-write file system an overwrite can hit a full disk, and the group must wait for space. Retrying only the
-            // fsync would prove nothing, so the whole group is written again.
+            // On a copy-on-write file system an overwrite can hit a full disk, and the group must wait for space. A repeated fsync
+            // could succeed without writing the data, so the whole group is written again.
             (Err(error), Some(_)) if error.is_no_space() => {
                 write.refused = completion.buffer;
                 self.in_flight = Some(write);

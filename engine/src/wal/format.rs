@@ -271,8 +271,8 @@ impl BlockHeader {
     pub(super) fn decode(block: &[u8], seed: u64) -> Option<Self> {
         let checksum = get_u64(block, 0);
         let is_intact = xxh3_64_with_seed(&block[8..], seed) == checksum;
-        let takes_all = is_planted(PlantedBug::TornTailAccepted);
-        if block.len() != BLOCK_BYTES || !(is_intact || takes_all) {
+        let ignores_checksums = is_planted(PlantedBug::TornTailAccepted);
+        if block.len() != BLOCK_BYTES || !(is_intact || ignores_checksums) {
             return None;
         }
         let header = Self {
@@ -309,7 +309,7 @@ pub(super) const fn segment_payload_bytes(segment_bytes: u64) -> usize {
     ((segment_bytes as usize / BLOCK_BYTES).saturating_sub(1)) * BLOCK_PAYLOAD_BYTES
 }
 
-/// Maximum data size of an entry. It is the limit of early releases, whose 64 MiB segments held two such entries.
+/// The maximum data size of an entry. It equals the limit of early releases, in which an entry could fill half of a 64 MiB segment.
 const ENTRY_LIMIT: usize = segment_payload_bytes(64 << 20) / 2;
 
 /// Maximum data size of a configuration or snapshot point. Real ones have a few hundred bytes.

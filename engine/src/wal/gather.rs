@@ -1,4 +1,4 @@
-//! Collects appended records into groups, which wait in a queue to be written.
+//! Collects appended records into groups, which wait in a queue to be written. Each group is written and fsynced as a unit.
 
 use std::collections::VecDeque;
 
@@ -46,7 +46,7 @@ pub(super) struct ClosedGroup {
     pub(super) min_index: u64,
     pub(super) max_index: u64,
     pub(super) mark: Watermark,
-    /// The head for a segment that starts after this group.
+    /// The head record (the summary of earlier state) for a segment that starts after this group.
     pub(super) after: Head,
     pub(super) is_seal: bool,
 }
@@ -174,7 +174,7 @@ impl GroupQueue {
         self.max_index = 0;
     }
 
-    /// Queues a seal as its own group.
+    /// Queues a seal, the record that marks everything before it as acknowledged, as a group of its own.
     pub(super) fn seal(&mut self, log: &Log, pool: &mut BufferPool) {
         self.close(log, false);
         let mut builder = GroupBuilder::new(pool);

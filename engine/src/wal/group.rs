@@ -1,4 +1,4 @@
-//! Encodes groups into blocks for writing, and reassembles them when reading.
+//! Encodes groups (the records of one fsync) into blocks for writing, and reassembles them when reading.
 
 use bytes::Bytes;
 
@@ -245,7 +245,7 @@ impl Assembler {
             return Assembly::Broken("a group's length does not match its blocks");
         }
         payload.truncate(GROUP_HEADER_BYTES + length);
-        // Cached entries are slices of this buffer, so they must not keep its padding alive.
+        // Cached entries are slices of this buffer and keep it alive, so release the capacity that the padding used.
         payload.shrink_to_fit();
         let records = Bytes::from(payload).slice(GROUP_HEADER_BYTES..);
         Assembly::Complete(Group {

@@ -1,5 +1,7 @@
 //! Read-only inspection of a segment for diagnostic tools. Corrupt blocks are reported and skipped. Unlike
 //! [`Wal::open`](super::Wal::open), it neither decides which records are valid nor repairs the tail.
+//!
+//! A *group* is the set of records that were written and fsynced together.
 
 use bytes::Bytes;
 
@@ -37,7 +39,7 @@ pub enum Finding {
         /// The current configuration.
         configuration: Bytes,
     },
-    /// All groups up to this one are durable.
+    /// A seal, which marks all earlier groups as durable and acknowledged.
     Seal {
         /// The last group before the seal.
         last_group: u64,

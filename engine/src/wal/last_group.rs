@@ -1,9 +1,9 @@
-//! The last group during recovery, and the copy that protects it while it is rewritten.
+//! The last group (the records of the last fsync) during recovery, and the copy that protects it while it is rewritten.
 //!
 //! The group may have been read from a volatile cache, so recovery rewrites it in place. A power loss during that write could leave
-//! a block unreadable. The group is therefore first copied to the start of the next segment, with a head like any first group and a
-//! record that marks it as a copy. If the original is lost, readers continue with the copy, and the next recovery restores the
-//! original.
+//! a block unreadable. The group is therefore first copied to the start of the next segment. Like any first group of a segment, the
+//! copy starts with a head record, and it ends with a record that marks it as a copy. If the original is lost, the next recovery
+//! reads the copy and restores the original from it.
 
 use bytes::Bytes;
 

@@ -35,7 +35,7 @@ struct Run {
 }
 
 impl Log {
-    /// An empty log with the state from a segment's head.
+    /// An empty log with the state from a head record, which summarizes all segments before its own.
     pub(super) fn from_head(head: &Head) -> Self {
         Self {
             first: head.last_index + 1,
@@ -134,8 +134,8 @@ impl Log {
         Ok(())
     }
 
-    /// Whether a snapshot point discards all entries, because the log lacks the entry that it names. A point below the log's start
-    /// does not: its entry was in the log and has been truncated.
+    /// Whether a snapshot point discards all entries, which it does if the log lacks an entry with the snapshot's index and term. A
+    /// snapshot point before the log's first index discards nothing, because its entry was in the log and has been truncated.
     pub(super) fn is_reset_by(&self, point: &SnapshotPoint) -> bool {
         if point.index + 1 < self.first {
             return false;
@@ -150,7 +150,7 @@ impl Log {
             Record::HardState(state) => self.hard_state = state,
             Record::Configuration(bytes) => self.configuration = bytes,
             Record::SnapshotPoint(point) => {
-                // The old snapshot point may be the only source of this term.
+                // Save the term of the entry before `first` now, because the old snapshot point may be its only source.
                 self.prior_term = self.term_of(self.first - 1);
                 if resets {
                     self.cut(self.first);
@@ -341,9 +341,18 @@ mod log_test {
             (log.first_index(), log.term_of(2), log.term_of(3)),
             (3, Some(1), Some(2))
         );
-        assert!(!log.is_reset_by(&point(1, 1)), "below the log");
-        assert!(log.is_reset_by(&point(3, 3)), "another term");
-        assert!(log.is_reset_by(&point(4, 2)), "not there");
+        assert!(
+            !log.is_reset_by(&point(1, 1)),
+            "a point before the log must not reset it"
+        );
+        assert!(
+            log.is_reset_by(&point(3, 3)),
+            "a point with another term must reset the log"
+        );
+        assert!(
+            log.is_reset_by(&point(4, 2)),
+            "a point after the log must reset it"
+        );
         log.apply(Record::SnapshotPoint(point(9, 2)), true);
         assert_eq!(
             (log.first_index(), log.last_index(), log.term_of(9)),
@@ -358,7 +367,7 @@ mod log_test {
         log.evict(0, 2);
         assert_eq!((log.cached_from(), log.first_index()), (3, 1));
         assert_eq!(log.cached(3, 9, 1).len(), 1);
-        assert_eq!(log.cached(3, 9, 0).len(), 1, "one at least");
+        assert_eq!(log.cached(3, 9, 0).len(), 1, "expected at least one entry");
         assert_eq!(log.cached(3, 9, 2).len(), 2);
         log.apply(entry(2, 2), false);
         assert_eq!((log.cached_from(), log.last_index()), (2, 2));

@@ -28,22 +28,23 @@
 //! (compare Helland et al., "Group Commit Timers and High Volume Transaction Systems", 1987).
 //!
 //! Groups are stored in segments: preallocated, recycled files of fixed length, so that a commit overwrites blocks and changes no
-//! file metadata. Each group starts at a block boundary, and no block is written twice. This wastes space until the segment is
-//! recycled (one 300-byte record takes 4 KiB), but a bad write can never corrupt an earlier, acknowledged group. The module
-//! `format` describes the layout.
+//! file metadata. Each group starts at a block boundary, and no block of a segment is written twice, except during recovery. This
+//! wastes space until the segment is recycled (one 300-byte record takes 4 KiB), but a bad write can never corrupt an earlier,
+//! acknowledged group. The module `format` describes the layout.
 //!
 //! # Recovery
 //!
 //! Recovery reads from the oldest segment up to the first group that is incomplete or invalid. If any later group has an intact
 //! block, the bad group had been fsynced and is corrupt: opening fails ([`WalError::Damaged`]) and nothing is changed. Otherwise it
 //! is the torn write of the in-flight group, which was never acknowledged. It is overwritten with zeros ([`Notice::TornTail`]), and
-//! the rest is fsynced before recovery returns. A seal counts as a later group, so nothing before it is ever truncated.
+//! the rest is fsynced before recovery returns. A *seal* is a record that is written on clean shutdown and when the WAL is idle. It
+//! counts as a later group, so nothing before it is ever truncated.
 //!
 //! The last group may have been read from a volatile cache, so it is rewritten. A durable copy protects it against a power loss
 //! during that write; see the module `format`.
 //!
-//! An unreadable block is treated like a checksum mismatch, because a power loss during a write can leave a few. If there are more,
-//! or a block is readable on the second attempt, the disk is faulty and opening fails.
+//! An unreadable block is treated like a checksum mismatch, because a power loss during a write can leave a few such blocks. If
+//! there are more than a few, or a block is readable on the second attempt, the disk is faulty and opening fails.
 
 mod blocking;
 mod error;
@@ -210,13 +211,14 @@ pub struct Wal {
     log: Log,
     groups: GroupQueue,
     in_flight: Option<InFlight>,
-    /// The state after the last submitted group: the head for a new segment.
+    /// The state after the last submitted group, which becomes the head record if a new segment is started.
     written: Head,
     /// The checksum of that group.
     previous: u64,
     durable_position: Position,
     durable: Watermark,
-    /// Recovery needs neither the entries below this index nor the records that superseded them.
+    /// Segments that hold only entries below this index can be retired. Recovery needs neither those entries nor the records that
+    /// superseded them.
     retire_below: u64,
     /// The last durable group is a seal.
     sealed: bool,
@@ -435,9 +437,10 @@ impl Wal {
     }
 
     /// Discards the entries below `index`, which neither the state machine nor followers need. Segments that hold only such entries
-    /// are recycled or removed in the background. Until then, reopening the WAL restores their entries.
+    /// are recycled or removed in the background. Until a segment is gone, reopening the WAL restores its entries.
     ///
-    /// The caller must have made their effects durable elsewhere, and recorded that with a [`Record::SnapshotPoint`].
+    /// The caller must have made the effects of the discarded entries durable elsewhere, and recorded that with a
+    /// [`Record::SnapshotPoint`].
     pub fn truncate_before(&mut self, index: u64) {
         // Never discard entries that are not durable yet.
         self.log
@@ -599,7 +602,7 @@ impl Wal {
         {
             self.preparation.retire(segment, disk);
         } else if self.is_refused() {
-            // Overwrites need new space on this file system, so free a spare file rather than create another.
+            // The group is waiting for space, as overwrites need new space on this file system. Delete a spare file to free some.
             self.preparation.remove_spare(disk);
         } else {
             self.preparation.provide(next_id, disk);

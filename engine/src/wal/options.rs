@@ -2,8 +2,8 @@
 
 use super::{Identity, largest_entry};
 
-/// The default segment length: the shortest that fits the largest entry that any release sends. It is kept small because a WAL
-/// always has a few spare segments, which matter next to a small store.
+/// The default segment length. It is the shortest length that fits the largest entry that any release sends. It is kept small
+/// because a WAL always has a few spare segments, which are a significant part of a small store's disk usage.
 pub const DEFAULT_SEGMENT_BYTES: u64 = 33 << 20;
 
 const _: () = assert!(largest_entry(DEFAULT_SEGMENT_BYTES) == largest_entry(MAXIMUM_SEGMENT_BYTES));
@@ -25,7 +25,8 @@ pub struct WalOptions {
     pub stock: usize,
     /// Size limit of the entry cache. Entries that are not durable yet may exceed it.
     pub cache_bytes: usize,
-    /// The cache's size limit from opening until the first fsync, if larger. It saves reading the entries twice at startup.
+    /// The size limit of the entry cache between opening and the first fsync, if it is larger than `cache_bytes`. A larger cache
+    /// avoids reading the entries twice at startup.
     pub recovered_bytes: usize,
     /// Recovery does not cache entries below this index.
     pub recovered_from: u64,

@@ -6,7 +6,7 @@
 //! - *Recycle* a spare file: overwrite its identity, rename it, and fsync the directory. Its old blocks stay, since each names the
 //!   segment that it was written for.
 //! - *Stock* a spare file: like making a segment, but under a spare name and only while no group is in flight. A new WAL thus gets
-//!   its files before the first load, which would otherwise compete with the zero-filling.
+//!   its files before the first client writes, which would otherwise compete with the zero-filling.
 //! - *Remove* a file: close it, unlink it, and fsync the directory.
 //!
 //! A full disk is not fatal: the job is rolled back if possible, and otherwise waits to be retried.
@@ -93,7 +93,7 @@ struct Job {
 /// The state of the foreground writes, which paces the background work.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FlushState {
-    /// A latency-sensitive group commit is in flight.
+    /// A group commit is in flight, and clients are waiting for it.
     pub(super) flushing: bool,
     /// That group is waiting for disk space.
     pub(super) refused: bool,
@@ -190,7 +190,7 @@ impl Preparation {
         }
     }
 
-    /// Removes the file being stocked, if its job is waiting for the in-flight group.
+    /// Removes the spare file that is being created in advance, if its job is paused because a group is in flight.
     pub(super) fn cancel_stocking(&mut self, disk: &mut dyn Disk) {
         let waits = |job: &&mut Job| job.purpose == Purpose::Stock && !job.started;
         if let Some(job) = self.job.as_mut().filter(waits) {
@@ -265,7 +265,8 @@ impl Preparation {
         if self.job.is_some() || self.ready.is_none() || self.spares.len() >= wanted {
             return;
         }
-        // No segment reaches these IDs, so the name cannot collide with a retired one.
+        // Spare files that are created in advance get IDs that no segment reaches, so their names cannot collide with those of
+        // retired segments.
         let mut id = u64::MAX;
         let name = |id| spare_path(&self.directory, id);
         while self.spares.iter().any(|spare| spare.path == name(id)) {
@@ -303,9 +304,11 @@ impl Preparation {
         let Some(job) = &self.job else { return };
         let is_time = match job.step {
             Step::Zero { .. } if self.ready.is_some() => !flush_state.flushing,
-            // No segment can be retired until this job ends, and the group may be waiting for that space.
+            // No segment can be retired until this job ends, and the in-flight group may be waiting for the space of such a
+            // segment. So do not wait for the group.
             Step::Zero { .. } if flush_state.refused => true,
-            // Fill at least twice as fast as the current segment fills. Once ahead of that, write only while no group is in flight.
+            // Write zeros at least twice as fast as the current segment fills. Once the zeros are ahead of that pace, write them
+            // only while no group is in flight.
             Step::Zero { from } => {
                 !flush_state.flushing || from < flush_state.filled.saturating_mul(2)
             }

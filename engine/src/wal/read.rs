@@ -160,8 +160,8 @@ impl Task {
                 first,
             });
         }
-        // Entries may have been superseded in the meantime. Their replacements may not be on disk while they are still cached, so
-        // stop at the cache.
+        // Entries may have been superseded in the meantime. Their replacements are still cached and may not be on disk yet, so stop
+        // at the first cached index.
         self.to = self.to.min(log.cached_from());
         let length = match &completion.result {
             Ok(Outcome::Read { length }) => *length,
@@ -193,7 +193,8 @@ impl Task {
         self.advance(segments, seed)
     }
 
-    /// Collects the wanted entries from a group. Superseded versions of an entry are recognized by their term.
+    /// Collects the wanted entries from a group (the records of one fsync). Superseded versions of an entry are recognized by their
+    /// term.
     fn pick(&mut self, records: Records, log: &Log) -> Result<(), &'static str> {
         for record in records {
             let entry = match record {

@@ -118,7 +118,7 @@ impl Record {
     }
 }
 
-/// Appends a seal to a group that has reserved [`SEAL_BYTES`].
+/// Appends a seal, which marks all earlier groups as acknowledged. The group must have reserved [`SEAL_BYTES`].
 pub(super) fn encode_seal(last_group: u64, group: &mut GroupBuilder) {
     group.put(&header::<SEAL_BYTES>(kind::SEAL, 0, &[last_group], 0));
 }
@@ -148,7 +148,7 @@ fn header<const LENGTH: usize>(kind: u8, detail: u8, numbers: &[u64], data: usiz
     bytes
 }
 
-/// The state at the start of a segment, which summarizes all earlier segments.
+/// The head record at the start of a segment, which summarizes the state after all earlier segments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Head {
     pub(super) hard_state: HardState,
@@ -303,7 +303,7 @@ fn decode_body(kind: u8, detail: u8, body: Bytes) -> Result<Option<Decoded>, Bod
         ));
     }
     let number = |at: usize| get_u64(&body, at * 8);
-    // Each of these starts with an index or a group number.
+    // The bodies of these kinds of record start with an index or a group number.
     let counted = matches!(kind, kind::ENTRY | kind::SNAPSHOT_POINT | kind::SEAL);
     if counted && number(0) > MAX_NUMBER {
         return Err(BodyError::Malformed("a number in a record is out of range"));

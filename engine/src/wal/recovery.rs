@@ -1,4 +1,7 @@
 //! Opens and recovers a WAL. Everything is validated before anything is modified.
+//!
+//! A *group* is the set of records that were written and fsynced together. A *spare* is an unused segment file that is kept for
+//! reuse.
 
 use std::path::{Path, PathBuf};
 
@@ -182,8 +185,8 @@ fn open_all(
     Ok(())
 }
 
-/// Scans all segments. Unreadable blocks count as a torn tail only if a second scan agrees, so that intermittent read errors cannot
-/// cause data loss.
+/// Scans all segments. Unreadable blocks count as a torn tail only if a second scan finds the same ones, so that intermittent read
+/// errors cannot cause data loss.
 fn scan_all(
     blocking: &mut Blocking<'_>,
     options: &WalOptions,
@@ -247,7 +250,7 @@ fn restore_last_group(
 }
 
 /// Validates the segments, repairs the tail and builds the [`Wal`].
-#[allow(clippy::too_many_lines, reason = "the steps in their order")]
+#[allow(clippy::too_many_lines, reason = "the recovery steps, in order")]
 fn recover(
     blocking: &mut Blocking<'_>,
     directory: &Path,
@@ -372,7 +375,8 @@ fn ready_segments(
     options: &WalOptions,
 ) -> Result<Segments, WalError> {
     let used = segments.len();
-    // Keep a longer segment from an earlier release: the disk may have no space for a new one.
+    // Keep the next segment even if it is longer than configured, as those of earlier releases are. The disk may have no space for
+    // a new one.
     let fits = |found: &SegmentFile| found.bytes >= options.segment_bytes;
     let keep = if found.get(used).is_some_and(fits) {
         used + 1

@@ -1,5 +1,8 @@
 //! Repairs the WAL's tail during recovery: makes the last group durable, overwrites the torn tail with zeros, and allocates space
 //! for future writes.
+//!
+//! A *group* is the set of records that were written and fsynced together. A *spare* is an unused segment file that is kept for
+//! reuse.
 
 use std::path::Path;
 
@@ -46,10 +49,11 @@ impl Repair<'_, '_> {
         end: &End,
     ) -> Result<Vec<Notice>, WalError> {
         self.fill_holes()?;
-        // This must come first: the torn ranges may hold a copy of the last group that an interrupted recovery relied on.
+        // Make the last group durable before clearing the torn ranges. They may hold the copy of that group that an interrupted
+        // recovery wrote.
         let last = self.found.get(end.used.wrapping_sub(1)).cloned();
         if let Some((segment, last)) = last.zip(end.last_group.as_ref()) {
-            self.confirm(&segment, last, end)?;
+            self.make_durable(&segment, last, end)?;
         }
         let mut notices = Vec::new();
         for torn in torn {
@@ -88,11 +92,11 @@ impl Repair<'_, '_> {
     /// Makes the last group durable by rewriting it.
     ///
     /// It may have been read from a volatile cache: its writer may have been killed before the fsync, or the fsync may have failed,
-    /// in which case another one proves nothing (Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020). All
-    /// earlier groups were fsynced before it was written.
+    /// in which case another fsync would succeed without writing the data (Rebello et al., "Can Applications Recover from fsync
+    /// Failures?", ATC 2020). All earlier groups were fsynced before it was written.
     ///
     /// A power loss during the rewrite could make acknowledged data unreadable, so a copy is written first.
-    fn confirm(
+    fn make_durable(
         &mut self,
         segment: &SegmentFile,
         last: &LastGroup,
@@ -148,7 +152,8 @@ impl Repair<'_, '_> {
             Ok(())
         });
         match written {
-            // This is a copy-on-write file system, so the rewrite cannot destroy the original.
+            // Overwriting ran out of space, so this is a copy-on-write file system. On such a file system the rewrite cannot
+            // destroy the original, and no copy is needed.
             Err(WalError::Disk(error)) if is_unused && error.is_no_space() => {
                 self.needed = end.used;
                 self.reclaim_file()?;
@@ -167,7 +172,8 @@ impl Repair<'_, '_> {
         let Some(spare) = self.preparation.take_spare() else {
             return Ok(false);
         };
-        // Make the spare name durable first. A crash must not restore the old segment name once the file has a new identity.
+        // First make the earlier rename to a spare name durable. A crash must not restore the file's old segment name once the file
+        // has a new identity block.
         let path = self.directory.to_path_buf();
         self.blocking.run(Operation::SyncDirectory { path })?;
         let path = segment_path(self.directory, id);
@@ -280,8 +286,8 @@ impl Repair<'_, '_> {
         })
     }
 
-    /// Allocates the holes, which a sparse copy may have left, in the segments that will be written. If the disk is full, groups
-    /// may have to wait for space later.
+    /// Allocates any holes in the segments that will be written. A sparse copy of the directory may have left such holes. If the
+    /// disk is full, groups may have to wait for space later.
     fn fill_holes(&mut self) -> Result<(), WalError> {
         let used = self.needed.saturating_sub(1);
         let segments = self.found.iter().skip(used);
@@ -339,11 +345,11 @@ impl Repair<'_, '_> {
 /// The first `length` bytes of a segment of `bytes` bytes: its identity block, followed by zeros.
 fn identity_block(identity: Identity, segment: u64, bytes: u64, length: usize) -> AlignedBuffer {
     let mut buffer = AlignedBuffer::zeroed(length);
-    let about = SegmentIdentity {
+    let segment_identity = SegmentIdentity {
         identity,
         segment,
         segment_bytes: bytes,
     };
-    about.encode(&mut buffer);
+    segment_identity.encode(&mut buffer);
     buffer
 }

@@ -1,4 +1,6 @@
 //! Scans a WAL from its first group to its last, and distinguishes a torn tail from corruption. It modifies nothing.
+//!
+//! A *group* is the set of records that were written and fsynced together.
 
 use std::path::PathBuf;
 
@@ -12,8 +14,8 @@ use super::segments::{FIRST_GROUP, Segment, Segments};
 use super::{Corruption, Identity, WalError, WalOptions};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, FileHandle, OpenOptions, Operation, Outcome};
 
-/// Maximum unreadable blocks after the last group that a power loss can explain; a flash page holds a few. More indicate a disk
-/// fault that may have destroyed acknowledged groups.
+/// The maximum number of unreadable blocks after the last group that a power loss can explain, given that a flash page holds a few
+/// blocks. A higher number indicates a disk fault that may have destroyed acknowledged groups.
 const MAX_UNREADABLE_BLOCKS: usize = 16;
 
 /// A segment file found during recovery.
@@ -58,7 +60,7 @@ pub(super) struct Scan {
     pub(super) expected: u64,
     /// The checksum of the last group, once known.
     previous: Option<u64>,
-    /// The last group is a seal.
+    /// The last group is a seal, which marks everything before it as acknowledged.
     pub(super) sealed: bool,
     /// The last group, in the last segment that has one.
     pub(super) last_group: Option<LastGroup>,
@@ -188,21 +190,22 @@ impl Scan {
         found: &[SegmentFile],
     ) -> Result<Vec<TornRange>, WalError> {
         let mut stop: Option<(usize, ScanEnd)> = None;
-        let mut refused: Option<(usize, ScanEnd)> = None;
+        let mut empty_segment: Option<(usize, ScanEnd)> = None;
         for (at, file) in found.iter().enumerate() {
             let groups_before = self.expected;
-            let here = self.segment(blocking, file)?;
+            let scan_end = self.segment(blocking, file)?;
             if self.expected == groups_before && at > 0 {
-                if refused.is_some() {
+                if empty_segment.is_some() {
                     break;
                 }
-                // This segment's only group may have been the last group, with a copy in the next segment.
-                refused = Some((at, here));
+                // This segment has no valid group. Its only group may have been the WAL's last one, so look for a copy in the next
+                // segment.
+                empty_segment = Some((at, scan_end));
                 continue;
             }
-            let skips = groups_before == 0 || refused.is_some();
-            let last = stop.replace((at, here));
-            let before = refused.take().or(last);
+            let skips = groups_before == 0 || empty_segment.is_some();
+            let last = stop.replace((at, scan_end));
+            let before = empty_segment.take().or(last);
             self.displaced = before
                 .as_ref()
                 .filter(|(_, stop)| self.ends_with_copy_of(stop.offset))
@@ -220,7 +223,7 @@ impl Scan {
         if self.displaced.is_some() {
             return Ok(Vec::new());
         }
-        self.tail(blocking, found, (at, stop), refused)
+        self.tail(blocking, found, (at, stop), empty_segment)
     }
 
     /// Whether the last group read is a copy of the one at `offset` in the previous segment.
@@ -261,7 +264,10 @@ impl Scan {
     }
 
     /// Applies a group with valid checksums. Any error in it cannot come from a torn write.
-    #[allow(clippy::too_many_lines, reason = "all that can be wrong with a group")]
+    #[allow(
+        clippy::too_many_lines,
+        reason = "one check for each way in which a group can be invalid"
+    )]
     fn accept(&mut self, found: &SegmentFile, offset: u64, group: Group) -> Result<(), WalError> {
         let bad = |what: &str| {
             Err(corrupt(
@@ -352,14 +358,14 @@ impl Scan {
         Ok(())
     }
 
-    /// Examines everything after the last valid group. An intact block from beyond the next group proves that the next group was
-    /// fsynced, and is therefore corrupt rather than torn.
+    /// Examines everything after the last valid group. Call the group that should follow it N. An intact block of a group after N
+    /// proves that N was fsynced, so N is corrupt and not a torn write.
     fn tail(
         &mut self,
         blocking: &mut Blocking<'_>,
         found: &[SegmentFile],
         (last, stop): (usize, ScanEnd),
-        refused: Option<(usize, ScanEnd)>,
+        empty_segment: Option<(usize, ScanEnd)>,
     ) -> Result<Vec<TornRange>, WalError> {
         let mut torn: Vec<TornRange> = Vec::new();
         for (at, file) in found.iter().enumerate().skip(last) {
@@ -384,9 +390,10 @@ impl Scan {
                 match kind {
                     TailBlock::None => {}
                     TailBlock::Later(group) => {
-                        // Locate the corrupt group. If the rest of this segment is unwritten, it is at the start of the next one.
+                        // Locate the corrupt group. If the rest of the last valid group's segment is unwritten, the corrupt group
+                        // is at the start of the next segment.
                         let clean = !torn.iter().any(|torn| torn.at == last);
-                        let begun = refused.filter(|_| at > last && clean);
+                        let begun = empty_segment.filter(|_| at > last && clean);
                         let (at_fault, fault) = begun.unwrap_or((last, stop));
                         let what = format!(
                             "group {}: {}; but a block of the later group {group} is intact at byte \
@@ -438,8 +445,8 @@ enum TailBlock {
     Later(u64),
 }
 
-/// The error for a segment that lacks a required first group. The oldest segment must have one, because its predecessors are
-/// retired only once that group is durable. So must any segment before one with groups.
+/// The error for a segment that lacks a required first group. The oldest segment must have a group, because its predecessors are
+/// retired only once that group is durable. A segment must also have a group if any later segment has one.
 fn missing_first_group(found: &SegmentFile, stop: &ScanEnd) -> WalError {
     let what = format!("{}; the segment's first group is missing", stop.what);
     corrupt(found, stop.bad, what)

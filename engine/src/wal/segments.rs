@@ -38,7 +38,7 @@ pub(super) fn segment_id(name: &str) -> Option<u64> {
         .filter(|id| (1..=MAX_NUMBER).contains(id))
 }
 
-/// An entry of the sparse index: the position of one group.
+/// An entry of the sparse index: the position of one group (the records of one fsync).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Location {
     /// The group's lowest entry index.
@@ -190,15 +190,15 @@ impl Segments {
         ))
     }
 
-    /// Number of leading segments that can be retired. They hold no entry from `index` on, no read needs them, and their successor
-    /// has a durable group, whose head summarizes them.
+    /// The number of leading segments that can be retired. Such a segment holds no entry from `index` on, and no read needs it. Its
+    /// successor also has a durable group, whose head record summarizes the state of the retired segments.
     pub(super) fn retired(&self, index: u64, flushed: bool, lowest_read: Option<u64>) -> usize {
         let unneeded = |segment: &&Segment| {
             segment.max_index < index && lowest_read.is_none_or(|lowest| segment.id < lowest)
         };
         let count = self.list.iter().take_while(unneeded).count();
-        // The successor of the last retired segment must have a durable group. All segments but the current one do, and `flushed`
-        // says whether that one does.
+        // The successor of the last retired segment must have a durable group. Every segment before the current one has one, and
+        // `flushed` says whether the current one has.
         let stay = if flushed { 1 } else { 2 };
         count.min(self.list.len().saturating_sub(stay))
     }
@@ -251,7 +251,7 @@ mod segments_test {
         };
         assert_eq!(at(25), Some((5, 1)));
         assert_eq!(at(30), Some((5, 3)));
-        assert_eq!(at(5), Some((5, 0)), "from the very start");
+        assert_eq!(at(5), Some((5, 0)), "expected the start of the segment");
         segments.push(segment(6));
         segments.note_group(21, 55, 60, 4096);
         let at = |index| {
@@ -287,12 +287,12 @@ mod segments_test {
         assert_eq!(
             segments.retired(100, true, None),
             3,
-            "the current one stays"
+            "the current segment must stay"
         );
         assert_eq!(
             segments.retired(100, false, None),
             2,
-            "and the one before, if its head is not flushed"
+            "the previous segment must stay until the current one has a durable group"
         );
         assert_eq!(segments.retired(100, true, Some(2)), 1);
     }

@@ -1,17 +1,17 @@
 //! Sizes the writes that fill a new segment with zeros.
 //!
-//! A WAL fsync waits for earlier writes to the disk, so each write is sized in proportion to the groups that it delays. With a
-//! single client, it takes about as long as one fsync. The writes grow while the WAL is idle.
+//! A WAL fsync waits for earlier writes to the disk, so each write of zeros is sized in proportion to the group commits that it
+//! delays. With a single client, such a write takes about as long as one fsync. The writes get larger while the WAL is idle.
 
 use crate::disk::{AlignedBuffer, BLOCK_BYTES};
 
 /// Maximum write size. Larger writes do not increase throughput.
 const LARGEST_PIECE: u64 = 1 << 20;
 
-/// A write is this many times the size of the last group.
+/// A write of zeros is at least this many times the size of the last group commit.
 const GROUP_MULTIPLIER: u64 = 8;
 
-/// If larger, a write is instead the zeros written since the last group, divided by this.
+/// A write of zeros is also at least the total of the zeros written since the last group commit, divided by this number.
 const IDLE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]

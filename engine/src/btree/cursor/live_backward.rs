@@ -1,4 +1,4 @@
-//! Backward iteration over live records, which skips subtrees whose live count is 0.
+//! Backward iteration over the records that are marked as live. It skips subtrees that contain no such record.
 
 use super::{Cursor, Level, Levels, Side};
 use crate::btree::descent::child;

@@ -11,13 +11,13 @@ pub(super) struct Unflushed {
     /// The operation's number.
     pub(super) number: u64,
     pub(super) change: Change,
-    /// The number of operations submitted when it completed, or `None` while it is in flight.
+    /// The number of operations that had been submitted when this change completed, or `None` while it is in flight.
     pub(super) completed: Option<u64>,
     /// The change or its fsync failed, so no later fsync makes it durable.
     pub(super) orphaned: bool,
 }
 
-/// What a power loss does to one unsynced change.
+/// What a power loss does to one unsynced change. "The medium" is the simulated stable storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
     /// The change reached the medium.
@@ -95,9 +95,9 @@ pub(super) fn survive(durable: &Contents, unflushed: &[Unflushed], fates: &[Fate
 /// All combinations are tried for up to this many unsynced changes.
 const EXHAUSTIVE: usize = 6;
 
-/// The combinations of fates to try. For up to six changes, these are all subsets. For more, they are all kept, all lost, and each
-/// change as the only one kept or lost. Each write is also torn in several ways, with the other changes all kept or all lost.
-/// Returns an even sample of at most `limit`.
+/// The combinations of fates to try. For up to six changes, every subset of them is kept. For more changes, the combinations are:
+/// all kept, all lost, each change as the only one kept, and each as the only one lost. Each write is also torn in several ways,
+/// with the other changes all kept or all lost. Returns an evenly spaced sample of at most `limit` combinations.
 pub(super) fn plans(unflushed: &[Unflushed], limit: usize) -> Vec<Vec<Fate>> {
     let count = unflushed.len();
     let mut plans: Vec<Vec<Fate>> = if count <= EXHAUSTIVE {

@@ -1,4 +1,4 @@
-//! Fault injection: the simulator decides each operation's latency and failure.
+//! Fault injection. A test or the simulator implements [`Host`] to decide each operation's latency and whether it fails.
 
 use std::path::Path;
 

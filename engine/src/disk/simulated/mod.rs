@@ -74,7 +74,8 @@ impl SimulatedMedium {
         }
     }
 
-    /// Sets the host for later operations. The medium is borrowed while the host runs, so the host must not call it.
+    /// Sets the [`Host`], which decides the delays and faults of later operations. The medium is borrowed while the host runs, so
+    /// the host must not call the medium's methods.
     pub fn set_host(&self, host: impl Host + 'static) {
         self.state.borrow_mut().host = Box::new(host);
     }
@@ -121,7 +122,7 @@ impl SimulatedMedium {
         state.now = state.now.max(time);
     }
 
-    /// When the next operation is due, ignoring held ones.
+    /// The time at which the next operation is due. Operations that wait for [`SimulatedMedium::release`] are ignored.
     #[must_use]
     pub fn next_due(&self) -> Option<u64> {
         self.state.borrow().next_due()
@@ -177,9 +178,10 @@ impl SimulatedMedium {
         Self::with(survive(&state.durable, &state.unflushed, &fates))
     }
 
-    /// The states that a power loss could leave now, each as an independent disk without faults. For up to six changes at risk, it
-    /// tries all subsets. For more, it tries all kept, all lost, and each change as the only one kept or lost. Each write is also
-    /// torn in several ways. Returns an even sample of at most `limit`.
+    /// The states that a power loss could leave now, each as an independent disk without faults. For up to six changes at risk,
+    /// every subset of them is kept. For more changes, the combinations are: all kept, all lost, each change as the only one kept,
+    /// and each as the only one lost. Each write is also torn in several ways. Returns an evenly spaced sample of at most `limit`
+    /// states.
     #[must_use]
     pub fn crash_images(&self, limit: usize) -> Vec<SimulatedMedium> {
         let state = self.state.borrow();
@@ -349,7 +351,7 @@ impl SimulatedDisk {
         }
     }
 
-    fn hand_out(&self, state: &mut State, into: &mut Vec<Completion>) -> bool {
+    fn take_completions(&self, state: &mut State, into: &mut Vec<Completion>) -> bool {
         let process = &mut state.processes[self.process];
         process.outstanding -= process.finished.len();
         let any = !process.finished.is_empty();
@@ -371,7 +373,7 @@ impl Disk for SimulatedDisk {
     fn reap(&mut self, into: &mut Vec<Completion>) {
         let mut state = self.state.borrow_mut();
         state.run_due();
-        self.hand_out(&mut state, into);
+        self.take_completions(&mut state, into);
     }
 
     /// Advances the clock until one of this process's operations completes.
@@ -382,7 +384,9 @@ impl Disk for SimulatedDisk {
         let mut state = self.state.borrow_mut();
         loop {
             state.run_due();
-            if self.hand_out(&mut state, into) || state.processes[self.process].outstanding == 0 {
+            if self.take_completions(&mut state, into)
+                || state.processes[self.process].outstanding == 0
+            {
                 return;
             }
             let Some(due) = state.next_due() else {

@@ -15,7 +15,7 @@ use crate::disk::{
     Action, AlignedBuffer, BLOCK_BYTES, Completion, DiskError, FileHandle, Operation, Outcome,
 };
 
-/// The due time of a held operation.
+/// The due time of an operation that is held back until the test releases it.
 const HELD: u64 = u64::MAX;
 
 /// A process attached to the medium.
@@ -106,7 +106,7 @@ impl State {
         self.next_inode - 1
     }
 
-    /// Accepts an operation: asks the host for a verdict and records its change as at risk.
+    /// Accepts an operation: asks the fault injector ([`Host`]) for its delay and fault, and records its change as unsynced.
     pub(super) fn submit(&mut self, process: usize, token: u64, operation: Operation) {
         self.processes[process].outstanding += 1;
         if !self.powered {
@@ -344,7 +344,7 @@ impl State {
         self.finish(process, token, result, buffer_of(operation));
     }
 
-    /// Performs an operation that the host does not fail.
+    /// Performs an operation for which no error is injected.
     fn succeed(
         &mut self,
         process: usize,
@@ -517,7 +517,7 @@ impl State {
         self.unflushed.retain(|unit| unit.number != number);
     }
 
-    /// Fails all pending operations. Their changes stay at risk.
+    /// Fails all pending operations. Their changes stay unsynced, so the power loss may keep or lose them.
     fn lose_power(&mut self) {
         self.powered = false;
         for (_, pending) in mem::take(&mut self.pending) {

@@ -1,7 +1,7 @@
 //! The thread pool backend: blocking system calls, for hosts that forbid io_uring.
 //!
-//! Like a ring, it has a descriptor that becomes readable when a completion is ready. Both backends use [`Transfer`] to handle
-//! short transfers and to decide when a write is durable: the fsync starts only after the whole write has succeeded.
+//! Like an io_uring instance, it has a descriptor that becomes readable when a completion is ready. Both backends use [`Transfer`]
+//! to handle short transfers and to decide when a write is durable: the fsync starts only after the whole write has succeeded.
 
 mod pool;
 mod task;

@@ -10,9 +10,9 @@ use std::{mem, panic};
 use super::task::{Task, TaskOutput};
 use crate::disk::DiskError;
 
-/// Maximum number of threads; they start on demand. One is always reserved for durable writes, which clients wait for. The others
-/// run checkpoint writes and WAL segment preparation. Preparation runs alongside a checkpoint's usual four writes, but queues
-/// behind those of a hurried one.
+/// The maximum number of threads, which start on demand. One thread is always reserved for durable writes, which clients wait for.
+/// The others run checkpoint writes and WAL segment preparation. A checkpoint normally has four writes in flight, which leaves
+/// threads for the preparation. An urgent checkpoint has more, and the preparation then queues behind them.
 const MAX_THREADS: usize = 8;
 
 /// A task with the caller's token and, once finished, its result.
@@ -62,7 +62,7 @@ struct State {
     idle: usize,
     finished: Vec<Job>,
     is_signaled: bool,
-    /// The owner is waiting on `done`, so the wakeup pipe is not needed.
+    /// The thread that owns the disk is waiting on `done`, so the wakeup pipe is not needed.
     is_awaited: bool,
     is_shutting_down: bool,
     /// A task has panicked and will never complete.
@@ -124,7 +124,8 @@ impl Shared {
         }
     }
 
-    /// Notifies the owner of a finished job. The lock is released first, because the owner takes it as soon as it wakes.
+    /// Notifies the thread that owns the disk of a finished job. The lock is released first, because that thread takes it as soon
+    /// as it wakes.
     fn notify_owner(&self, mut state: MutexGuard<'_, State>) {
         let is_awaited = state.is_awaited;
         let must_signal = !is_awaited && !mem::replace(&mut state.is_signaled, true);
@@ -176,7 +177,8 @@ impl ThreadPool {
         }
     }
 
-    /// Starts another thread. If that fails, the existing threads do the work; if there are none, the owner runs it inline.
+    /// Starts another thread. If that fails, the existing threads do the work. If there are none, the calling thread runs the
+    /// queued jobs itself.
     fn spawn_thread(&mut self) {
         let shared = Arc::clone(&self.shared);
         let thread = Builder::new().name("disk".to_owned());
@@ -204,7 +206,7 @@ impl ThreadPool {
     pub(super) fn finished(&mut self) -> Vec<Job> {
         let mut state = self.shared.lock();
         if mem::take(&mut state.is_signaled) {
-            // The byte has been written or is about to be.
+            // A worker has written the wakeup byte or is about to, so this read does not block for long.
             let _ = self.wakeup.read_exact(&mut [0]);
         }
         assert!(!state.has_failed, "a disk I/O thread panicked");

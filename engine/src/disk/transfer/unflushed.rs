@@ -83,11 +83,14 @@ mod tests {
         assert!(!file.is_empty());
         flush(&mut file);
         file.end(write, true);
-        assert!(!file.is_empty(), "it has ended after the flush began");
+        assert!(
+            !file.is_empty(),
+            "an fsync must not cover an in-flight write"
+        );
         let (early, write) = (file.begin_flush(), file.begin_change());
         file.end(write, true);
         file.end(early, true);
-        assert!(!file.is_empty(), "the flush began before the write");
+        assert!(!file.is_empty(), "an fsync must not cover a later write");
         flush(&mut file);
         assert!(file.is_empty());
     }
@@ -103,6 +106,6 @@ mod tests {
         assert!(file.is_empty());
         file.share();
         flush(&mut file);
-        assert!(!file.is_empty(), "others may change it");
+        assert!(!file.is_empty(), "another handle may have changed the file");
     }
 }

@@ -49,11 +49,11 @@ impl UringDisk {
     }
 }
 
-/// Whether the file is at least `end` bytes long. An extending write needs an fsync: before Linux 6.7, ext4 updated the on-disk
-/// length only after syncing the write.
+/// Whether the file is at least `end` bytes long. A write that extends the file needs an fsync: before Linux 6.7, ext4 updated the
+/// on-disk length only after it had synced an `RWF_DSYNC` write.
 pub(super) fn has_length(mut file: &File, end: u64) -> bool {
-    // Avoid `metadata`: since Linux 6.13, a write after a `stat` gets a fine-grained timestamp, which forces an inode write.
-    // Nothing uses the file position.
+    // Seek instead of calling `metadata`: since Linux 6.13, a write after a `stat` gets a fine-grained timestamp, which forces an
+    // inode write. Moving the file position is harmless, because all I/O uses explicit offsets.
     file.seek(SeekFrom::End(0))
         .is_ok_and(|length| end <= length)
 }
@@ -70,8 +70,9 @@ fn supports_dsync(file: &File) -> bool {
     result == 0 && [libc::EXT4_SUPER_MAGIC as u64, libc::XFS_SUPER_MAGIC as u64].contains(&kind)
 }
 
-/// Caches, per device, whether it lacks FUA, so that a durable write uses a cache flush (or there is no cache). On some devices FUA
-/// writes are slower than a flush. Each device is queried once, because the query can block on the disk.
+/// Caches, per device, whether the device lacks FUA (force unit access). Without FUA, a durable write is followed by a cache flush,
+/// unless the device has no cache. `RWF_DSYNC` is used only on such devices, because FUA writes are sometimes slower than a flush.
+/// Each device is queried once, because the query can block on the disk.
 #[derive(Debug, Default)]
 pub(super) struct NonFuaDevices(BTreeMap<u64, bool>);
 

@@ -25,7 +25,7 @@ impl OpenFile {
 pub(super) struct InFlightOp {
     pub(super) token: u64,
     pub(super) task: Task,
-    /// Results of the current step's requests, by part.
+    /// The results of the current step's requests: first the operation itself, then its optional fsync.
     pub(super) results: [Option<i32>; 2],
     /// Requests of the current step that have not completed.
     pub(super) awaited: u8,
@@ -256,7 +256,7 @@ impl Task {
         }
     }
 
-    /// The task that closes a file. `None` if in-flight operations still use it; the last of them then closes it.
+    /// The task that closes a file. Returns `None` if in-flight operations still use the file. The last of them then closes it.
     pub(super) fn close(file: OpenFile) -> Option<Self> {
         let path = file.path;
         let descriptor = Arc::try_unwrap(file.file).ok()?;

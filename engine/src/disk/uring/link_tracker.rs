@@ -1,8 +1,8 @@
 //! Detects when a linked write and fsync were not submitted together.
 //!
-//! The kernel consumes the submission queue in order, and may stop early if it is short of memory. That breaks a link chain. If it
-//! stops between a write and its fsync, the next call starts the fsync without waiting for the write, so its success proves
-//! nothing.
+//! The kernel consumes the submission queue in order, and may stop early if it is short of memory. That breaks a link chain. If the
+//! kernel stops between a write and its fsync, the next call starts the fsync without waiting for the write. A successful fsync
+//! then does not mean that the write is durable.
 
 use std::collections::VecDeque;
 
@@ -43,10 +43,10 @@ mod tests {
         link_tracker.push(8, 2);
         link_tracker.push(9, 2);
         assert_eq!(link_tracker.take(0), None);
-        assert_eq!(link_tracker.take(1), None, "the whole pair is left");
+        assert_eq!(link_tracker.take(1), None, "no pair has been split yet");
         assert_eq!(link_tracker.take(1), Some(8));
         assert_eq!(link_tracker.take(2), Some(9));
         assert_eq!(link_tracker.take(1), None);
-        assert_eq!(link_tracker.take(5), None, "nothing is left");
+        assert_eq!(link_tracker.take(5), None, "the queue is empty");
     }
 }

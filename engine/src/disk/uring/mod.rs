@@ -36,7 +36,7 @@ const DEFAULT_ENTRIES: u32 = 128;
 /// A disk that performs I/O with io_uring.
 pub struct UringDisk {
     ring: IoUring,
-    /// In-flight operations by slot. A request's user data is `slot * 2 + part`.
+    /// In-flight operations by slot. A request's user data is `slot * 2`, plus 1 for the fsync that follows a write.
     ops: Vec<Option<Box<InFlightOp>>>,
     free_slots: Vec<usize>,
     /// Slots whose next step is waiting for space in the ring, in order.
@@ -354,9 +354,9 @@ impl UringDisk {
             let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) else {
                 continue; // only after `fail`
             };
-            // An fsync that was split from its write proves nothing, so treat it as cancelled and retry it.
-            let proves_nothing = part == 1 && op.is_split && entry.result() >= 0;
-            let result = if proves_nothing {
+            // An fsync that was submitted separately from its write may have run first, so treat it as cancelled and retry it.
+            let is_unordered_fsync = part == 1 && op.is_split && entry.result() >= 0;
+            let result = if is_unordered_fsync {
                 -libc::ECANCELED
             } else {
                 entry.result()
@@ -484,7 +484,8 @@ impl Drop for UringDisk {
             }
         }
         if self.failed.is_none() {
-            // This fails harmlessly if no files are registered. Otherwise the kernel would release them slightly later.
+            // This call fails harmlessly if no files are registered. Without it, the kernel would release the files only some time
+            // after the ring is closed.
             let _ = self.ring.submitter().unregister_files();
         }
     }

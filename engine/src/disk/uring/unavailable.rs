@@ -60,7 +60,7 @@ pub enum UringUnavailable {
 }
 
 impl UringUnavailable {
-    /// Whether io_uring is unavailable on this host, as opposed to a resource limit being too low.
+    /// Whether io_uring is missing or forbidden on this machine. Returns false if only a resource limit is too low.
     #[must_use]
     pub fn is_permanent(&self) -> bool {
         !matches!(self, Self::LockedMemory | Self::NoDescriptor)

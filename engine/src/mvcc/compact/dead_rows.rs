@@ -1,4 +1,5 @@
-//! The `dead` tree, which lists the compacted changes that are still stored. It has one row per *stretch* of 1,024 main revisions.
+//! The `dead` tree, which lists the *dead rows*: compacted changes that are still stored. It has one row per *stretch* of 1,024
+//! main revisions.
 //!
 //! ```text
 //! key      stretch number: main revision / 1024, 8 bytes big-endian
@@ -24,7 +25,7 @@ const MAX_LISTED_SUB: i64 = if cfg!(test) { 3 } else { 128 };
 /// Bits for the sub revision in an in-memory offset.
 const SUB_BITS: u32 = 7;
 
-/// A stretch in at most this many leaves is measured row by row.
+/// A stretch that occupies at most this many leaves is measured row by row.
 const FEW_LEAVES: u64 = 3;
 
 /// Maximum number of leaves to count. Only huge transactions make a stretch this large.
@@ -210,7 +211,7 @@ impl DeadRows {
         let before = self.offsets.len();
         self.offsets.extend(revisions.map(offset));
         let new_count = (self.offsets.len() - before) as u64;
-        // The vector consists of two nearly sorted runs, which the stable sort merges quickly.
+        // The old and the new offsets are each nearly sorted, which the stable sort handles quickly.
         self.offsets.sort();
         self.offsets.dedup();
         // Rows that were already listed have already been counted.
@@ -266,7 +267,8 @@ fn read_offsets(blob: &[u8]) -> Option<Vec<u32>> {
     Some(offsets)
 }
 
-/// Checks whether changes are dead, caching one stretch at a time for scans in revision order. All views must be of the same root.
+/// Checks whether changes are dead. It caches one stretch at a time, which suits scans in revision order. All calls must use views
+/// of the same state of the store.
 #[derive(Debug, Default)]
 pub(crate) struct DeadRowLookup {
     here: Option<DeadRows>,
@@ -320,7 +322,7 @@ mod tests {
             dead = DeadRows::load(&store, stretch).unwrap();
         }
         assert_eq!(dead.revisions(), revisions);
-        assert_eq!(dead.stats.dead_bytes, 500, "each counts once");
+        assert_eq!(dead.stats.dead_bytes, 500, "a row was counted twice");
         let mut lookup = DeadRowLookup::default();
         for main in stretch.start().main - 1..=stretch.next().start().main {
             for sub in 0..=MAX_LISTED_SUB {
@@ -332,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stretch_is_measured_whether_it_fills_leaves_or_shares_one() {
+    fn small_and_large_stretches_are_measured_correctly() {
         let mut store = Store::in_memory(StoreOptions::default());
         let (thin, thick) = (Stretch(3), Stretch(4));
         let mut put = |stretch: Stretch, value: usize| {

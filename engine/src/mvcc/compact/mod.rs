@@ -1,14 +1,15 @@
 //! Physical compaction: reclaiming the space of compacted history.
 //!
-//! A compaction at revision C discards every change that another change of the same key, up to C, has superseded, and every
-//! tombstone before C. A tombstone at exactly C stays, as in etcd since 3.5.16. [`superseded`] finds these changes by scanning from
-//! the previous compaction up to C.
+//! A compaction at revision C discards every change that is superseded by a later change of the same key at or before C. It also
+//! discards every tombstone before C. A tombstone at exactly C stays, as in etcd since 3.5.16. [`superseded`] finds these changes
+//! by scanning from the previous compaction up to C.
 //!
-//! They are scattered across the history, so removing them individually would copy one page for each. Instead they are listed as
-//! dead ([`dead_rows`]), and removed together once much of a stretch is dead ([`sweep`]).
+//! The discarded changes are scattered across the history, so removing them individually would copy one page for each. Instead they
+//! are listed as *dead rows* ([`dead_rows`]). The history is divided into *stretches* of 1,024 revisions, and a stretch's dead rows
+//! are removed together once they make up at least half of it ([`sweep`]).
 //!
-//! Each member proceeds at its own pace. No response depends on its progress, because reads check the compacted revision and ignore
-//! which rows are still stored.
+//! Each member proceeds at its own pace. No response depends on a member's progress, because reads check the compacted revision and
+//! ignore which rows are still stored.
 
 mod dead_rows;
 mod superseded;
@@ -33,7 +34,7 @@ pub enum Thoroughness {
     Everything,
 }
 
-/// Reclaims the space of compacted history, in slices between batches of commands.
+/// Reclaims the space of compacted history, in slices (bounded steps) between batches of commands.
 ///
 /// Its progress is saved in the store, so the task can be dropped at any time. A new task resumes from there, also after a restart.
 #[derive(Debug, Default)]
@@ -57,7 +58,7 @@ impl CompactTask {
     /// Whether there are compacted revisions that have not been scanned yet.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn is_due(view: &impl View) -> Outcome<bool> {
         let state = State::load(view)?;
         Ok(CompactionProgress::load(view)?.finished < state.compacted)
@@ -66,7 +67,7 @@ impl CompactTask {
     /// Whether earlier compactions have left dead rows, which only [`Thoroughness::Everything`] removes.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
     pub fn has_dead_rows(view: &impl View) -> Outcome<bool> {
         Ok(view.cursor(TreeId::Dead).first()?.is_some())
     }
@@ -76,11 +77,12 @@ impl CompactTask {
         std::mem::take(&mut self.compacted_count)
     }
 
-    /// Runs one slice. The task is done when it has reclaimed as much up to `compacted` as `thoroughness` asks for, and then
-    /// returns whether dead rows remain. Its changes become part of the next published root.
+    /// Runs one slice: as much of the work as `budget` allows. The task is done when it has reclaimed as much up to `compacted` as
+    /// `thoroughness` asks for, and then returns whether dead rows remain. Readers see its changes after the store's next
+    /// publication.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop).
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt.
     pub fn step<W: Writer>(
         &mut self,
         store: &mut W,

@@ -5,8 +5,9 @@
 //! and independent of the size of the store.
 //!
 //! Obsolete changes are collected in memory and recorded in revision order, before the scan position is saved. This maintains an
-//! invariant: if a change is listed as dead or removed, so is its predecessor. A scan that restarts after a crash, or on a snapshot
-//! (which omits dead rows), therefore still finds every remaining obsolete change.
+//! invariant: if a change is listed as dead (compacted but still stored) or has been removed, the same is true of its predecessor.
+//! A scan that restarts after a crash, or on a snapshot (which omits dead rows), therefore still finds every remaining obsolete
+//! change.
 
 use super::Budget;
 use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
@@ -23,13 +24,15 @@ use std::collections::BTreeMap;
 /// Changes read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
 const BATCH: usize = 128;
 
-/// Obsolete rows to collect before recording them. The more there are, the less often each stretch is rewritten.
+/// The number of obsolete rows to collect before recording them. A higher number means that each list of dead rows is rewritten
+/// less often.
 const MAX_PENDING_ROWS: usize = if cfg!(test) { 40 } else { 1 << 16 };
 
 /// Entries of a dead-row list that can be read and written for one budget unit.
 const DEAD_ROWS_PER_UNIT: usize = 64;
 
-/// Approximate size above which a value has overflow pages. Freeing those outweighs the page copy that a removal costs.
+/// The approximate row size above which a value has overflow pages. Such a row is removed immediately, because freeing those pages
+/// outweighs the page copy that the removal costs.
 const LARGE_ROW: u64 = PAGE_BYTES as u64 / 2;
 
 /// A scanned change, which may make its predecessor or itself obsolete.
@@ -122,7 +125,7 @@ impl Superseded {
         self.changes.clear();
         self.changes_done = 0;
         match self.gather_from_next(view, target) {
-            // If a page is missing, use the partial batch.
+            // If the scan stopped at a page that is not in memory, continue with the changes read so far.
             Err(_) if !self.changes.is_empty() => {}
             outcome => outcome?,
         }
@@ -133,8 +136,8 @@ impl Superseded {
     fn gather_from_next(&mut self, view: &impl View, target: i64) -> Outcome<()> {
         let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
         let mut entry = seek_change(&mut cursor, self.next)?;
-        while let Some(here) = entry {
-            let (key, record) = (&*here.key()?, here.record());
+        while let Some(current_entry) = entry {
+            let (key, record) = (&*current_entry.key()?, current_entry.record());
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
@@ -182,7 +185,8 @@ impl Superseded {
             if let (Some(removed), None) = (change.previous, previous)
                 && !can_be_listed(removed)
             {
-                // A crash may have interrupted its removal. It is not listed as dead, so no sweep would find the remaining pieces.
+                // A crash may have interrupted the removal of the previous change. That change is not listed as dead, so no sweep
+                // would find the remaining pieces of its value.
                 remove_change(store, removed)?;
             }
             if let Some(key) = &change.dropped_key {
@@ -198,7 +202,8 @@ impl Superseded {
             let dropped = change.dropped_key.as_ref();
             let dropped = dropped.map(|_| (revision, change.bytes));
             for (obsolete, bytes) in previous.into_iter().chain(dropped) {
-                // A watch may start exactly at the compacted revision, and must not see changes that were superseded within it.
+                // Remove changes at the compacted revision immediately. A watch may start exactly there, and must not see changes
+                // that were superseded within that revision.
                 let at_once = obsolete.main == target || bytes > LARGE_ROW;
                 let known = self.obsolete.insert(obsolete, Obsolete { bytes, at_once });
                 self.count += u64::from(known.is_none());
@@ -237,18 +242,19 @@ impl Superseded {
         Ok(true)
     }
 
-    /// Lists the first obsolete changes as dead, up to the end of the stretch or the first change that cannot be listed.
+    /// Lists the first obsolete changes as dead. It stops at the end of their stretch (1,024 revisions), or at the first change
+    /// that cannot be listed.
     fn list_as_dead<W: Writer>(
         &mut self,
         store: &mut W,
         stretch: Stretch,
         budget: &mut Budget,
     ) -> Outcome<()> {
-        let together =
+        let is_in_same_list =
             |revision: Revision| Stretch::of(revision) == stretch && can_be_listed(revision);
         let first = || {
             let obsolete = self.obsolete.iter();
-            obsolete.take_while(|(revision, _)| together(**revision))
+            obsolete.take_while(|(revision, _)| is_in_same_list(**revision))
         };
         let mut dead = DeadRows::load(store, stretch)?;
         let bytes = first().map(|(_, obsolete)| obsolete.bytes).sum();
@@ -256,7 +262,7 @@ impl Superseded {
         dead.save(store)?;
         budget.take_all((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
         while let Some(entry) = self.obsolete.first_entry()
-            && together(*entry.key())
+            && is_in_same_list(*entry.key())
         {
             let (revision, obsolete) = entry.remove_entry();
             if obsolete.at_once {
@@ -284,7 +290,7 @@ impl Superseded {
 /// Approximate size of the previous change's row, or `None` if it has already been removed.
 fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcome<Option<u64>> {
     match view.get(TreeId::Revisions, &previous.key()) {
-        // An exact size is not worth a disk read. Assume that the value is as large as its successor.
+        // The exact size is not worth a disk read. Assume that the previous change is as large as the one that superseded it.
         Err(Stop::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
         record => Ok(record?.map(|record| change_bytes(previous, record))),
     }

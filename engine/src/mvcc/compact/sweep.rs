@@ -1,4 +1,5 @@
-//! Removes dead rows one stretch at a time, so that each page is copied only once however many of its rows are dead.
+//! Removes dead rows, which are compacted changes that are still stored. It processes one *stretch* of 1,024 revisions at a time,
+//! so that each page is copied only once, no matter how many of its rows are dead.
 
 use super::dead_rows::{DeadRows, Stretch, StretchStats};
 use super::{Budget, Step, Thoroughness};
@@ -20,7 +21,7 @@ pub(super) struct Sweep {
     current: Option<Current>,
     /// Whether this is the second pass, which also sweeps stretches that are mostly live.
     is_thorough: bool,
-    /// Whether a stretch was skipped.
+    /// Whether a stretch was skipped, so that dead rows remain.
     has_dead_rows: bool,
 }
 
@@ -42,7 +43,7 @@ enum Search {
 }
 
 impl Sweep {
-    /// Runs one slice. When done, returns whether dead rows remain.
+    /// Runs one slice: as much of the work as `budget` allows. When done, returns whether dead rows remain.
     pub(super) fn step<W: Writer>(
         &mut self,
         store: &mut W,
@@ -62,8 +63,9 @@ impl Sweep {
                 Search::Found(dead) => self.take(store, dead)?,
                 Search::Spent => return Ok(Step::Yield),
                 Search::End => {
-                    let goes_on = thoroughness == Thoroughness::Everything && !self.is_thorough;
-                    if !self.has_dead_rows || !goes_on {
+                    let needs_second_pass =
+                        thoroughness == Thoroughness::Everything && !self.is_thorough;
+                    if !self.has_dead_rows || !needs_second_pass {
                         return Ok(Step::Done(std::mem::take(self).has_dead_rows));
                     }
                     *self = Self {
@@ -79,13 +81,14 @@ impl Sweep {
     fn find_stretch(&mut self, view: &impl View, budget: &mut Budget) -> Outcome<Search> {
         let mut cursor = view.cursor(TreeId::Dead);
         let mut entry = cursor.seek(&self.next.key())?;
-        while let Some(here) = entry {
+        while let Some(current_entry) = entry {
             if !budget.take() {
                 return Ok(Search::Spent);
             }
-            let key = &*here.key()?;
-            if self.is_thorough || StretchStats::read(key, here.record())?.is_mostly_dead() {
-                return Ok(Search::Found(DeadRows::of_entry(&here)?));
+            let key = &*current_entry.key()?;
+            if self.is_thorough || StretchStats::read(key, current_entry.record())?.is_mostly_dead()
+            {
+                return Ok(Search::Found(DeadRows::of_entry(&current_entry)?));
             }
             self.has_dead_rows = true;
             self.next = Stretch::from_key(key)?.next();

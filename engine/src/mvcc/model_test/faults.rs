@@ -47,8 +47,8 @@ impl<V: View> Rooted for FaultyView<'_, V> {
         self.view.tree_root(tree)
     }
 
-    fn has_stems(&self) -> bool {
-        self.view.has_stems()
+    fn has_key_prefixes(&self) -> bool {
+        self.view.has_key_prefixes()
     }
 
     fn has_packed_values(&self) -> bool {
@@ -87,8 +87,8 @@ impl Rooted for FaultyStore<'_> {
         self.store.tree_root(tree)
     }
 
-    fn has_stems(&self) -> bool {
-        self.store.has_stems()
+    fn has_key_prefixes(&self) -> bool {
+        self.store.has_key_prefixes()
     }
 
     fn has_packed_values(&self) -> bool {

@@ -19,8 +19,8 @@ impl<W: Writer> Change<'_, W> {
             is_tombstone,
             pair,
         } = *record;
-        let start = self.read(revision, pair.key, false, None)?;
-        let old_lease = start.live().map_or(0, |live| live.lease);
+        let lookup = self.read(revision, pair.key, false, None)?;
+        let old_lease = lookup.live().map_or(0, |live| live.lease);
         let change = NewRevisionRow {
             revision,
             kind: match pair.version {
@@ -32,18 +32,18 @@ impl<W: Writer> Change<'_, W> {
             create: pair.create_revision,
             version: pair.version,
             lease: pair.lease,
-            previous: start.before.map(|before| before.modified),
-            jump: start.pushed.jump,
+            previous: lookup.before.map(|before| before.modified),
+            jump: lookup.pushed.jump,
         };
         if !is_tombstone {
-            self.write_put(&change, value, &start, old_lease)?;
+            self.write_put(&change, value, &lookup, old_lease)?;
             // Members import independently, possibly with different releases, so the digest must not depend on compression.
             self.add_to_digest(&change, pair.value);
             return Ok(());
         }
         self.write_revision(&change, StoredValue::Plain(&[]))?;
         self.detach(old_lease, pair.key)?;
-        self.write_key(revision, pair.key, &start, None)?;
+        self.write_key(revision, pair.key, &lookup, None)?;
         self.add_to_digest(&change, &[]);
         Ok(())
     }

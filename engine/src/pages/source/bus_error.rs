@@ -57,14 +57,14 @@ impl Drop for WatchedMapping {
 fn install() -> io::Result<()> {
     // SAFETY: a zeroed `sigaction` is valid, with no flags and an empty mask. The handler has the signature that SA_SIGINFO
     // requires and calls only async-signal-safe functions.
-    let answer = unsafe {
+    let result = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         let handler: extern "C" fn(i32, *mut libc::siginfo_t, *mut libc::c_void) = on_bus_error;
         action.sa_sigaction = handler as usize;
         action.sa_flags = libc::SA_SIGINFO;
         libc::sigaction(libc::SIGBUS, &raw const action, ptr::null_mut())
     };
-    if answer == 0 {
+    if result == 0 {
         Ok(())
     } else {
         Err(io::Error::last_os_error())

@@ -16,7 +16,7 @@ use std::ptr::NonNull;
 /// Granularity for dropping pages from the page cache. It must cover the kernel's largest folio.
 const DROP_CACHE_BYTES: usize = 2 << 20;
 
-/// A mapping that was reduced to fit the address space still lets the file grow by this much.
+/// If the mapping has to be reduced to fit the address space, it still lets the file grow by at least this much.
 const MIN_GROWTH_BYTES: u64 = 64 << 20;
 
 /// A read-only mapping of the page file. It covers the file's maximum size, so it never moves. Pages past the end of the file are
@@ -63,17 +63,17 @@ impl MappedSource {
     /// # Errors
     /// If the file cannot be opened or does not fit in the address space.
     pub fn open_up_to(path: &Path, range_bytes: u64) -> io::Result<MappedSource> {
-        let least = (path.metadata()?.len() + MIN_GROWTH_BYTES).min(range_bytes);
+        let min_bytes = (path.metadata()?.len() + MIN_GROWTH_BYTES).min(range_bytes);
         let mut bytes = range_bytes;
         loop {
             match Self::open(path, bytes) {
-                Err(error) if error.kind() == io::ErrorKind::OutOfMemory && bytes > least => {
-                    bytes = (bytes / 2).max(least);
+                Err(error) if error.kind() == io::ErrorKind::OutOfMemory && bytes > min_bytes => {
+                    bytes = (bytes / 2).max(min_bytes);
                 }
                 Ok(largest) if bytes < range_bytes => {
                     // Leave address space for the heap, and for the file that receives a snapshot from the leader.
                     drop(largest);
-                    return Self::open(path, (bytes / 2).max(least));
+                    return Self::open(path, (bytes / 2).max(min_bytes));
                 }
                 result => return result,
             }
@@ -225,21 +225,21 @@ unsafe impl PageSource for MappedSource {
     }
 
     fn cached_around(&self, page: PageNumber, first: PageNumber, count: u32) -> u32 {
-        let place = page.0 - first.0;
+        let position = page.0 - first.0;
         let parts = PAGE_BYTES / kernel_page_bytes();
         let pages = count.min(self.pages - first.0);
         if parts == 0 || pages as usize * parts > MINCORE_PAGES {
-            return u32::from(self.is_cached(page, 1)) << place;
+            return u32::from(self.is_cached(page, 1)) << position;
         }
         let (offset, length) = self.range(first, pages);
         let mut present = [0; MINCORE_PAGES];
         if self.mincore(offset, length, &mut present).is_err() {
             let (offset, length) = self.range(page, 1);
-            return u32::from(self.reads_without_blocking(offset, length)) << place;
+            return u32::from(self.reads_without_blocking(offset, length)) << position;
         }
         let pages = present[..pages as usize * parts].chunks(parts).enumerate();
-        let there = pages.filter(|(_, parts)| parts.iter().all(|part| part & 1 == 1));
-        there.map(|(place, _)| 1 << place).sum()
+        let cached = pages.filter(|(_, parts)| parts.iter().all(|part| part & 1 == 1));
+        cached.map(|(position, _)| 1 << position).sum()
     }
 
     fn forget(&self, first: PageNumber, count: u32) {
@@ -293,8 +293,8 @@ mod mapped_test {
 
     #[test]
     fn external_write_expires_verifications() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("pages");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("pages");
         std::fs::write(&path, [0; 4 * PAGE_BYTES]).unwrap();
         let source = MappedSource::open(&path, 4 * PAGE_BYTES as u64).unwrap();
         let space = PageSpace::new(Some(Box::new(source)), 4, 0);
@@ -313,9 +313,9 @@ mod mapped_test {
 
     #[test]
     fn writes_to_an_overlayfs_lower_file_are_visible() {
-        let place = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let folder = |name: &str| {
-            let path = place.path().join(name);
+            let path = directory.path().join(name);
             std::fs::create_dir(&path).unwrap();
             path
         };
@@ -357,7 +357,7 @@ mod mapped_test {
         let file = File::open(&path).unwrap();
         file.sync_all().unwrap();
         let range = |first: usize, count: usize| (first * PAGE_BYTES, count * PAGE_BYTES);
-        let is_there = |first, count| {
+        let is_in_cache = |first, count| {
             let (offset, length) = range(first, count);
             source.is_resident(offset, length).unwrap()
                 && source.reads_without_blocking(offset, length)
@@ -368,10 +368,10 @@ mod mapped_test {
             let found = source.cached_around(PageNumber(page), PageNumber(block), 8);
             found >> (page - block) & 1 == 1
         };
-        let can_be_missing = |first, count, let_go: &dyn Fn()| {
+        let can_be_missing = |first, count, drop_from_cache: &dyn Fn()| {
             let (offset, length) = range(first, count);
             (0..20).any(|_| {
-                let_go();
+                drop_from_cache();
                 !source.is_resident(offset, length).unwrap()
                     && !source.reads_without_blocking(offset, length)
                     && (count > 1 || !is_in_its_block(first))
@@ -380,7 +380,7 @@ mod mapped_test {
         if !source.reads_without_blocking(0, PAGE_BYTES) {
             return; // This file system does not support `RWF_NOWAIT`.
         }
-        assert!(is_there(0, 100) && is_there(3, 1) && is_there(99, 1));
+        assert!(is_in_cache(0, 100) && is_in_cache(3, 1) && is_in_cache(99, 1));
         let around = |page, block| source.cached_around(PageNumber(page), PageNumber(block), 8);
         assert_eq!((around(3, 0), around(99, 96)), (0xff, 0xf));
         let empty_cache = || {
@@ -391,11 +391,11 @@ mod mapped_test {
         };
         assert!(can_be_missing(0, 100, &empty_cache));
         source.populate(PageNumber(50), 1).unwrap();
-        assert!(is_there(50, 1));
+        assert!(is_in_cache(50, 1));
         let forget = || source.forget(PageNumber(50), 1);
         assert!(
             can_be_missing(50, 1, &forget),
-            "the next access reads from disk"
+            "forget must drop the page from the page cache"
         );
     }
 }

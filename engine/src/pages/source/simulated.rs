@@ -133,7 +133,8 @@ unsafe impl PageSource for SimulatedSource {
 
     fn evict(&self, first: PageNumber, count: u32) {
         self.assert_thread();
-        // SAFETY: pages are evicted only after they were marked as not resident and a grace period has passed.
+        // SAFETY: pages are evicted only after they were marked as not resident and all readers that could still use them have
+        // finished.
         unsafe { self.memory(first, count) }.fill(EVICTED);
     }
 

@@ -113,12 +113,12 @@ impl State {
                 continue;
             };
             let covered = unit.completed.is_some_and(|completed| completed <= number);
-            let gives = match change {
+            let target_path = match change {
                 NameChange::Create { path, .. } | NameChange::CreateDirectory { path } => path,
                 NameChange::Rename { to, .. } => to,
                 NameChange::Remove { path } => path,
             };
-            if covered && (change.is_in(directory) || needed.contains(gives)) {
+            if covered && (change.is_in(directory) || needed.contains(target_path)) {
                 selected.insert(unit.number);
                 if let NameChange::Rename { from, .. } = change {
                     needed.insert(from.clone());
