@@ -155,13 +155,13 @@ const MEMBER: &[Flag] = &[
     Flag::new("name", "default", any!(name, str::to_owned), "Human-readable name of this member."),
     Flag::new("data-dir", "${name}.etcd", any!(data_dir, PathBuf::from), "Path to the data directory."),
     Flag::new("wal-dir", "", any!(wal_dir, PathBuf::from), "Path to a dedicated WAL directory."),
-    Flag::new("snapshot-count", "10000", number!(snapshot_count), "Number of applied entries after which a checkpoint is taken at the next idle moment."),
-    Flag::new("snapshot-catchup-entries", "100000", number!(snapshot_catchup_entries), "Number of Raft entries retained behind a checkpoint so that slow followers can catch up (at most 1 GiB)."),
+    Flag::new("snapshot-count", "10000", number!(snapshot_count), "Number of applied entries that triggers a checkpoint the next time the member is idle."),
+    Flag::new("snapshot-catchup-entries", "100000", number!(snapshot_catchup_entries), "Number of Raft entries to keep from before the last checkpoint, so that slow followers can catch up. At most 1 GiB of entries is kept."),
     Flag::new("heartbeat-interval", "100", number!(heartbeat_interval), "Heartbeat interval in milliseconds."),
     Flag::new("election-timeout", "1000", number!(election_timeout), "Election timeout in milliseconds."),
     Flag::new("initial-election-tick-advance", "true", switch!(initial_election_tick_advance), "Shorten the first election timeout after startup."),
     Flag::new("listen-peer-urls", "http://localhost:2380", urls!(listen_peer_urls, Url::parse_list), "Comma-separated URLs to listen on for peer traffic."),
-    Flag::new("listen-client-urls", "http://localhost:2379", urls!(listen_client_urls, Url::parse_list), "Comma-separated URLs to listen on for client traffic: gRPC, and HTTP unless --listen-client-http-urls is set."),
+    Flag::new("listen-client-urls", "http://localhost:2379", urls!(listen_client_urls, Url::parse_list), "Comma-separated URLs to listen on for gRPC client traffic. They also serve HTTP unless --listen-client-http-urls is set."),
     Flag::new("listen-client-http-urls", "", urls!(listen_client_http_urls, Url::parse_list), "URLs to listen on for HTTP client traffic. If set, --listen-client-urls serves only gRPC."),
     Flag::new("listen-metrics-urls", "", urls!(listen_metrics_urls, Url::parse_list), "Additional URLs that serve only the metrics and health endpoints."),
     Flag::new("quota-backend-bytes", "0", number!(quota_backend_bytes), "Raise the NOSPACE alarm when the data in use exceeds this many bytes (0 means 2 GiB, negative disables the quota)."),
@@ -176,7 +176,7 @@ const MEMBER: &[Flag] = &[
     Flag::new("memory-mlock", "false", switch!(memory_mlock), "Lock the process's memory to prevent swapping."),
     Flag::new("enable-grpc-gateway", "true", switch!(enable_grpc_gateway), "Serve the v3 API as JSON over HTTP (gRPC gateway)."),
     Flag::new("enable-v2", "false", switch!(enable_v2), "Serve etcd's v2 API below /v2/ and expire v2 keys. Set it on every member."),
-    Flag::new("console", "read", text!(console, str::parse), "Web console at /console/ on the client URLs: 'read', 'write' to enable editing, or 'off'. Requires --enable-grpc-gateway."),
+    Flag::new("console", "read", text!(console, str::parse), "Mode of the web console at /console/ on the client URLs: 'read' (read-only), 'write' (editing allowed) or 'off'. Requires --enable-grpc-gateway."),
 ];
 
 #[rustfmt::skip]
@@ -190,7 +190,7 @@ const CLUSTERING: &[Flag] = &[
     Flag::new("pre-vote", "true", switch!(pre_vote), "Enable Raft PreVote, so that a partitioned member does not disrupt the cluster when it rejoins."),
     Flag::new("max-learners", "1", number!(max_learners), "Maximum number of learners in the cluster."),
     Flag::new("auto-compaction-mode", "periodic", any!(auto_compaction_mode, str::to_owned), "Unit of --auto-compaction-retention: 'periodic' for a duration, 'revision' for a number of revisions."),
-    Flag::new("auto-compaction-retention", "0", any!(auto_compaction_retention, str::to_owned), "History to retain: hours, a duration such as 30m, or a number of revisions (0 disables auto compaction)."),
+    Flag::new("auto-compaction-retention", "0", any!(auto_compaction_retention, str::to_owned), "History to retain. In periodic mode, a number of hours or a duration such as 30m; in revision mode, a number of revisions. 0 disables auto compaction."),
 ];
 
 #[rustfmt::skip]
@@ -245,7 +245,7 @@ const DISCOVERY: &[Flag] = &[
 #[rustfmt::skip]
 const AUTHORIZATION: &[Flag] = &[
     Flag::new("auth-token", "simple", any!(auth_token, str::to_owned), "Auth token type: 'simple', or 'jwt' followed by its options."),
-    Flag::new("auth-token-ttl", "300", number!(auth_token_ttl), "Lifetime of a simple token after its last use, in seconds."),
+    Flag::new("auth-token-ttl", "300", number!(auth_token_ttl), "Number of seconds after its last use at which a simple token expires."),
     Flag::new("bcrypt-cost", "10", number!(bcrypt_cost), "bcrypt cost for hashing passwords, from 4 to 31."),
 ];
 
@@ -261,7 +261,7 @@ const LOGGING: &[Flag] = &[
     Flag::new("log-format", "json", text!(log_format, str::parse), "Log format: json or console."),
     Flag::new("log-outputs", "default", any!(log_outputs, texts), "Comma-separated log targets: stderr, stdout, systemd/journal or file paths. 'default' is stderr."),
     Flag::new("enable-log-rotation", "false", switch!(enable_log_rotation), "Rotate the log file named in --log-outputs."),
-    Flag::new("log-rotation-config-json", DEFAULT_LOG_ROTATION, any!(log_rotation_config_json, str::to_owned), "Log rotation settings: maxsize (MB), maxage (days) and maxbackups; 0 for maxage or maxbackups keeps all files."),
+    Flag::new("log-rotation-config-json", DEFAULT_LOG_ROTATION, any!(log_rotation_config_json, str::to_owned), "Log rotation settings: maxsize (MB), maxage (days) and maxbackups (number of files). A maxage or maxbackups of 0 means no limit."),
     Flag::new("logger", "zap", any!(logger, str::to_owned), "Logger type. Only 'zap' is supported."),
 ];
 
@@ -290,11 +290,11 @@ const FEATURES: &[Flag] = &[
 #[rustfmt::skip]
 const REEVE: &[Flag] = &[
     Flag::new("reactors", "0", number!(reactors), "Number of reactor threads (0 means one per available core)."),
-    Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' for io_uring, 'epoll' for a thread pool, or 'auto' for io_uring where the host allows it."),
-    Flag::new("import-etcd", "true", switch!(import_etcd), "Import the data directory if it is etcd's. If false, refuse to start on it."),
-    Flag::new("trace-puts", "false", switch!(trace_puts), "Log the latency of each stage of a put while a single client writes: median and p99 per 500 puts or 10 s."),
-    Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Stored values stay readable either way."),
-    Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Start a checkpoint at this many bytes of dirty pages; up to three times as many stay in memory (0 means 1/16 of memory, between 32 MiB and 1 GiB)."),
+    Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
+    Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
+    Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),
+    Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Values that are already compressed stay readable if this is disabled."),
+    Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of the memory limit, but between 16 MiB and 1 GiB."),
 ];
 
 const fn ignored(name: &'static str) -> Flag {
@@ -307,8 +307,8 @@ const WITHOUT_EFFECT: &[Flag] = &[
     Flag::new("backend-batch-interval", "0s", Kind::Time(|_, _| {}), "Maximum time between bbolt commits."),
     Flag::new("backend-batch-limit", "0", Kind::Number(unused_number), "Maximum operations between bbolt commits."),
     Flag::new("backend-bbolt-freelist-type", "", Kind::Text(|_, _| Ok(())), "bbolt freelist type."),
-    Flag::new("client-cert-file", "", any!(client_transport_security.client_cert_file, PathBuf::from), "Path to the certificate that etcd uses for connections to itself."),
-    Flag::new("client-key-file", "", any!(client_transport_security.client_key_file, PathBuf::from), "Path to the private key for --client-cert-file."),
+    Flag::new("client-cert-file", "", any!(client_transport_security.client_cert_file, PathBuf::from), "Path to the client certificate that 'reeve rebuild' presents to other members (defaults to --cert-file). Only that command uses it; a running server does not."),
+    Flag::new("client-key-file", "", any!(client_transport_security.client_key_file, PathBuf::from), "Path to the private key for --client-cert-file. Only 'reeve rebuild' uses it; a running server does not."),
     Flag::new("compaction-batch-limit", "0", Kind::Number(unused_number), "Maximum revisions removed per compaction batch."),
     Flag::new("compaction-sleep-interval", "0s", Kind::Time(|_, _| {}), "Pause between compaction batches."),
     Flag::new("downgrade-check-time", "5s", Kind::Time(|_, _| {}), "Interval between downgrade status checks."),
