@@ -156,7 +156,7 @@ async fn handshake(
             })
         }
         Err(refusal) => {
-            if let Some(repeated) = links.rejections.tell(refusal.to_string()) {
+            if let Some(repeated) = links.rejections.should_log(refusal.to_string()) {
                 crate::warn!(
                     "rejected an inbound peer connection",
                     "local-member-id" => format!("{:x}", links.local.member),
