@@ -1,28 +1,19 @@
-//! Write-back keeps up with clients that send large values as fast as the WAL accepts them.
+//! Back-pressure on clients that send large values faster than the page file accepts them.
 
 use super::{Member, PAGES, fresh, options};
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Request, Verdict};
+use reeve_engine::disk::simulated::{Delay, Request, Verdict};
 use reeve_node::{CheckpointOptions, NodeOptions};
-use std::cell::Cell;
 use std::path::Path;
-use std::rc::Rc;
 
+const PUTS: u64 = 200;
 const VALUE_BYTES: u64 = 64_000;
-const SETTLED_BYTES: u64 = 4 << 20;
+const SETTLED_BYTES: u64 = 1 << 20;
 
 #[test]
-fn dirty_pages_do_not_accumulate_under_large_writes() {
+fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
     let medium = fresh();
-    let written = Rc::new(Cell::new(0));
-    let counter = Rc::clone(&written);
-    medium.set_host(move |request: &Request<'_>| {
-        if request.action == Action::Write && request.path == Path::new(PAGES) {
-            counter.set(counter.get() + request.length);
-        }
-        Verdict::PROMPT
-    });
     let options = NodeOptions {
         checkpoints: CheckpointOptions {
             settled_bytes: SETTLED_BYTES,
@@ -33,19 +24,41 @@ fn dirty_pages_do_not_accumulate_under_large_writes() {
     };
     let mut member = Member::start_with(&medium, options);
     member.settle();
-    let (value, mut largest_backlog) = (vec![7; VALUE_BYTES as usize], 0);
-    for number in 0..2000_u64 {
-        member.propose(&Body::Put(Put {
+    medium.set_host(|request: &Request<'_>| {
+        if request.action == Action::Write && request.path == Path::new(PAGES) {
+            Verdict {
+                delay: Delay::Held,
+                fault: None,
+            }
+        } else {
+            Verdict::PROMPT
+        }
+    });
+    let first_revision = member.node.state().revision;
+    let applied = |member: &Member| (member.node.state().revision - first_revision).unsigned_abs();
+    let value = vec![7; VALUE_BYTES as usize];
+    for number in 0..PUTS {
+        let put = Body::Put(Put {
             key: &number.to_be_bytes(),
             value: &value,
             ..Put::default()
-        }));
-        if number % 12 == 11 {
-            member.now_ms += 1;
-            member.take_turn();
-            let backlog = (number * VALUE_BYTES).saturating_sub(written.get());
-            largest_backlog = largest_backlog.max(backlog);
-        }
+        });
+        // A refused proposal waits for the page file to grow. `Member::propose` would also wait for the held writes.
+        let is_accepted = (0..100).any(|_| {
+            let outcome = member.propose_once(&put);
+            for _ in 0..4 {
+                member.now_ms += 1;
+                member.take_turn();
+            }
+            outcome.is_ok()
+        });
+        assert!(is_accepted, "put {number} is never accepted");
     }
-    assert!(largest_backlog < 6 * SETTLED_BYTES, "{largest_backlog}");
+    let bytes = applied(&member) * VALUE_BYTES;
+    assert!(bytes < 5 * SETTLED_BYTES, "{bytes} bytes were applied");
+
+    medium.set_host(|_: &Request<'_>| Verdict::PROMPT);
+    medium.release();
+    member.settle();
+    assert_eq!(applied(&member), PUTS);
 }
