@@ -205,7 +205,7 @@ impl Store {
     /// Removes the record under `key`. Returns false if there is none.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
     pub fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         self.editor(tree).remove(key)
     }
@@ -214,7 +214,7 @@ impl Store {
     /// shortens all records of a tree in key order.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
     pub fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.editor(tree).pack(key)
     }
