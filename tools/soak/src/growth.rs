@@ -12,6 +12,19 @@ pub(super) fn find(samples: &[u64]) -> Option<(u64, u64)> {
     (after > before + before / 5 + SLACK_BYTES).then_some((before, after))
 }
 
+/// Spaces samples evenly by the work done, given pairs of a value and the responses since the previous sample. Warm-up takes a
+/// certain amount of work, so in a run that starts slowly it would otherwise look like growth.
+pub(super) fn by_work(samples: &[(u64, u64)]) -> Vec<u64> {
+    let total: u64 = samples.iter().map(|(_, responses)| responses).sum();
+    let (mut spaced, mut done) = (Vec::new(), 0);
+    for &(value, responses) in samples {
+        done += responses;
+        let steps = done * samples.len() as u64 / total.max(1);
+        spaced.resize(steps as usize, value);
+    }
+    spaced
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -26,6 +39,19 @@ mod tests {
         assert_eq!(find(&saw), None);
         assert_eq!(find(&[]), None);
         assert_eq!(find(&[1, 900 * MB]), None);
+    }
+
+    #[test]
+    fn a_slow_warm_up_is_not_growth_but_a_leak_under_uneven_load_is() {
+        let responses = |second: u64| if second < 60 { 100 } else { 1000 };
+        let warm_up = |second: u64| if second < 65 { 100 * MB } else { 500 * MB };
+        assert!(find(&(0..100).map(warm_up).collect::<Vec<_>>()).is_some());
+        let samples: Vec<_> = (0..100).map(|at| (warm_up(at), responses(at))).collect();
+        assert_eq!(find(&by_work(&samples)), None);
+
+        let leak = |second: u64| (0..=second).map(responses).sum::<u64>() * 10_000;
+        let samples: Vec<_> = (0..100).map(|at| (leak(at), responses(at))).collect();
+        assert!(find(&by_work(&samples)).is_some());
     }
 
     #[test]

@@ -97,7 +97,8 @@ impl Record {
             ("space on disk", |sample| sample.disk),
         ];
         for (name, of) in columns {
-            let samples: Vec<u64> = self.0.iter().map(of).collect();
+            let samples = self.0.iter().map(|sample| (of(sample), sample.responses));
+            let samples = growth::by_work(&samples.collect::<Vec<_>>());
             if let Some((before, after)) = growth::find(&samples) {
                 return Err(violation!(
                     "the server's {name} grows: at least {} in the last quarter of the run, expected no more than the {} of the second",
