@@ -4,6 +4,7 @@ pub mod alarms;
 pub mod apply;
 pub mod auth;
 pub mod btree;
+mod checksum;
 pub mod command;
 mod deprecated;
 pub mod disk;

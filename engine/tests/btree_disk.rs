@@ -409,3 +409,34 @@ fn an_urgent_checkpoint_submits_more_concurrent_writes() {
     assert_eq!(rig.opened_at, 1);
     assert_eq!(rig.store.verify().unwrap().records, KEYS);
 }
+
+#[test]
+fn leaves_and_the_overflow_pages_between_them_are_written_together() {
+    const KEYS: u64 = 600;
+    let mut rig = Rig::new(CACHE_BYTES);
+    for number in 0..KEYS {
+        // Four values of one overflow page each, and then one that takes almost half of a leaf.
+        let length = if number % 5 == 4 { 3500 } else { 8000 };
+        let value = Value {
+            inline: Vec::new(),
+            blob: Some(vec![number as u8; length]),
+            live: true,
+        };
+        rig.insert(&number.to_be_bytes(), &value).unwrap();
+    }
+    rig.store.publish();
+    let plan = rig.plan();
+    let mut job = rig.store.begin_checkpoint((1, 1), plan).unwrap();
+    job.sync_after(u64::MAX);
+    let (bytes, operations_before) = (job.total_bytes(), rig.medium.operations());
+    blocking::run_job(&mut rig.disk, &mut job);
+    let bytes_per_operation = bytes / (rig.medium.operations() - operations_before);
+    assert!(
+        bytes_per_operation > 128 << 10,
+        "{bytes_per_operation} bytes per write"
+    );
+
+    rig.store.finish_write_out(job).unwrap();
+    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    assert_eq!(rig.store.verify().unwrap().records, KEYS);
+}

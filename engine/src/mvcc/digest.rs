@@ -6,7 +6,7 @@
 //!
 //! The input must be the same in all releases that can form one cluster, and must not depend on member-local state.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use crate::checksum::xxh3_64_with_seed;
 
 /// The digest after one Raft entry. Two digests can be compared only if they have the same `since`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,8 +11,8 @@ use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
 use super::residency::BLOCK_PAGES;
 use super::space::PageSpace;
 use super::validate::validate_tree_page;
+use crate::checksum::{Xxh3, xxh3_64};
 use crate::sync::Ordering;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 /// The result of verifying a resident page again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -60,7 +60,7 @@ impl PageSpace {
 
     /// The checksum of a run whose first page has been copied to `first`.
     fn hash_run(&self, fault: &PageFault, first: &PageBytes) -> u64 {
-        let mut hasher = Xxh3::new();
+        let mut hasher = Xxh3::default();
         hasher.update(first);
         let mut page = [0; PAGE_BYTES];
         for number in fault.page.0 + 1..fault.page.0 + fault.count {

@@ -1,8 +1,8 @@
 //! The checkpoint job: writes dirty pages to the page file.
 //!
-//! A [`CheckpointJob`] writes the pages of one published state, children before parents, so that each parent contains its
-//! children's checksums. It then writes the used-page map, fsyncs, and finally writes the meta page durably. A crash before that
-//! leaves the previous checkpoint intact, because only free pages have been written.
+//! A [`CheckpointJob`] writes the pages of one published state. It computes the checksums of children before it writes their
+//! parent, which contains them. It then writes the used-page map, fsyncs, and finally writes the meta page durably. A crash before
+//! that leaves the previous checkpoint intact, because only free pages have been written.
 //!
 //! The same job type also performs plain *write-outs*, which write dirty pages without a meta page. An *image* is the in-memory
 //! buffer of a dirty page.
@@ -12,14 +12,14 @@
 
 use super::fill::fill_references;
 use super::frozen::Frozen;
-use super::header;
+use super::header::{self, HEADER_BYTES};
 use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
 use super::meta::Meta;
 use super::used_map::{FixedPage, MapLocations};
 use super::written::WrittenPages;
+use crate::checksum::{Xxh3, xxh3_64};
 use crate::disk::{AlignedBuffer, BufferPool, Completion, Disk, DiskError, FileHandle, Operation};
 use std::sync::Arc;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum size of a write that combines adjacent pages.
 const WRITE_BYTES: usize = 256 << 10;
@@ -294,17 +294,40 @@ impl CheckpointJob {
             unreachable!("an image has at least one page")
         };
         header::set_generation_raw(page, self.generation.0);
-        if header::is_tree_page(page) {
-            let (written, known) = (&mut self.written, &self.known);
-            fill_references(page, |reference| fill(reference, written, known));
-        }
         let number = header::number(page);
         assert!(
             number == self.frozen.pages()[self.next].page,
             "the header holds the page's number"
         );
+        if header::is_tree_page(page) {
+            fill_references(page, |reference| {
+                self.checksum_short_run(reference.page);
+                fill(reference, &mut self.written, &self.known);
+            });
+        } else if self.written.contains_key(&number) {
+            return;
+        }
         self.written
             .insert(number, (xxh3_64(target), self.generation));
+    }
+
+    /// If `page` starts a short run that this job has yet to write, records the checksum that the run will have on disk. The run's
+    /// leaf needs it now.
+    fn checksum_short_run(&mut self, page: PageNumber) {
+        if self.written.contains_key(&page) {
+            return;
+        }
+        let image = self.frozen.short_run(page);
+        let Some((head, rest)) = image.and_then(<[u8]>::split_first_chunk::<HEADER_BYTES>) else {
+            return;
+        };
+        let mut head = *head;
+        header::set_generation_raw(&mut head, self.generation.0);
+        let mut hasher = Xxh3::default();
+        hasher.update(&head);
+        hasher.update(rest);
+        self.written
+            .insert(page, (hasher.digest(), self.generation));
     }
 
     fn gather_fixed(&mut self) -> (PageNumber, AlignedBuffer) {

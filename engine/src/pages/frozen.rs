@@ -8,6 +8,7 @@ use super::bitmap::Bitmap;
 use super::header;
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
 use super::space::PageSpace;
+use std::ops::Range;
 use std::ptr::NonNull;
 use std::sync::Arc;
 
@@ -21,8 +22,16 @@ pub(super) struct FrozenPage {
     address: NonNull<u8>,
 }
 
-/// Number of ranks in the write order: runs, then leaves, then inner pages by level.
+/// Number of ranks in the write order: long runs of overflow pages, then leaves and short runs, then inner pages by level.
 const RANKS: usize = header::LEVEL_LIMIT as usize + 2;
+
+/// The rank of leaves and short runs. They alternate in the file, so writing them together in file order merges them into large
+/// writes. With 10 KB values, separate passes would write 20 KB at a time.
+const LEAF_RANK: usize = 1;
+
+/// The maximum number of pages in a short run. Writing a leaf may require the checksums of all its short runs at once, so this
+/// bounds the time that one leaf takes.
+const SHORT_RUN_PAGES: u16 = 8;
 
 /// The images of one write-out.
 ///
@@ -32,6 +41,8 @@ const RANKS: usize = header::LEVEL_LIMIT as usize + 2;
 pub(super) struct Frozen {
     /// The images in write order, once all are gathered.
     pages: Vec<FrozenPage>,
+    /// The indexes in `pages` of the images of [`LEAF_RANK`], which are sorted by page number.
+    leaf_rank: Range<usize>,
     /// The images gathered so far, by rank.
     ranks: [Vec<FrozenPage>; RANKS],
     /// All page numbers to write.
@@ -60,12 +71,14 @@ impl FrozenPage {
         }
     }
 
-    /// Rank in the write order: children before parents.
+    /// Rank in the write order. Children come before their parents, except that a leaf may come before its short runs.
     fn rank(&self) -> usize {
-        if self.kind > header::LEVEL_LIMIT {
-            0
+        if self.kind <= header::LEVEL_LIMIT {
+            LEAF_RANK + usize::from(self.kind)
+        } else if self.pages <= SHORT_RUN_PAGES {
+            LEAF_RANK
         } else {
-            usize::from(self.kind) + 1
+            0
         }
     }
 }
@@ -77,6 +90,7 @@ impl Frozen {
     pub(super) unsafe fn new(numbers: Bitmap, space: Arc<PageSpace>) -> Frozen {
         Frozen {
             pages: Vec::new(),
+            leaf_rank: 0..0,
             ranks: [const { Vec::new() }; RANKS],
             next: numbers.next(0),
             numbers,
@@ -96,6 +110,8 @@ impl Frozen {
         let guard = unsafe { crossbeam_epoch::unprotected() };
         for _ in 0..limit {
             let Some(number) = self.next else {
+                let long_runs = self.ranks[0].len();
+                self.leaf_rank = long_runs..long_runs + self.ranks[LEAF_RANK].len();
                 self.pages = self.ranks.iter_mut().flat_map(std::mem::take).collect();
                 return true;
             };
@@ -116,6 +132,15 @@ impl Frozen {
     /// All images, once they are gathered.
     pub(super) fn pages(&self) -> &[FrozenPage] {
         &self.pages
+    }
+
+    /// The bytes of the short run that starts at `page`, if the write-out includes it.
+    pub(super) fn short_run(&self, page: PageNumber) -> Option<&[u8]> {
+        let images = &self.pages[self.leaf_rank.clone()];
+        let index = images
+            .binary_search_by_key(&page.0, |image| image.page.0)
+            .ok()?;
+        (images[index].kind > header::LEVEL_LIMIT).then(|| self.bytes(self.leaf_rank.start + index))
     }
 
     pub(super) fn space(&self) -> &Arc<PageSpace> {

@@ -28,8 +28,8 @@ use super::cell::{REFERENCE_BYTES, decode_reference, encode_reference};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::zone::{COPIES, LOCATION_BYTES};
 use super::{TreeId, header};
+use crate::checksum::xxh3_64;
 use thiserror::Error;
-use xxhash_rust::xxh3::xxh3_64;
 
 const MAGIC: [u8; 8] = *b"reevepgs";
 /// The version of the file format.

@@ -12,13 +12,13 @@ use super::used_map::{MapLocations, read_directory, read_map, write_maps};
 use super::workspace::Workspace;
 use super::write_out::OnDisk;
 use super::zone::{self, META_PAGES, directory_page, map_page};
+use crate::checksum::xxh3_64;
 use crate::disk::{
     Action, AlignedBuffer, Disk, DiskError, FileHandle, OpenOptions, Operation, Outcome,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use thiserror::Error;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The sequence number (stamp) of the empty state in a new file.
 const FIRST_STAMP: u64 = 1;

@@ -10,7 +10,7 @@ use super::identity::{Generation, PageBytes, PageNumber, Reference};
 use super::image::Image;
 use super::space::Pages;
 use super::workspace::Workspace;
-use xxhash_rust::xxh3::xxh3_64;
+use crate::checksum::xxh3_64;
 
 /// One operation's copies: one per tree level, plus a few siblings.
 pub(super) type Staged = Vec<(PageNumber, Image)>;

@@ -14,7 +14,7 @@ use super::meta::{MapLocation, decode_location, encode_location};
 use super::zone::{
     COPIES, DIRECTORY_ZONES, LOCATION_BYTES, ZONE_PAGES, directory_page, map_page, zone_of,
 };
-use xxhash_rust::xxh3::xxh3_64;
+use crate::checksum::xxh3_64;
 
 /// Bitmap words per zone.
 const ZONE_WORDS: usize = ZONE_PAGES as usize / 64;

@@ -17,7 +17,7 @@ pub use builder::{BuildError, BuilderOptions, Building, SnapshotBuilder};
 pub use reader::SnapshotReader;
 
 use crate::btree::TreeId;
-use xxhash_rust::xxh3::Xxh3;
+use crate::checksum::Xxh3;
 
 /// The summary of a whole stream. It is sent after the stream, so that the receiver can verify that nothing is missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

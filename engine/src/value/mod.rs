@@ -130,6 +130,6 @@ pub fn unpacked_length(packed: &[u8]) -> Option<usize> {
 fn compressed_header(value: &[u8]) -> [u8; COMPRESSED_HEADER_BYTES] {
     let mut header = [ZSTD_KUBERNETES_1; COMPRESSED_HEADER_BYTES];
     header[1..5].copy_from_slice(&(value.len() as u32).to_le_bytes());
-    header[5..].copy_from_slice(&xxhash_rust::xxh3::xxh3_64(value).to_le_bytes()[..4]);
+    header[5..].copy_from_slice(&crate::checksum::xxh3_64(value).to_le_bytes()[..4]);
     header
 }

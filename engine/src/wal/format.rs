@@ -105,7 +105,7 @@
 //! segment s had been full. When recovery finds that the WAL ends with a copy, it restores the group to the offset in the "copy"
 //! record.
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use crate::checksum::xxh3_64_with_seed;
 
 use super::Identity;
 use crate::disk::BLOCK_BYTES;
