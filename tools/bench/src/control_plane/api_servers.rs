@@ -159,6 +159,11 @@ impl ApiServers {
             drawn = drawn.saturating_sub(*weight);
             is_drawn || self.options.heartbeats_only
         })?;
+        let index = if self.options.pod_updates_only {
+            Resource::Pods as usize
+        } else {
+            index
+        };
         let (resource, count) = (Resource::ALL[index], self.known[index].len() as u32);
         self.next[index] = self.next[index].wrapping_add(1);
         let number = match resource {
@@ -189,10 +194,11 @@ impl ApiServers {
             number,
             generation: known.generation,
         };
-        let is_pod = resource == Resource::Pods && known.version > 0;
+        let may_delete =
+            resource == Resource::Pods && known.version > 0 && !self.options.pod_updates_only;
         // An object is also deleted and recreated before its version would overflow.
         let deletes =
-            (is_pod && self.random.u32(..DELETE_ONE_IN) == 0) || known.version == u16::MAX;
+            (may_delete && self.random.u32(..DELETE_ONE_IN) == 0) || known.version == u16::MAX;
         let (key, value) = (&mut self.key, &mut self.value);
         self.objects.write_key(name, key);
         value.clear();

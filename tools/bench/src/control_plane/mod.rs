@@ -46,7 +46,8 @@ pub(crate) fn run(
     options.check(run)?;
     run.output.json.as_deref().map_or(Ok(()), check_writable)?;
     let servers = Servers::reach(&run.target)?;
-    let objects = Arc::new(Objects::new(&run.data.key_prefix, options.incompressible));
+    let objects = Objects::new(&run.data.key_prefix, options.incompressible);
+    let objects = Arc::new(objects.with_versions(!options.no_key_versions));
     let mut report = Report::default();
     if !run.data.no_load {
         let (start, end) = objects.all_keys();
@@ -149,7 +150,7 @@ fn list_repeatedly(
     Ok(total)
 }
 
-/// Compacts periodically as the API server does: puts a marker key, then compacts to the revision of the previous round.
+/// Compacts periodically as the API server does: puts a marker key if its version is unchanged, then compacts to the revision of the previous round.
 fn compact_repeatedly(
     run: &RunOptions,
     servers: &Servers,
@@ -158,11 +159,27 @@ fn compact_repeatedly(
     let interval = nanos(run.compact_every.unwrap_or(options::COMPACTION_INTERVAL));
     let key = format!("{}compact_rev_key", run.data.key_prefix).into_bytes();
     let mut client = servers.client()?;
+    let marker = requests::Range {
+        key: &key,
+        ..requests::Range::default()
+    };
+    let stored = client.call(Method::Range, |out| marker.write(out))?;
+    let mut version = responses::range_keys(&stored)
+        .next()
+        .map_or(0, |found| found.version);
     let (mut next, mut previous) = (now(), 0);
     while sleep_until(next, is_over) {
         let response = client.call(Method::Txn, |out| {
-            requests::Txn(out).then_put(&key, previous.to_string().as_bytes(), 0);
+            requests::Txn(out)
+                .if_version(&key, version)
+                .then_put(&key, previous.to_string().as_bytes(), 0)
+                .else_range(&marker);
         })?;
+        if !responses::txn_succeeded(&response) {
+            let text = "another client has written compact_rev_key";
+            return Err(BenchError::Violation(text.into()));
+        }
+        version += 1;
         if previous > 0 {
             client.call(Method::Compact, |out| {
                 requests::compact(out, previous, false)

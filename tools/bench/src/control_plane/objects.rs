@@ -59,6 +59,8 @@ pub(super) struct Name {
 pub(super) struct Objects {
     prefix: String,
     incompressible: bool,
+    /// Whether the server reports the version of each key.
+    has_versions: bool,
     /// The byte ranges of the identifiers in each resource's template.
     identifiers: [Vec<Range<usize>>; 4],
 }
@@ -68,7 +70,16 @@ impl Objects {
         Self {
             prefix: format!("{key_prefix}registry/"),
             incompressible,
+            has_versions: true,
             identifiers: Resource::ALL.map(|resource| identifiers(resource.template())),
+        }
+    }
+
+    /// Makes [`Objects::check`] ignore the identifier that changes with every version, unless `has_versions` is true.
+    pub(super) fn with_versions(self, has_versions: bool) -> Self {
+        Self {
+            has_versions,
+            ..self
         }
     }
 
@@ -130,6 +141,13 @@ impl Objects {
         let mut expected = Vec::new();
         if let Some(name) = parse_name(resource, found.key) {
             self.write_value(name, found.version, &mut expected);
+        }
+        if !self.has_versions
+            && expected.len() == found.value.len()
+            && let Some(changing) = self.identifiers[resource as usize].last()
+            && let Some(bytes) = found.value.get(changing.clone())
+        {
+            expected[changing.clone()].copy_from_slice(bytes);
         }
         if expected.is_empty() || expected != found.value {
             let key = found.key.escape_ascii();

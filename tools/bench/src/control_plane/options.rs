@@ -56,6 +56,12 @@ pub(crate) struct ControlPlaneOptions {
     /// Write node heartbeats only
     #[arg(long, requires = "nodes")]
     pub(super) heartbeats_only: bool,
+    /// Write pod updates only
+    #[arg(long, requires = "nodes", conflicts_with = "heartbeats_only")]
+    pub(super) pod_updates_only: bool,
+    /// Do not expect the server to report key versions (kine does not), and do not verify the bytes that depend on the version
+    #[arg(long, requires = "nodes", conflicts_with = "incompressible")]
+    pub(super) no_key_versions: bool,
 }
 
 impl ControlPlaneOptions {

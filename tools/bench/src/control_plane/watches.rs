@@ -86,7 +86,7 @@ impl Watches {
                 if is_put {
                     objects.check(resource, &current)?;
                 }
-                if current.version != 1 {
+                if current.create_revision != current.mod_revision {
                     let checked = objects.check(resource, &previous);
                     checked.map_err(|error| format!("prev_kv of event {revision}: {error}"))?;
                 }

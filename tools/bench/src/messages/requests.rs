@@ -76,6 +76,17 @@ impl Txn<'_> {
         self
     }
 
+    /// Compares the key's version for equality (0: the key does not exist).
+    pub fn if_version(&mut self, key: &[u8], version: i64) -> &mut Self {
+        nested(self.0, 1, |out| {
+            bytes(out, 3, key);
+            // A oneof field must be written even if it is zero.
+            super::varint(out, 4 << 3);
+            super::varint(out, version as u64);
+        });
+        self
+    }
+
     /// Adds a put to the success branch.
     pub fn then_put(&mut self, key: &[u8], value: &[u8], lease: i64) -> &mut Self {
         nested(self.0, 2, |out| {

@@ -58,3 +58,36 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
         "{stale:?}"
     );
 }
+
+#[test]
+fn pod_updates_delete_nothing_and_values_are_checked_without_versions() {
+    let Some(etcd) = Etcd::start("pod updates") else {
+        return;
+    };
+    let load = "--duration=2s --rate=100 --compact-every=1s --pod-updates-only";
+    let output = bench(&etcd, &format!("{load} --no-key-versions"));
+    assert!(figure(&output, "writes") > 0.0);
+    assert_eq!(figure(&output, "pods_checked"), 400.0);
+
+    let timeout = Duration::from_secs(60);
+    let endpoints = std::slice::from_ref(&etcd.endpoint);
+    let target = Target::new(endpoints, &TlsFiles::default(), timeout).unwrap();
+    let mut client = Client::connect(&target, &target.endpoints[0], timeout).unwrap();
+    let first = requests::Range {
+        key: b"bench/registry/pods/",
+        end: b"bench/registry/pods0",
+        limit: 1,
+        ..requests::Range::default()
+    };
+    let response = client.call(Method::Range, |out| first.write(out)).unwrap();
+    let pod = responses::range_keys(&response).next().unwrap();
+    let mut put_and_check = |value: &[u8]| {
+        let put = |out: &mut Vec<u8>| requests::put(out, pod.key, value, 0);
+        client.call(Method::Put, put).unwrap();
+        bench(&etcd, "--no-load --no-key-versions").status.success()
+    };
+    assert!(put_and_check(pod.value), "only the version has changed");
+    let mut changed = pod.value.to_vec();
+    changed[0] ^= 1;
+    assert!(!put_and_check(&changed), "a byte of the value has changed");
+}
