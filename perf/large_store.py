@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from kubernetes import BENCH, ROOT, free_port
+from servers import BENCH, ROOT, free_port
 
 PODS_PER_GB = 100_000
 STEP_TIMEOUT_SECONDS = 1800
