@@ -6,7 +6,7 @@ use super::security::TransportSecurity;
 use super::tracing::Tracing;
 use super::url::Url;
 use crate::log::{Format, Level};
-use std::{collections::BTreeSet, fmt, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 /// Whether this member bootstraps a new cluster or joins an existing one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -324,6 +324,16 @@ impl Config {
         } else {
             self.data_dir.clone()
         }
+    }
+
+    /// The source address for connections to peers, with the SetMemberLocalAddr feature gate: the first advertised peer IP that is
+    /// neither loopback nor unspecified.
+    pub(crate) fn peer_source_address(&self) -> Option<IpAddr> {
+        let urls = self.initial_advertise_peer_urls.iter();
+        let mut addresses = urls.filter_map(|url| url.host.parse::<IpAddr>().ok());
+        addresses
+            .find(|address| !address.is_loopback() && !address.is_unspecified())
+            .filter(|_| self.feature_gates.set_member_local_address())
     }
 
     /// The maximum gRPC message size: the request limit plus etcd's allowance for overhead.

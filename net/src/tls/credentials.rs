@@ -4,6 +4,7 @@ use crate::config::{Config, TlsVersion, TransportSecurity, Url, is_unset};
 use reeve_tls::{Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, ServerConnection};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -76,6 +77,8 @@ pub struct Credentials {
     security: TransportSecurity,
     accepting: Loader,
     dialing: Loader,
+    /// The address to dial from, if one is configured. A peer checks this address against the SANs of the certificate.
+    pub(crate) source_address: Option<IpAddr>,
 }
 
 /// The loaded files for accepted connections.
@@ -179,6 +182,9 @@ impl Credentials {
             security,
             accepting,
             dialing,
+            source_address: config
+                .peer_source_address()
+                .filter(|_| side == Side::Members),
         };
         credentials.check(config)?;
         Ok(Arc::new(credentials))

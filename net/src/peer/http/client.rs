@@ -2,8 +2,9 @@
 
 use crate::config::Url;
 use crate::tls::{ClientSession, Credentials};
+use socket2::{Domain, Socket, Type};
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +28,9 @@ pub(crate) enum PeerClientError {
     /// No TLS session can be set up for the URL.
     #[error("{url}: {why}")]
     Unusable { url: String, why: String },
+    /// The peer sent nothing, for example because it rejected this member's certificate after the TLS handshake.
+    #[error("{url} closed the connection without a response: check that member's log")]
+    Closed { url: String },
     /// The response is not valid HTTP.
     #[error("{url} did not send a valid HTTP response")]
     NotHttp { url: String },
@@ -110,7 +114,8 @@ impl PeerClient {
             "{method} {path} HTTP/1.0\r\nHost: {}\r\n{headers}{length}\r\n{body}",
             host(url)
         );
-        let stream = Timed::connect(url, deadline).map_err(unreachable)?;
+        let source = self.credentials.source_address;
+        let stream = Timed::connect(url, source, deadline).map_err(unreachable)?;
         let bytes = if url.is_secure() {
             let session = self.credentials.client_session(url);
             let session = session.map_err(|why| PeerClientError::Unusable {
@@ -122,6 +127,10 @@ impl PeerClient {
             exchange(stream, &request)
         };
         let bytes = bytes.map_err(unreachable)?;
+        if bytes.is_empty() {
+            let url = url.to_string();
+            return Err(PeerClientError::Closed { url });
+        }
         parse(&bytes).ok_or_else(|| PeerClientError::NotHttp {
             url: url.to_string(),
         })
@@ -136,24 +145,42 @@ fn host(url: &Url) -> String {
     }
 }
 
-fn connect(url: &Url, deadline: Instant) -> io::Result<TcpStream> {
+fn connect(url: &Url, source: Option<IpAddr>, deadline: Instant) -> io::Result<TcpStream> {
     let port = url.port.ok_or(io::ErrorKind::InvalidInput)?;
     let addresses: Vec<SocketAddr> = (url.host.as_str(), port).to_socket_addrs()?.collect();
-    connect_to_any(&addresses, deadline)
+    connect_to_any(&addresses, source, deadline)
 }
 
 /// Connects to the first address that accepts. Each address gets an equal share of the remaining time, so that an address that
 /// drops packets cannot use up the whole timeout.
-fn connect_to_any(addresses: &[SocketAddr], deadline: Instant) -> io::Result<TcpStream> {
+fn connect_to_any(
+    addresses: &[SocketAddr],
+    source: Option<IpAddr>,
+    deadline: Instant,
+) -> io::Result<TcpStream> {
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
         let share = time_left(deadline)? / u32::try_from(untried).unwrap_or(u32::MAX);
-        match TcpStream::connect_timeout(address, share) {
+        match connect_from(source, *address, share) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = error,
         }
     }
     Err(last)
+}
+
+/// Connects to `address`, from `source` if both are of the same address family.
+fn connect_from(
+    source: Option<IpAddr>,
+    address: SocketAddr,
+    timeout: Duration,
+) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4()) {
+        socket.bind(&SocketAddr::new(source, 0).into())?;
+    }
+    socket.connect_timeout(&address.into(), timeout)?;
+    Ok(socket.into())
 }
 
 /// The time until the deadline. Fails if no time is left, because sockets do not accept a zero timeout.
@@ -177,11 +204,11 @@ enum TimedStream {
 }
 
 impl Timed {
-    fn connect(url: &Url, deadline: Instant) -> io::Result<Timed> {
+    fn connect(url: &Url, source: Option<IpAddr>, deadline: Instant) -> io::Result<Timed> {
         let stream = if url.is_unix() {
             TimedStream::Unix(UnixStream::connect(&url.path)?)
         } else {
-            TimedStream::Tcp(connect(url, deadline)?)
+            TimedStream::Tcp(connect(url, source, deadline)?)
         };
         Ok(Timed { stream, deadline })
     }
@@ -317,8 +344,10 @@ fn parse(bytes: &[u8]) -> Option<PeerResponse> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{Outcome, load};
     use crate::transport::BlackHole;
-    use std::net::TcpListener;
+    use std::collections::BTreeMap;
+    use std::net::{Shutdown, TcpListener};
 
     #[test]
     fn a_complete_response_needs_no_end_of_stream() {
@@ -338,8 +367,50 @@ mod tests {
         let unreachable_address = SocketAddr::from(([127, 0, 0, 2], reachable_address.port()));
         let _black_hole = BlackHole::at(unreachable_address);
         let deadline = Instant::now() + Duration::from_secs(10);
-        let stream = connect_to_any(&[unreachable_address, reachable_address], deadline).unwrap();
+        let stream =
+            connect_to_any(&[unreachable_address, reachable_address], None, deadline).unwrap();
         assert_eq!(stream.peer_addr().unwrap(), reachable_address);
-        assert!(connect_to_any(&[], deadline).is_err());
+        assert!(connect_to_any(&[], None, deadline).is_err());
+    }
+
+    fn credentials_with_gate(is_enabled: bool) -> Arc<Credentials> {
+        let arguments = [
+            "--initial-advertise-peer-urls=http://192.0.2.1:2380".to_owned(),
+            format!("--feature-gates=SetMemberLocalAddr={is_enabled}"),
+        ];
+        match load(&arguments, &BTreeMap::new()).unwrap() {
+            Outcome::Run(loaded) => Credentials::for_peers(&loaded.config).unwrap(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_request_is_sent_from_the_configured_source_address() {
+        assert_eq!(credentials_with_gate(false).source_address, None);
+        let mut credentials = credentials_with_gate(true);
+        assert_eq!(credentials.source_address, Some([192, 0, 2, 1].into()));
+
+        // The feature gate never selects a loopback address, but a test can bind no other.
+        let source = IpAddr::from([127, 0, 0, 3]);
+        Arc::get_mut(&mut credentials).unwrap().source_address = Some(source);
+        let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
+        let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let server = std::thread::spawn(move || {
+            let (mut stream, from) = listener.accept().unwrap();
+            stream.shutdown(Shutdown::Write).unwrap();
+            io::copy(&mut stream, &mut io::sink()).unwrap();
+            from.ip()
+        });
+        let timeout = Duration::from_secs(60);
+        let response = PeerClient {
+            timeout,
+            credentials,
+        }
+        .request("GET", &url, "/members");
+        assert!(
+            matches!(response, Err(PeerClientError::Closed { .. })),
+            "{response:?}"
+        );
+        assert_eq!(server.join().unwrap(), source);
     }
 }

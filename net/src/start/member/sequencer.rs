@@ -1,7 +1,7 @@
 //! Starts the sequencer, the task that drives Raft and the store, and the connections (links) to the peers.
 
 use super::{Member, random};
-use crate::config::{Config, REEVE_VERSION};
+use crate::config::REEVE_VERSION;
 use crate::log::Shown;
 use crate::metrics::TimedDisk;
 use crate::peer::{HttpHandler, LinkOptions, Links, PeerPort};
@@ -11,7 +11,6 @@ use crate::services::log_slow_entry;
 use crate::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
 use crate::storage::{FatalError, fence};
 use reeve_node::{Node, NodeError};
-use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -39,7 +38,7 @@ impl Member {
             seed: random(),
             credentials: Arc::clone(&self.credentials),
             names: NameResolver::default(),
-            local_address: local_address(&self.config),
+            local_address: self.config.peer_source_address(),
         };
         let links = Links::new(local, options, self.published.activity.clone());
         let listeners = self.peer_listeners.lock();
@@ -128,14 +127,4 @@ impl Member {
             crate::error!("failed to write the fence marker to the data directory", "error" => Shown(failure));
         }
     }
-}
-
-/// The source address for peer connections, with the SetMemberLocalAddr feature gate: the first advertised peer IP that is neither
-/// loopback nor unspecified.
-fn local_address(config: &Config) -> Option<IpAddr> {
-    let urls = config.initial_advertise_peer_urls.iter();
-    let mut addresses = urls.filter_map(|url| url.host.parse::<IpAddr>().ok());
-    addresses
-        .find(|address| !address.is_loopback() && !address.is_unspecified())
-        .filter(|_| config.feature_gates.set_member_local_address())
 }
