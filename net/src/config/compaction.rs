@@ -44,7 +44,7 @@ impl Config {
             ("periodic", Some(hours)) => {
                 let seconds = hours.checked_mul(3_600);
                 let within = seconds.filter(|seconds| *seconds <= i64::MAX as u64 / 1_000_000_000);
-                let seconds = within.ok_or_else(|| parse_failure("too many hours"))?;
+                let seconds = within.ok_or_else(|| parse_failure("the retention is too long"))?;
                 Ok(Some(AutoCompaction::Periodic(Duration::from_secs(seconds))))
             }
             ("periodic", None) => {

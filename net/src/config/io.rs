@@ -22,7 +22,7 @@ impl FromStr for Io {
             "auto" => Ok(Io::Auto),
             "uring" => Ok(Io::Only(Access::Ring)),
             "threads" | "epoll" => Ok(Io::Only(Access::Threads)),
-            _ => Err("it must be auto, uring or threads (also called epoll)".to_owned()),
+            _ => Err("it must be auto, uring or threads".to_owned()),
         }
     }
 }
@@ -32,7 +32,7 @@ impl fmt::Display for Io {
         to.write_str(match self {
             Io::Auto => "auto",
             Io::Only(Access::Ring) => "uring",
-            Io::Only(Access::Threads) => "epoll",
+            Io::Only(Access::Threads) => "threads",
         })
     }
 }
@@ -76,12 +76,12 @@ mod tests {
 
     #[test]
     fn backend_names_round_trip() {
-        for text in ["auto", "uring", "epoll"] {
+        for text in ["auto", "uring", "threads"] {
             let io: Io = text.parse().unwrap();
             assert_eq!(io.to_string(), text);
             assert!(text == "auto" || io.chosen().unwrap() == io);
         }
-        assert_eq!("threads".parse(), Ok(Io::Only(Access::Threads)));
+        assert_eq!("epoll".parse(), Ok(Io::Only(Access::Threads)));
         assert!("aio".parse::<Io>().is_err());
     }
 }

@@ -197,6 +197,8 @@ const CLUSTERING: &[Flag] = &[
 const SECURITY: &[Flag] = &[
     Flag::new("cert-file", "", any!(client_transport_security.cert_file, PathBuf::from), "Path to the TLS server certificate for client connections (PEM)."),
     Flag::new("key-file", "", any!(client_transport_security.key_file, PathBuf::from), "Path to the private key for --cert-file (PEM)."),
+    Flag::new("client-cert-file", "", any!(client_transport_security.client_cert_file, PathBuf::from), "Path to the client certificate that 'reeve rebuild' presents to the other members' client ports (defaults to --cert-file)."),
+    Flag::new("client-key-file", "", any!(client_transport_security.client_key_file, PathBuf::from), "Path to the private key for --client-cert-file."),
     Flag::new("client-cert-auth", "false", switch!(client_transport_security.client_cert_auth), "Require clients to present a certificate signed by a CA in --trusted-ca-file."),
     Flag::new("trusted-ca-file", "", any!(client_transport_security.trusted_ca_file, PathBuf::from), "Path to the CA bundle used to verify client certificates."),
     Flag::new("client-crl-file", "", any!(client_transport_security.revocation_list_file, PathBuf::from), "Path to the client certificate revocation list (CRL), in PEM or DER."),
@@ -307,8 +309,6 @@ const WITHOUT_EFFECT: &[Flag] = &[
     Flag::new("backend-batch-interval", "0s", Kind::Time(|_, _| {}), "Maximum time between bbolt commits."),
     Flag::new("backend-batch-limit", "0", Kind::Number(unused_number), "Maximum operations between bbolt commits."),
     Flag::new("backend-bbolt-freelist-type", "", Kind::Text(|_, _| Ok(())), "bbolt freelist type."),
-    Flag::new("client-cert-file", "", any!(client_transport_security.client_cert_file, PathBuf::from), "Path to the client certificate that 'reeve rebuild' presents to other members (defaults to --cert-file). Only that command uses it; a running server does not."),
-    Flag::new("client-key-file", "", any!(client_transport_security.client_key_file, PathBuf::from), "Path to the private key for --client-cert-file. Only 'reeve rebuild' uses it; a running server does not."),
     Flag::new("compaction-batch-limit", "0", Kind::Number(unused_number), "Maximum revisions removed per compaction batch."),
     Flag::new("compaction-sleep-interval", "0s", Kind::Time(|_, _| {}), "Pause between compaction batches."),
     Flag::new("downgrade-check-time", "5s", Kind::Time(|_, _| {}), "Interval between downgrade status checks."),

@@ -12,8 +12,6 @@ const REASONS: &[(&str, &str)] = &[
     ("backend-batch-interval", NO_BBOLT),
     ("backend-batch-limit", NO_BBOLT),
     ("backend-bbolt-freelist-type", NO_BBOLT),
-    ("client-cert-file", NO_CALLS),
-    ("client-key-file", NO_CALLS),
     ("compaction-batch-limit", COMPACTION),
     ("compaction-sleep-interval", COMPACTION),
     (
@@ -31,7 +29,6 @@ const REASONS: &[(&str, &str)] = &[
 ];
 
 const NO_BBOLT: &str = "Reeve does not use bbolt";
-const NO_CALLS: &str = "the server does not connect to itself";
 const COMPACTION: &str = "compaction runs in short time slices between requests";
 const LINKS: &str = "heartbeats detect dead peer connections";
 
