@@ -28,30 +28,17 @@ pub fn nanos(duration: Duration) -> Nanos {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Parses a duration such as `500ms`, `10s`, `2m`, `1h` or `250us`. A bare number means seconds.
+/// Parses a duration in Go's syntax, such as `500ms` or `1m30s`. It also accepts a bare number of seconds, and `min` for minutes.
 ///
 /// # Errors
 /// A message that describes the expected format.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let split = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let seconds = match unit {
-        "ns" => 1e-9,
-        "us" | "µs" => 1e-6,
-        "ms" => 1e-3,
-        "s" | "" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        _ => {
-            return Err(format!(
-                "{unit:?} is not a unit of time: use ns, us, ms, s, m or h"
-            ));
-        }
+    let go_syntax = if text.chars().all(|c| c.is_ascii_digit() || c == '.') {
+        format!("{text}s")
+    } else {
+        text.replace("min", "m")
     };
-    let number: f64 = number
-        .parse()
-        .map_err(|_| format!("{text:?} is not a duration like 10s"))?;
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| format!("{text:?} is out of range"))
+    reeve_duration::parse_duration(&go_syntax).map_err(|_| {
+        format!("invalid duration {text:?}: expected a value such as 500ms, 10s or 1m30s")
+    })
 }

@@ -155,6 +155,7 @@ fn rates_and_durations_are_parsed() {
         [millis("1.5s"), millis("20ms"), millis("2m"), millis("3")],
         [1500, 20, 120_000, 3000]
     );
+    assert_eq!([millis("1m30s"), millis("2min")], [90_000, 120_000]);
     for bad in ["", "s", "1x", "1.2.3s", "-1s"] {
         assert!(parse_duration(bad).is_err(), "{bad:?} was accepted");
     }
