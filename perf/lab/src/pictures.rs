@@ -191,9 +191,17 @@ pub(crate) const PICTURES: [Picture; 12] = [
         title: "Maximum put latency at 2,000 puts/s, ms",
         better: Better::Less,
         figures: &[
-            (8, "idle: longest put ms", "idle"),
-            (8, "with checkpoints: longest put ms", "with checkpoints"),
-            (8, "during snapshots: longest put ms", "during snapshots"),
+            (
+                8,
+                "etcd's Raft snapshots off: longest put ms",
+                "etcd's Raft snapshots off",
+            ),
+            (8, "no maintenance: longest put ms", "no maintenance"),
+            (
+                8,
+                "during snapshot save: longest put ms",
+                "during snapshot save",
+            ),
             (8, "during compaction: longest put ms", "during compaction"),
             (
                 8,

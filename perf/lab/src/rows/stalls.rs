@@ -43,21 +43,25 @@ fn figures_of(name: &str, result: &RunResult) -> LabResult<Vec<Figure>> {
 const NEVER: &str = "1000000000";
 
 /// Row 8: put latency during maintenance. By default etcd takes a Raft snapshot every 10,000 entries (`--snapshot-count`), which is
-/// every 5 s at this rate. The "idle" phase disables those snapshots. Under load, Reeve ignores the default count and starts
-/// checkpoints on WAL growth or dirty pages, in both phases. Unsupported operations are reported after the rest has been measured.
+/// every 5 s at this rate. The first phase disables those snapshots, and the second uses the default flags. Reeve behaves the same
+/// in both phases: under load it starts checkpoints on WAL growth or dirty pages. Unsupported operations are reported after the rest
+/// has been measured.
 pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
-    let without_checkpoints = Setup {
+    let without_raft_snapshots = Setup {
         flags: vec!["--snapshot-count".into(), NEVER.into()],
         ..Setup::default()
     };
     let (snapshots, defragmentation) = {
-        let server = lab.server_with(kind, without_checkpoints, None)?;
-        figures.extend(figures_of("idle", &load(lab, &server)?)?);
+        let server = lab.server_with(kind, without_raft_snapshots, None)?;
+        figures.extend(figures_of(
+            "etcd's Raft snapshots off",
+            &load(lab, &server)?,
+        )?);
         // Probe for support while the store is small, to avoid a one-minute run for a request that fails.
         (snapshot(&server), defragment(&server))
     };
     let server = lab.server(kind)?;
-    figures.extend(figures_of("with checkpoints", &load(lab, &server)?)?);
+    figures.extend(figures_of("no maintenance", &load(lab, &server)?)?);
     make_garbage(lab, &server, GARBAGE_VALUE, 1_000)?;
     let mut unsupported = Vec::new();
     let mut record =
@@ -84,8 +88,8 @@ pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
 
 fn during_snapshots(lab: &Lab, server: &Server, figures: &mut Vec<Figure>) -> LabResult<()> {
     let (result, times) = repeat_during(|| snapshot(server).map(drop), || load(lab, server))?;
-    figures.extend(figures_of("during snapshots", &result)?);
-    figures.push(figure("snapshots taken meanwhile", times as f64));
+    figures.extend(figures_of("during snapshot save", &result)?);
+    figures.push(figure("snapshots saved", times as f64));
     Ok(())
 }
 
@@ -120,8 +124,8 @@ fn once_during_load(
 pub(super) fn while_compacted(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     make_garbage(lab, &server, SMALL_VALUE, 100_000)?;
-    let idle = load(lab, &server)?;
-    figures.extend(figures_of("idle", &idle)?);
+    let baseline = load(lab, &server)?;
+    figures.extend(figures_of("no maintenance", &baseline)?);
     once_during_load(lab, &server, "compaction", figures, || compact(&server))
 }
 
