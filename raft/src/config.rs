@@ -146,12 +146,14 @@ impl Recovered {
             return wrong("term runs without entries");
         }
         if (self.start.index == 0) != (self.start.term == 0) {
-            return wrong("the start of the log has only one of index and term");
+            return wrong(
+                "the start of the log has an index without a term, or a term without an index",
+            );
         }
         let mut previous = self.start;
         for run in &self.terms {
             if run.index <= previous.index || run.term < previous.term {
-                return wrong("term runs are not rising");
+                return wrong("term runs are not increasing");
             }
             previous = *run;
         }
@@ -164,7 +166,7 @@ impl Recovered {
         }
         for pair in self.entries.windows(2) {
             if pair[1].index != pair[0].index + 1 || pair[1].term < pair[0].term {
-                return wrong("entries have a gap or falling terms");
+                return wrong("entries have a gap or decreasing terms");
             }
         }
         if self.entries.first().is_some_and(|first| {

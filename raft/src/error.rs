@@ -59,7 +59,7 @@ pub enum ProposeError {
     Leaving,
     /// Too many bytes are waiting for the quorum, for the leader's own disk, or for the application to apply them.
     #[error(
-        "{bytes} bytes are uncommitted, not durable on the leader or not handed to its host, the limit is {limit}"
+        "the leader has a backlog of {bytes} bytes of entries to commit, fsync or apply; the limit is {limit}"
     )]
     TooManyUncommitted {
         /// The current size of this backlog in bytes.
@@ -155,7 +155,7 @@ pub enum StepError {
 
 /// The entries that the application read back from its log are not the requested ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("entry read back at index {index} is not the one in the log")]
+#[error("the entry read from storage at index {index} does not match the Raft log")]
 pub struct LogReadError {
     /// The first index that does not match.
     pub index: u64,

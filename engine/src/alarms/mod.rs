@@ -90,7 +90,7 @@ impl AlarmTable {
                 [FORMAT, 0] => AlarmCause::Request,
                 [FORMAT, 1] => AlarmCause::Comparison,
                 _ => {
-                    let why = "the alarm is malformed or of a later release";
+                    let why = "the alarm is malformed or was written by a newer release";
                     return bad_record(TreeId::Meta, key, why);
                 }
             };

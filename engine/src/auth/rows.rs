@@ -51,7 +51,7 @@ impl AuthState {
             _ => bad_record(
                 TreeId::Auth,
                 STATE,
-                "the auth state is malformed or of a later release",
+                "the auth state is malformed or was written by a newer release",
             ),
         }
     }
@@ -92,7 +92,7 @@ pub(super) fn user_of(key: &[u8], record: &Record<'_>) -> Outcome<UserRecord> {
         None => bad_record(
             TreeId::Auth,
             key,
-            "the user is malformed or of a later release",
+            "the user is malformed or was written by a newer release",
         ),
     }
 }
@@ -111,7 +111,7 @@ pub fn load_role(view: &impl View, name: &[u8]) -> Outcome<Option<RoleRecord>> {
         None => bad_record(
             TreeId::Auth,
             &key,
-            "the role is malformed or of a later release",
+            "the role is malformed or was written by a newer release",
         ),
     }
 }

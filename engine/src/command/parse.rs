@@ -22,7 +22,7 @@ const UNDERSTOOD: u64 = command::PACKED_VALUES;
 pub enum CommandError {
     /// The bytes do not start with this format's identifier.
     #[error(
-        "not a command: {length} bytes without the mark {:?}",
+        "not a command: its {length} bytes lack the format identifier {:?}",
         schema::IDENTIFIER
     )]
     NotACommand {
@@ -33,13 +33,13 @@ pub enum CommandError {
     #[error("malformed command: {0}")]
     Malformed(#[from] InvalidFlatbuffer),
     /// A later release set must-understand bits that this one does not know.
-    #[error("command of a later version: must-understand bits {bits:#x}")]
+    #[error("command from a newer release: must-understand bits {bits:#x}")]
     MustUnderstand {
         /// The bits that are not understood.
         bits: u64,
     },
     /// A later release wrote an unknown union member, enum value or flag.
-    #[error("command of a later version: {field} is {value}")]
+    #[error("command from a newer release: {field} is {value}")]
     Unknown {
         /// The field of the schema.
         field: &'static str,

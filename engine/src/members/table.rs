@@ -88,7 +88,7 @@ pub(super) fn load_version(view: &impl View) -> Outcome<Option<AgreedVersion>> {
         None => bad_record(
             TreeId::Members,
             VERSION,
-            "the cluster version is malformed or of a later release",
+            "the cluster version is malformed or was written by a newer release",
         ),
     }
 }
@@ -115,7 +115,7 @@ pub(super) fn load_downgrade(view: &impl View) -> Outcome<Option<String>> {
         _ => bad_record(
             TreeId::Members,
             DOWNGRADE,
-            "the version of the downgrade is malformed",
+            "the downgrade target version is malformed",
         ),
     }
 }
@@ -135,7 +135,7 @@ fn decode(id: u64, key: &[u8], record: &Record<'_>) -> Outcome<MemberRecord> {
         None => bad_record(
             TreeId::Members,
             key,
-            "the member's record is malformed or of a later release",
+            "the member's record is malformed or was written by a newer release",
         ),
     }
 }

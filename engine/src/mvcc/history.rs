@@ -60,7 +60,7 @@ impl<'v> Blob<'v> {
     fn read<V: View>(&self, view: &'v V, revision: Revision) -> Outcome<StoredBytes<'v>> {
         let blob = self.record.blob()?.unwrap_or_default();
         let Some(first) = blob.get(self.key_length..) else {
-            return bad_record(TreeId::Revisions, &revision.key(), "its blob is cut short");
+            return bad_record(TreeId::Revisions, &revision.key(), "its blob is truncated");
         };
         let bytes = match self.packed {
             Some(packed) => pieces::join(view, revision, first, packed.stored)?,
@@ -363,5 +363,5 @@ pub(crate) fn changed_key<'v>(
     }
     let blob = record.blob()?.unwrap_or_default();
     let key = blob.get(..change.key_length);
-    key.ok_or_else(|| bad_record_error(TreeId::Revisions, &revision.key(), "its blob is cut short"))
+    key.ok_or_else(|| bad_record_error(TreeId::Revisions, &revision.key(), "its blob is truncated"))
 }

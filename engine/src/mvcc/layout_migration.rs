@@ -46,7 +46,7 @@ impl Progress {
         };
         let mut reader = RowReader::new(record.inline());
         let (Some(began), Some(next)) = (reader.word(), reader.word()) else {
-            return bad_record(TreeId::Meta, PROGRESS_KEY, "it is cut short");
+            return bad_record(TreeId::Meta, PROGRESS_KEY, "it is truncated");
         };
         let last_key = record.blob()?.unwrap_or_default().to_vec();
         let progress = Progress {

@@ -79,7 +79,7 @@ impl State {
                     },
                 },
             },
-            _ => return bad_record(TreeId::Meta, STATE_KEY, "the state is cut short"),
+            _ => return bad_record(TreeId::Meta, STATE_KEY, "the state record is truncated"),
         };
         if state.revision < 1 || state.compacted > state.revision {
             return bad_record(TreeId::Meta, STATE_KEY, "the revisions are out of order");
@@ -136,7 +136,7 @@ impl CompactionProgress {
             _ => bad_record(
                 TreeId::Meta,
                 COMPACTION_KEY,
-                "the compaction's progress is cut short",
+                "the compaction progress record is truncated",
             ),
         }
     }

@@ -388,7 +388,7 @@ impl SnapshotBuilder {
             if let Some((tree, key)) = &self.last
                 && (*tree, key.as_slice()) >= (record.tree, record.key)
             {
-                let what = "a record out of order";
+                let what = "a record is out of order";
                 return Err(BuildError::Malformed { at, what });
             }
             let StreamRecord {
@@ -427,7 +427,7 @@ impl SnapshotBuilder {
         if !self.input.is_empty() {
             return Err(BuildError::Malformed {
                 at: self.stream_hasher.bytes,
-                what: "the last record is cut short",
+                what: "the last record is truncated",
             });
         }
         let found = self.stream_hasher.summary();

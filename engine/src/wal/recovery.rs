@@ -165,7 +165,10 @@ fn open_all(
             .filter(|before: &&SegmentFile| before.id + 1 != *id)
         {
             let missing = segment_path(path.parent().unwrap_or(Path::new("")), before.id + 1);
-            let what = format!("the segment is missing, while {} exists", path.display());
+            let what = format!(
+                "the segment is missing, although the later segment {} exists",
+                path.display()
+            );
             return Err(WalError::Damaged(Corruption {
                 path: missing,
                 offset: 0,

@@ -280,7 +280,7 @@ impl Scan {
             .previous
             .is_some_and(|previous| previous != group.previous)
         {
-            return bad("it does not continue the group before it");
+            return bad("it is not contiguous with the previous group");
         }
         let begins = offset == FIRST_GROUP;
         if begins {
@@ -336,7 +336,7 @@ impl Scan {
             }
         }
         if begins && self.log.is_none() {
-            return bad("a segment begins without a head");
+            return bad("a segment begins without a head record");
         }
         let bytes = u64::from(group.blocks) * BLOCK_BYTES as u64;
         self.segments.note_group(group.number, min, max, bytes);

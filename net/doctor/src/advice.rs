@@ -149,7 +149,7 @@ impl Findings {
             ),
             Ok(AlarmType::Corrupt) => (
                 format!("{member} has a CORRUPT alarm: its data differs from the other members'"),
-                "Replace the member (`reevectl member replace`), then run `reevectl alarm disarm`.",
+                "Rebuild the member (`reeve rebuild`) or replace it (`reevectl member replace`), then run `reevectl alarm disarm`.",
             ),
             _ => (format!("{member} has raised an alarm"), "See its log."),
         };
@@ -226,7 +226,7 @@ impl Findings {
         let free = status.db_size - status.db_size_in_use;
         if !is_reeve && free > 100_000_000 && free > status.db_size / 2 {
             let free = human_bytes(free.unsigned_abs());
-            let text = format!("{free} of the file of {name} are free");
+            let text = format!("the database file of {name} has {free} of free space");
             let advice = "`reevectl defrag` reclaims the space. It blocks an etcd member, so defragment one member at a time.";
             self.add(Severity::Note, text, advice);
         }

@@ -65,11 +65,11 @@ impl MemberFiles {
         let member = data_dir.join(MEMBER);
         let pages = member.join(PAGES);
         if !pages.is_file() {
-            let what = "no data of reeve is there: --data-dir names the directory that the server was started with";
+            let what = "no Reeve data found: set --data-dir to the server's data directory";
             return Err(Failure::at(data_dir, what));
         }
         let log = wal_dir.map_or_else(|| member.join(LOG), Path::to_path_buf);
-        let in_use = "a server is running on these files: stop it first";
+        let in_use = "a running server is using this directory: stop it first";
         let locks = [
             lock(&member, MEMBER_LOCK, in_use)?,
             lock(&log, WAL_LOCK, in_use)?,
@@ -85,7 +85,7 @@ impl MemberFiles {
     pub fn open_log(&self, disk: &mut FileDisk) -> Result<Recovered, Failure> {
         let named = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
         let identity = Wal::peek(disk, &self.log).map_err(|error| named(&error))?;
-        let identity: Identity = identity.ok_or_else(|| named(&"there is no log"))?;
+        let identity: Identity = identity.ok_or_else(|| named(&"no WAL found"))?;
         let options = WalOptions::new(identity);
         Wal::open(disk, &self.log, options).map_err(|error| named(&error))
     }

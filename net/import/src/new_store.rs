@@ -169,7 +169,7 @@ impl<'a> NewStore<'a> {
         match self.read(|store| task.step(store, &mut Budget::unlimited()))? {
             Step::Done(hash) => Ok(hash),
             Step::Refused(refusal) => Err(self.failed(&refusal)),
-            Step::Yield => Err(self.failed(&"hashing has stopped")),
+            Step::Yield => Err(self.failed(&"the hash computation yielded before it was complete")),
         }
     }
 

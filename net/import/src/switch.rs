@@ -201,7 +201,7 @@ impl Switch {
         if free < needed {
             let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
             let what = format!(
-                "not enough disk space: the import needs about {needed} MiB beside etcd's files, and {free} MiB are free"
+                "not enough disk space: the import needs about {needed} MiB in addition to etcd's files, and {free} MiB are free"
             );
             return Err(Failure::at(&self.layout.member, what));
         }

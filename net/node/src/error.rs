@@ -69,7 +69,7 @@ pub enum NodeError {
     },
     /// The WAL does not continue from the page file's checkpoint.
     #[error(
-        "the write-ahead log holds entries {first} to {last}, but the page file needs them from {needed} on. One of the two was \
+        "the WAL holds entries {first} to {last}, but the page file needs the entries from {needed} onward. One of the two was \
              replaced or removed: restore both from the same copy"
     )]
     Gap {
@@ -84,7 +84,7 @@ pub enum NodeError {
     #[error(transparent)]
     Consensus(#[from] StartError),
     /// The Raft configuration in the WAL is invalid.
-    #[error("members in the write-ahead log: {0}")]
+    #[error("invalid membership in the WAL: {0}")]
     Configuration(#[from] ConfigurationError),
     /// The disk is full at a point where the node cannot wait for space, such as startup.
     #[error(

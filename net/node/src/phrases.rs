@@ -6,7 +6,7 @@ pub const SLOW_DISK: &str = "this member's disk is slow";
 /// An allocation failed because the disk is full.
 pub const DISK_FULL: &str = "the disk is full";
 /// Applying waits for free space.
-pub const APPLY_STALLED: &str = "the disk has no room";
+pub const APPLY_STALLED: &str = "the disk has no free space";
 /// A snapshot from the leader could not be written.
 pub const SNAPSHOT_NOT_STORED: &str = "cannot be stored";
 /// A snapshot from the leader has replaced the store.

@@ -83,13 +83,13 @@ pub enum FrameError {
     #[error("frame of version {0}, which this release does not know")]
     Version(u8),
     /// The sender, a later release, has set must-understand bits that this release does not know.
-    #[error("frame of a later version: must-understand bits {0:#x}")]
+    #[error("the frame requires a newer release (must-understand bits {0:#x})")]
     MustUnderstand(u16),
     /// The frame kind is unknown.
     #[error("frame of kind {0}, which this release does not know")]
     Kind(u8),
     /// The frame is too large.
-    #[error("frame of {length} bytes, {limit} are allowed")]
+    #[error("a frame of {length} bytes exceeds the limit of {limit} bytes")]
     TooLarge {
         /// The announced length.
         length: usize,

@@ -272,7 +272,9 @@ pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
     if data.position == content.len() {
         Ok(message)
     } else {
-        Err(Malformed::Field("data: more than the lengths say"))
+        Err(Malformed::Field(
+            "data: longer than the sum of the entry lengths",
+        ))
     }
 }
 
@@ -401,7 +403,9 @@ impl Data<'_> {
                 self.position = end;
                 Ok(data)
             }
-            None => Err(Malformed::Field("data: less than the lengths say")),
+            None => Err(Malformed::Field(
+                "data: shorter than the sum of the entry lengths",
+            )),
         }
     }
 }

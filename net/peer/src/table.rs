@@ -20,7 +20,7 @@ pub enum Malformed {
     #[error("invalid field {0}")]
     Field(&'static str),
     /// The sender, a later release, has set must-understand bits that this release does not know.
-    #[error("written by a later version: must-understand bits {0:#x}")]
+    #[error("written by a newer release: must-understand bits {0:#x}")]
     MustUnderstand(u64),
 }
 

@@ -127,7 +127,10 @@ fn an_oversized_length_is_rejected_and_a_large_one_is_not_preallocated() {
     let refused = FrameReader::new(LIMIT).next(&mut &frame[..]);
     assert_eq!(
         refused.unwrap_err().to_string(),
-        format!("frame of {} bytes, {LIMIT} are allowed", LIMIT + 1)
+        format!(
+            "a frame of {} bytes exceeds the limit of {LIMIT} bytes",
+            LIMIT + 1
+        )
     );
     frame[..4].copy_from_slice(&(1_u32 << 31).to_le_bytes());
     let mut reader = FrameReader::new(usize::MAX);

@@ -166,12 +166,14 @@ impl Bootstrap {
             Some(Value::Null) => None,
             Some(Value::String(role)) if role == "voter" => Some(Rebuilt::Voter),
             Some(Value::String(role)) if role == "learner" => Some(Rebuilt::Learner),
-            _ => return Err("invalid value for rebuilt".to_owned()),
+            _ => return Err("invalid value for the field `rebuilt`".to_owned()),
         };
         let begun = match value.get("begun") {
             // Early releases did not write this field.
             None => false,
-            Some(begun) => begun.as_bool().ok_or("invalid value for begun")?,
+            Some(begun) => begun
+                .as_bool()
+                .ok_or("invalid value for the field `begun`")?,
         };
         Ok(Bootstrap {
             cluster: id("cluster")?,

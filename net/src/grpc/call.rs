@@ -26,7 +26,7 @@ const MAX_SEND_BYTES: usize = i32::MAX as usize;
 
 /// The client has disconnected or reset the call, so nothing more can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the client has ended the call")]
+#[error("the client has cancelled the request")]
 pub struct Disconnected;
 
 impl From<Disconnected> for Status {

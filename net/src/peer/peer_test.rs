@@ -333,11 +333,11 @@ fn invalid_hellos_are_rejected_with_a_reason() {
         for (hello, text) in [
             (
                 other_cluster,
-                "cluster ID mismatch: the dialling member is of cluster bad",
+                "cluster ID mismatch: the connecting member is in cluster bad",
             ),
             (
                 elsewhere,
-                "member 9 was dialled, but member 1 listens there",
+                "expected member 9 at this address, but found member 1",
             ),
             (unknown, "member 4 is not in the cluster"),
             (

@@ -121,7 +121,7 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
             return Ok(Arc::clone(lookup));
         }
         if requester == Requester::UnknownPeer && in_flight.len() >= MAX_UNKNOWN_PEER_LOOKUPS {
-            return Err(io::Error::other("too many names are being looked up"));
+            return Err(io::Error::other("too many DNS lookups are in progress"));
         }
         let lookup = Arc::new(Lookup(Mutex::new(State {
             found: None,

@@ -117,7 +117,7 @@ fn peers(published: &Published, own: u64, to: &mut Exposition) {
         ),
         (
             "etcd_network_known_peers",
-            "Peers that this member knows.",
+            "Peers in this member's view of the cluster.",
             true,
         ),
     ] {

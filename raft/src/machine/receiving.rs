@@ -235,10 +235,10 @@ fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
             let mut before = *previous;
             for entry in entries.iter() {
                 if entry.index != before.index + 1 {
-                    return malformed("entries with a gap");
+                    return malformed("entry indexes are not contiguous");
                 }
                 if entry.term < before.term || entry.term > message.term || entry.term == 0 {
-                    return malformed("terms of entries");
+                    return malformed("an entry has an invalid term");
                 }
                 before = entry.point();
             }

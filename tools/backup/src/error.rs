@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The snapshot could not be fetched from the cluster.
-    #[error("no snapshot: {0}")]
+    #[error("failed to fetch a snapshot: {0}")]
     Snapshot(String),
     /// The snapshot is corrupt, so it is discarded.
     #[error("the snapshot cannot be restored: {0}")]

@@ -76,7 +76,10 @@ fn a_snapshot_that_cannot_be_restored_leaves_nothing() {
         Err("connection lost".to_owned())
     };
     let refused = block_on(run(options(&place), fails)).unwrap_err();
-    assert_eq!(refused.to_string(), "no snapshot: connection lost");
+    assert_eq!(
+        refused.to_string(),
+        "failed to fetch a snapshot: connection lost"
+    );
     assert_eq!(names(&place), [""; 0]);
 }
 

@@ -156,7 +156,7 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
         of("p99.9 us", |operation| operation.latency_us.p999);
     }
     picks.push((
-        "server CPU us a request".into(),
+        "server CPU us per request".into(),
         Box::new(RunResult::server_cpu_us),
     ));
     picks.push((
@@ -171,7 +171,7 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
         }),
     ));
     picks.push((
-        "generator CPU us a request".into(),
+        "generator CPU us per request".into(),
         Box::new(|result| Some(result.generator.cpu_us_per_request)),
     ));
     picks

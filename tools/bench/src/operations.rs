@@ -322,7 +322,7 @@ impl<S: Session> OperationDriver<S> {
     /// All counters since the start of the run, including the warm-up.
     fn counted_so_far(&self) -> Vec<(String, u64)> {
         let mut counters = self.session.counters();
-        let text = "requests made again after a new login";
+        let text = "requests retried after re-authentication";
         counters.push((text.to_owned(), self.retried));
         counters
     }
@@ -503,7 +503,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         let unsent = self.unsent() as u64 + unanswered + self.too_late + self.drain_arrivals(now);
         if unsent > 0 {
             counters.push((
-                "requests that were due but not answered by the end".into(),
+                "requests that were due but had no response when the run ended".into(),
                 unsent,
             ));
         }

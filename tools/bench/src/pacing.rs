@@ -56,21 +56,22 @@ impl Arrivals {
 /// A message that describes the expected format.
 pub fn parse_rates(text: &str) -> Result<Vec<f64>, String> {
     let number = |text: &str| -> Result<f64, String> {
-        let rate: f64 = text
-            .trim()
-            .parse()
-            .map_err(|_| format!("{text:?} is not a rate"))?;
+        let rate: f64 = text.trim().parse().map_err(|_| {
+            format!("invalid rate {text:?}: expected a number of requests per second")
+        })?;
         let sane = (0.0..=1e8).contains(&rate);
         if sane {
             Ok(rate)
         } else {
-            Err(format!("rate {text} is out of range"))
+            Err(format!(
+                "rate {text} is out of range: it must be between 0 and 100000000"
+            ))
         }
     };
     if let Some((from, rest)) = text.split_once("..") {
         let (to, by) = rest
             .split_once('/')
-            .ok_or("a stepped rate is FROM..TO/BY")?;
+            .ok_or("a stepped rate must have the form FROM..TO/BY")?;
         let (from, to, by) = (number(from)?, number(to)?, number(by)?);
         if by <= 0.0 || from <= 0.0 || to < from || (to - from) / by > 10_000.0 {
             return Err("a stepped rate FROM..TO/BY needs 0 < FROM <= TO and BY > 0".into());
@@ -82,7 +83,7 @@ pub fn parse_rates(text: &str) -> Result<Vec<f64>, String> {
     }
     let rates = text.split(',').map(number).collect::<Result<Vec<_>, _>>()?;
     if rates.len() > 1 && rates.iter().any(|rate| *rate <= 0.0) {
-        return Err("the rates of several steps must be above zero".into());
+        return Err("every rate in a list must be greater than 0".into());
     }
     Ok(rates)
 }

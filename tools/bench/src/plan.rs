@@ -108,7 +108,9 @@ impl Basics {
             return invalid("--conns, --clients and --threads must be at least 1");
         }
         if clients < run.conns {
-            return invalid("--clients must not be below --conns: a connection would idle");
+            return invalid(
+                "--clients must be at least --conns, so that every connection has a client",
+            );
         }
         if run.total == Some(0) || run.duration.is_zero() {
             return invalid("--total and --duration must be above zero");

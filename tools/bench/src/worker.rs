@@ -195,7 +195,7 @@ impl<D: Driver> Worker<D> {
                     .unwrap_or("setup did not finish".into());
                 let up = self.links.up();
                 let all = self.links.len();
-                let text = format!("{up} of {all} connections came up in time: {why}");
+                let text = format!("{up} of {all} connections were established in time: {why}");
                 return Err(BenchError::Unreachable(text));
             }
             self.one_turn(now() + HOUSEKEEPING_INTERVAL)?;
@@ -356,7 +356,7 @@ impl<D: Driver> Worker<D> {
         let slot = &mut self.links.links[link];
         slot.carry.extend_from_slice(&bytes[offset..]);
         if slot.connection.is_going_away() && slot.connection.calls() == 0 {
-            self.lose(link, "the server went away");
+            self.lose(link, "the server sent GOAWAY");
         } else if !slot.connection.output().is_empty() {
             self.flush(link);
         }

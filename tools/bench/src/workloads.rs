@@ -161,7 +161,7 @@ impl Plan {
             let wanted = revision()? - lag;
             if wanted < 1 {
                 return Err(BenchError::Options(format!(
-                    "--revision-lag {lag}: the store is not that many revisions old"
+                    "--revision-lag {lag}: the store has fewer revisions than that"
                 )));
             }
             mix.entries

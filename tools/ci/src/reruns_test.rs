@@ -27,7 +27,7 @@ fn timeouts_are_recognised() {
             "assertion failed",
         ),
         (
-            "assert!(workload.await_writes(20, PATIENCE))",
+            "assert!(workload.await_writes(20, WRITE_TIMEOUT))",
             "assertion failed",
         ),
         ("assert!(members[2].becomes_ready(), \"{}\", log)", "-- m1"),

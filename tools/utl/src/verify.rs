@@ -12,15 +12,19 @@ pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, 
     let damaged = |error: &dyn std::fmt::Display| Failure::at(&files.pages, error);
     opened.store.verify().map_err(|damage| damaged(&damage))?;
     let state = state(&opened.store, &files.pages)?;
+    let (first, last) = (log.wal.first_index(), log.wal.last_index());
+    let entries = if first > last {
+        "no entries".to_owned()
+    } else {
+        format!("entries {first} to {last}")
+    };
     let summary = format!(
-        "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: entries {} to {}\n",
+        "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: {entries}\n",
         files.pages.display(),
         opened.store.used_bytes(),
         state.revision,
         state.applied_index,
         files.log.display(),
-        log.wal.first_index(),
-        log.wal.last_index(),
     );
     drop(opened);
     log.wal.close(&mut disk);

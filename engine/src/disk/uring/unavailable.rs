@@ -10,7 +10,7 @@ pub const MINIMUM_LINUX_VERSION: &str = "6.1";
 pub enum UringUnavailable {
     /// The system call does not exist, or a sandbox hides it.
     #[error(
-        "io_uring is not available: the kernel, or the sandbox this runs in, does not have it. \
+        "io_uring is not available: the kernel or the sandbox does not support it. \
          Run on Linux {MINIMUM_LINUX_VERSION} or later; in a container, allow the system calls io_uring_setup, \
          io_uring_enter and io_uring_register in its seccomp profile"
     )]

@@ -65,7 +65,11 @@ impl Stretch {
         let number = key.try_into().map(i64::from_be_bytes);
         match number {
             Ok(number) if (0..i64::MAX >> STRETCH_BITS).contains(&number) => Ok(Self(number)),
-            _ => bad_record(TreeId::Dead, key, "the key is not a stretch number"),
+            _ => bad_record(
+                TreeId::Dead,
+                key,
+                "the key is not the number of a revision range",
+            ),
         }
     }
 

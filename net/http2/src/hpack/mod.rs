@@ -37,7 +37,7 @@ impl HpackError {
             HpackError::IntegerTooLarge => "a number in a header block is too large",
             HpackError::BadIndex => "a header block names a table entry that does not exist",
             HpackError::BadHuffman => "a header string is not valid Huffman code",
-            HpackError::BadTableSize => "a header block changes the table size wrongly",
+            HpackError::BadTableSize => "a header block has an invalid dynamic table size update",
         }
     }
 }

@@ -185,7 +185,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
     let named = |error: std::io::Error| Failure::at(path, error);
     let length = std::fs::metadata(path).map_err(named)?.len();
     if length > MAX_FILE_BYTES {
-        let what = format!("it has {length} bytes, more than a file of etcd's log can have");
+        let what = format!("it has {length} bytes, more than an etcd WAL segment can have");
         return Err(Failure::at(path, what));
     }
     std::fs::read(path).map_err(named)

@@ -43,7 +43,7 @@ pub enum StepRefusal {
         source: CommandError,
     },
     /// A parcel cannot be decoded.
-    #[error("member {from:x} sent an invalid parcel: {source}")]
+    #[error("member {from:x} sent an invalid message: {source}")]
     Parcel {
         /// The sender.
         from: MemberId,
@@ -65,7 +65,7 @@ pub enum StepRefusal {
         source: ProposalRefusal,
     },
     /// A Raft snapshot message arrived. Snapshots must be sent as parcels.
-    #[error("member {from:x} sent a snapshot as a Raft message instead of as parcels")]
+    #[error("member {from:x} sent a snapshot as a Raft message instead of in chunks")]
     Snapshot {
         /// The sender.
         from: MemberId,

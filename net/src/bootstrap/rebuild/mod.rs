@@ -134,10 +134,10 @@ impl Summary<'_> {
     fn next_steps(&self) -> &'static str {
         match self.role {
             Rebuilt::Voter => {
-                "Start it as before: it gets its data from the other members, and becomes a voter once it has caught up"
+                "Start it with its usual flags: it copies the data from the leader, and becomes a voter once it has caught up"
             }
             Rebuilt::Learner => {
-                "Start it as before: it gets its data from the other members, and stays a learner until it is promoted (etcdctl \
+                "Start it with its usual flags: it copies the data from the leader, and stays a learner until it is promoted (etcdctl \
                  member promote)"
             }
         }

@@ -201,5 +201,5 @@ impl<'r> Pieces<'r> {
 }
 
 fn changed() -> Status {
-    Status::internal("the range is shorter than it was measured")
+    Status::internal("the range is shorter than its measured size")
 }

@@ -21,8 +21,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// How long everything together may take.
-const patience = 60 * time.Second
+// The timeout for all steps together.
+const timeout = 60 * time.Second
 
 var steps = []struct {
 	name string
@@ -51,12 +51,12 @@ func main() {
 	authority := flag.String("cacert", "", "the server speaks TLS, with a certificate of this authority")
 	password := flag.String("root", "", "everybody has to log in; the password of root")
 	flag.Parse()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 
 	config := clientv3.Config{
 		Endpoints:   []string{flag.Arg(0)},
-		DialTimeout: patience,
+		DialTimeout: timeout,
 		Logger:      zap.NewNop(),
 	}
 	if *authority != "" {

@@ -18,7 +18,7 @@ import (
 )
 
 // How long the search may take.
-const patience = 5 * time.Minute
+const checkTimeout = 5 * time.Minute
 
 // operation is one line of the history.
 type operation struct {
@@ -123,7 +123,7 @@ func check(key string, operations []operation) {
 			ClientId: one.Client, Input: one, Call: one.Called, Output: nil, Return: returned,
 		})
 	}
-	verdict, info := porcupine.CheckOperationsVerbose(model, history, patience)
+	verdict, info := porcupine.CheckOperationsVerbose(model, history, checkTimeout)
 	switch verdict {
 	case porcupine.Ok:
 		return
@@ -132,7 +132,7 @@ func check(key string, operations []operation) {
 		explain(operations, info)
 		os.Exit(1)
 	default:
-		fail(fmt.Errorf("no verdict on %s in %v", key, patience))
+		fail(fmt.Errorf("no verdict on %s in %v", key, checkTimeout))
 	}
 }
 

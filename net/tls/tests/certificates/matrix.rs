@@ -1,6 +1,6 @@
 //! The certificate chains under test, each with its expected result.
 
-use crate::pki::{Cert, Identity, Pki, Place, intermediate, leaf, read, root};
+use crate::pki::{Cert, Identity, Location, Pki, intermediate, leaf, read, root};
 use crate::programs::Vendor;
 use Verdict::{Accept, Insecure, Reject};
 use std::path::PathBuf;
@@ -337,7 +337,7 @@ impl Table {
             ),
             ("expired", ca().expired(), EXPIRED, EXPIRED),
         ] {
-            let trusted = ca.clone().place(Place::Trusted);
+            let trusted = ca.clone().located(Location::Trusted);
             self.by_role(
                 &format!("root: {name}"),
                 &[trusted, leaf()],
@@ -354,9 +354,9 @@ impl Table {
     }
 
     fn chains(&mut self) {
-        let (ca, hidden) = (intermediate, || intermediate().place(Place::Nowhere));
+        let (ca, hidden) = (intermediate, || intermediate().located(Location::Omitted));
         let (trusted, ca_leaf) = (
-            || leaf().place(Place::Trusted),
+            || leaf().located(Location::Trusted),
             || leaf().with("basicConstraints=CA:TRUE"),
         );
         let limited =
@@ -368,7 +368,7 @@ impl Table {
         self.add("trusted self-signed leaf", &[trusted()], Accept);
         self.add(
             "trusted self-signed CA as leaf",
-            &[ca_leaf().place(Place::Trusted)],
+            &[ca_leaf().located(Location::Trusted)],
             Accept,
         );
         self.add(
@@ -397,7 +397,7 @@ impl Table {
     }
 
     fn alternative_issuers_and_revocation(&mut self) {
-        let (ca, hidden) = (intermediate, || intermediate().place(Place::Nowhere));
+        let (ca, hidden) = (intermediate, || intermediate().located(Location::Omitted));
         self.add(
             "renewed root",
             &[root().expired(), root().twin_of(0).issued_by(1), leaf()],

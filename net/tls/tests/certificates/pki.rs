@@ -18,16 +18,16 @@ pub(crate) struct Cert {
     twin: Option<usize>,
     /// The position in the chain of a certificate whose subject, but not key, this one reuses.
     namesake: Option<usize>,
-    place: Place,
+    location: Location,
     is_revoked: bool,
 }
 
 /// Whether a certificate goes into the CA file, into the presented chain, or into neither. The leaf is always presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Trusted,
     Presented,
-    Nowhere,
+    Omitted,
 }
 
 pub(crate) fn leaf() -> Cert {
@@ -38,7 +38,7 @@ pub(crate) fn leaf() -> Cert {
         issuer: None,
         twin: None,
         namesake: None,
-        place: Place::Presented,
+        location: Location::Presented,
         is_revoked: false,
     }
 }
@@ -48,7 +48,7 @@ pub(crate) fn intermediate() -> Cert {
 }
 
 pub(crate) fn root() -> Cert {
-    intermediate().place(Place::Trusted)
+    intermediate().located(Location::Trusted)
 }
 
 impl Cert {
@@ -104,8 +104,8 @@ impl Cert {
         }
     }
 
-    pub(crate) fn place(self, place: Place) -> Self {
-        Cert { place, ..self }
+    pub(crate) fn located(self, location: Location) -> Self {
+        Cert { location, ..self }
     }
 
     pub(crate) fn revoked(self) -> Self {
@@ -235,10 +235,10 @@ impl Pki {
             }
             let pem = self.openssl(&format!("{command} {}", cert.options));
             self.write(&file, &pem);
-            if cert.place == Place::Trusted {
+            if cert.location == Location::Trusted {
                 self.trusted += &pem;
             }
-            if cert.place == Place::Presented || position + 1 == chain.len() {
+            if cert.location == Location::Presented || position + 1 == chain.len() {
                 presented.insert_str(0, &pem);
             }
             self.revoked.extend(cert.is_revoked.then_some(serial));

@@ -326,7 +326,7 @@ impl Driver for ApiServers {
 
     fn ended(&mut self, _links: &mut Links, _link: LinkId, tag: u32, status: Status, _now: Nanos) {
         if !status.is_ok() || tag == WATCH_TAG {
-            self.fail(format!("a call ended with {status}"));
+            self.fail(format!("a request failed with {status}"));
         } else if tag != LEASE_TAG {
             self.free_tags.push(tag);
         }

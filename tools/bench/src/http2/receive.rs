@@ -358,7 +358,7 @@ fn message_length(bytes: &[u8]) -> Result<Option<usize>, ProtocolError> {
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
     if compressed != 0 {
         return Err(ProtocolError::Message(
-            "compressed, though we offered no compression",
+            "compressed, although no compression was offered",
         ));
     }
     if length > MAX_MESSAGE {

@@ -236,7 +236,10 @@ pub fn campaign(campaign: &Campaign) -> String {
                 "\nhighest rate with p99 within {}: {rate:.0}/s",
                 latency(limit)
             ),
-            None => format!("\nno rate tried kept p99 within {}", latency(limit)),
+            None => format!(
+                "\nnone of the tested rates kept p99 within {}",
+                latency(limit)
+            ),
         };
         text += &found;
     }

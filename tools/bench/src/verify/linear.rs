@@ -37,8 +37,8 @@ pub fn check(history: &History) -> (Vec<Violation>, Vec<String>) {
                 rule: "linearizability",
                 operation: Some(operation.id),
                 text: format!(
-                    "no order of the operations on {key} explains this one; the key could be at \
-                     best {}:\n  {operation}",
+                    "no linearization of the operations on {key} allows this operation; at that \
+                     point, the key was {}:\n  {operation}",
                     value.unwrap_or("absent")
                 ),
             }),

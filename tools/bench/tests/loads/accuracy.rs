@@ -113,7 +113,8 @@ fn requests_past_the_deadline_are_reported() {
         .map(|seconds| std::thread::spawn(move || run_suspended(Duration::from_secs(seconds))));
     for run in runs {
         let result = run.join().unwrap();
-        let unanswered = result.counters["requests that were due but not answered by the end"];
+        let unanswered =
+            result.counters["requests that were due but had no response when the run ended"];
         assert_eq!(result.operations[0].count + unanswered, 100);
     }
 }

@@ -9,7 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use reeve_bench::result::RunResult;
 use reeve_bench::target::TlsFiles;
 
-const AGAIN: &str = "requests made again after a new login";
+const AGAIN: &str = "requests retried after re-authentication";
 
 fn bench(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_reeve-bench"))

@@ -304,7 +304,7 @@ fn invalid_input_has_a_message_and_exit_code() {
                 "2",
             ],
             128,
-            "would idle",
+            "must be at least --conns",
         ),
         (
             &["put", "--endpoints", &endpoint, "--key-size", "4"],
@@ -348,7 +348,7 @@ fn invalid_input_has_a_message_and_exit_code() {
                 "99999999",
             ],
             128,
-            "not that many",
+            "fewer revisions",
         ),
         (
             &["put", "--endpoints", &endpoint, "--target-leader"],

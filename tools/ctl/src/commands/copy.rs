@@ -49,9 +49,9 @@ async fn run(context: &Context, copy: Copy, is_move: bool) -> Result<(), Failure
     let total = count(&client, range.clone()).await?;
     if total == 0 {
         let what = if copy.prefix {
-            "no key has the prefix"
+            "no keys found with the prefix"
         } else {
-            "there is no key"
+            "key not found:"
         };
         let from = readable(copy.from.as_bytes());
         return Err(Failure::error(format!("{what} {from}")));

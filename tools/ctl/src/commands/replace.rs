@@ -170,7 +170,7 @@ async fn promote(context: &Context, client: &Client, id: u64) -> Result<(), Fail
             break;
         }
         let state = if member.client_ur_ls.is_empty() {
-            format!("Waiting until member {id:x} is started")
+            format!("Waiting for member {id:x} to start")
         } else {
             progress(context, client, member).await
         };

@@ -19,7 +19,7 @@ pub(super) fn dump(files: &MemberDirectory, from: u64, lines: &mut Lines) -> Res
     let default_directory = || files.data_dir.join(MEMBER).join(LOG);
     let directory = files.wal_dir.clone().unwrap_or_else(default_directory);
     let segments = segments(&directory)?;
-    let in_use = "a server is running on these files: stop it first";
+    let in_use = "a running server is using this directory: stop it first";
     let _lock = lock(&directory, WAL_LOCK, in_use)?;
     for path in segments {
         segment(&path, from, lines)?;

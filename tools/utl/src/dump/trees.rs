@@ -47,7 +47,7 @@ fn with_store(
         let what = "no Reeve data found: set --data-dir to the server's data directory";
         return Err(Failure::at(&files.data_dir, what));
     }
-    let in_use = "a server is running on these files: stop it first";
+    let in_use = "a running server is using this directory: stop it first";
     let _lock = lock(&member, MEMBER_LOCK, in_use)?;
     let mut disk = disk()?;
     let opened = Store::open(&mut disk, &path, source(&path)?, &sizes(), |_| true);
