@@ -24,7 +24,7 @@ mod field {
 pub enum Refusal {
     /// The dialer and the acceptor belong to different clusters.
     #[error(
-        "cluster ID mismatch: the connecting member is in cluster {dialling:x}, but the accepting member is in cluster {answering:x}; \
+        "cluster ID mismatch: the dialling member is of cluster {dialling:x}, the answering one of cluster {answering:x}; \
          check --initial-cluster-token, --initial-cluster and --data-dir of both. A member that was meant to join but was started without \
          --initial-cluster-state=existing has created its own cluster: remove its data directory and start it with that flag"
     )]
@@ -36,7 +36,7 @@ pub enum Refusal {
     },
     /// A different member listens at this address.
     #[error(
-        "member ID mismatch: expected member {meant:x} at this address, but found member {answering:x}; check the peer URLs of both"
+        "member ID mismatch: member {meant:x} was dialled, but member {answering:x} listens there; check the peer URLs of both"
     )]
     WrongMember {
         /// The member that was dialed.
@@ -45,15 +45,15 @@ pub enum Refusal {
         answering: u64,
     },
     /// The dialer is unknown, possibly because its addition has not been applied yet.
-    #[error("member {member:x} is not in the cluster, according to the accepting member")]
+    #[error("member {member:x} is not in the cluster, as far as the answering member knows")]
     UnknownMember {
         /// The dialer's ID.
         member: u64,
     },
     /// The dialer was removed from the cluster.
     #[error(
-        "member {member:x} has been permanently removed from the cluster; remove its data directory before you add its \
-         host as a new member"
+        "member {member:x} has been permanently removed from the cluster; its data directory must be removed before its \
+         machine joins again"
     )]
     RemovedMember {
         /// The dialer's ID.
@@ -69,8 +69,8 @@ pub enum Refusal {
     },
     /// The two members have no protocol version in common.
     #[error(
-        "no common version of the peer protocol: the connecting member supports up to version {dialling}, and the \
-         accepting member up to version {answering}; do not skip a minor release when you upgrade"
+        "no common version of the peer protocol: the newest of the dialling member is {dialling}, of the answering one \
+         {answering}; upgrade member by member, one minor release at a time"
     )]
     Version {
         /// The dialer's newest version.

@@ -252,18 +252,18 @@ fn refusals_round_trip_and_name_the_mismatch() {
         (
             &other_cluster,
             DialerStatus::Member,
-            "cluster ID mismatch: the connecting member is in cluster abc",
+            "cluster ID mismatch: the dialling member is of cluster abc",
         ),
         (
             &later,
             DialerStatus::Member,
-            "the connecting member supports up to version 9",
+            "the newest of the dialling member is 9",
         ),
         (&own_id, DialerStatus::Member, "the same member runs twice"),
         (
             &elsewhere,
             DialerStatus::Member,
-            "expected member 5 at this address, but found member 1",
+            "member 5 was dialled, but member 1 listens",
         ),
         (
             &valid,

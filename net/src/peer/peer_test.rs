@@ -333,11 +333,11 @@ fn invalid_hellos_are_rejected_with_a_reason() {
         for (hello, text) in [
             (
                 other_cluster,
-                "cluster ID mismatch: the connecting member is in cluster bad",
+                "cluster ID mismatch: the dialling member is of cluster bad",
             ),
             (
                 elsewhere,
-                "expected member 9 at this address, but found member 1",
+                "member 9 was dialled, but member 1 listens there",
             ),
             (unknown, "member 4 is not in the cluster"),
             (
