@@ -1,17 +1,90 @@
-//! HTTP/1.1 GET requests for a member's `/metrics`, `/health` and `/version` endpoints.
+//! The HTTP/1.1 client of all Reeve programs. It sends one request on a connection that the caller has established, because the
+//! callers differ in how they resolve and dial addresses.
 
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
 
-/// Sends one GET request on an established connection and reads the whole response. The caller sets the timeout.
+/// Why an HTTP request has no complete response. An HTTP error status is not an error.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The connection or its TLS handshake failed, or the request timed out.
+    #[error("{}", reeve_tls::describe_io(.0))]
+    Connection(#[from] io::Error),
+    /// The server closed the connection before it had sent the response's header.
+    #[error("the connection was closed without a response")]
+    Closed,
+    /// The response is not valid HTTP.
+    #[error("invalid HTTP response")]
+    NotHttp,
+    /// The response's body exceeds this many bytes.
+    #[error("the response is larger than {0} bytes")]
+    TooLarge(usize),
+}
+
+impl HttpError {
+    fn of(error: &hyper::Error) -> Self {
+        // hyper's own message omits the underlying I/O or TLS error.
+        let cause = error
+            .source()
+            .and_then(<dyn Error>::downcast_ref::<io::Error>);
+        match cause {
+            Some(cause) => io::Error::new(cause.kind(), reeve_tls::describe_io(cause)).into(),
+            None if error.is_incomplete_message() || error.is_canceled() || error.is_closed() => {
+                HttpError::Closed
+            }
+            None => HttpError::NotHttp,
+        }
+    }
+}
+
+/// Sends one request and reads the whole response. The caller sets the timeout.
 ///
 /// # Errors
-/// The connection fails, the response is not HTTP, or its body exceeds `max_body_bytes`. An HTTP error status is not an error.
+/// [`HttpError`].
+pub async fn http_request(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<Bytes>,
+    max_body_bytes: usize,
+) -> Result<Response<Bytes>, HttpError> {
+    let failed = |error| HttpError::of(&error);
+    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(failed)?;
+    let response = async {
+        let response = sender.send_request(request.map(Full::new)).await;
+        let (head, body) = response.map_err(failed)?.into_parts();
+        let body = Limited::new(body, max_body_bytes).collect().await;
+        let body = body.map_err(|error| {
+            let cause = error.downcast_ref::<hyper::Error>();
+            cause.map_or(HttpError::TooLarge(max_body_bytes), HttpError::of)
+        })?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    };
+    tokio::pin!(connection, response);
+    tokio::select! {
+        response = &mut response => response,
+        closed = &mut connection => match closed {
+            // The data that arrived before the close is still buffered.
+            Ok(()) => response.await,
+            // Closing the connection can fail after a complete response has arrived.
+            Err(error) => response.await.map_err(|_| failed(error)),
+        }
+    }
+}
+
+/// Sends a GET request with [`http_request`].
+///
+/// # Errors
+/// The message of an [`HttpError`], or of an invalid `authority` or `path`.
 pub async fn http_get(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     authority: &str,
@@ -21,35 +94,76 @@ pub async fn http_get(
     let request = Request::get(path)
         .header("host", authority)
         .header("connection", "close")
-        .body(Empty::<Bytes>::new())
+        .body(Bytes::new())
         .map_err(|error| error.to_string())?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(describe)?;
-    let response = async {
-        let response = sender.send_request(request).await.map_err(describe)?;
-        let (head, body) = response.into_parts();
-        let body = Limited::new(body, max_body_bytes).collect().await;
-        let body = body.map_err(|error| error.to_string())?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    tokio::pin!(connection, response);
-    tokio::select! {
-        response = &mut response => response,
-        closed = &mut connection => {
-            closed.map_err(describe)?;
-            // The data that arrived before the close is still buffered.
-            response.await
+    let response = http_request(stream, request, max_body_bytes).await;
+    response.map_err(|error| error.to_string())
+}
+
+/// A connected socket.
+#[derive(Debug)]
+pub enum HttpSocket {
+    /// A TCP connection.
+    Tcp(std::net::TcpStream),
+    /// A Unix socket connection.
+    Unix(std::os::unix::net::UnixStream),
+}
+
+/// A connection for one request of a caller that has no tokio runtime.
+#[derive(Debug)]
+pub struct BlockingHttp {
+    /// The connection.
+    pub socket: HttpSocket,
+    /// The TLS configuration and the server's name, if the connection uses TLS.
+    pub tls: Option<(Arc<ClientConfig>, ServerName<'static>)>,
+    /// The timeout for the TLS handshake and the request together.
+    pub timeout: Duration,
+    /// The maximum size of the response's body.
+    pub max_body_bytes: usize,
+}
+
+impl BlockingHttp {
+    /// Sends the request and blocks until the whole response has arrived.
+    ///
+    /// # Errors
+    /// [`HttpError`].
+    pub fn send(self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let run = move || {
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            builder.enable_all().build()?.block_on(async {
+                let response = tokio::time::timeout(self.timeout, self.exchange(request)).await;
+                response.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+            })
+        };
+        if tokio::runtime::Handle::try_current().is_err() {
+            return run();
         }
+        // tokio panics if a runtime is started on the thread of another runtime.
+        let outcome = std::thread::Builder::new().spawn(run)?.join();
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    async fn exchange(self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let mut stream: Box<dyn Stream> = match self.socket {
+            HttpSocket::Tcp(socket) => {
+                socket.set_nonblocking(true)?;
+                Box::new(tokio::net::TcpStream::from_std(socket)?)
+            }
+            HttpSocket::Unix(socket) => {
+                socket.set_nonblocking(true)?;
+                Box::new(tokio::net::UnixStream::from_std(socket)?)
+            }
+        };
+        if let Some((config, name)) = self.tls {
+            stream = Box::new(TlsConnector::from(config).connect(name, stream).await?);
+        }
+        http_request(stream, request, self.max_body_bytes).await
     }
 }
 
-/// Prefers the underlying I/O or TLS error, because hyper's own message omits it.
-fn describe(error: hyper::Error) -> String {
-    let cause = error
-        .source()
-        .and_then(<dyn Error>::downcast_ref::<io::Error>);
-    cause.map_or_else(|| error.to_string(), reeve_tls::describe_io)
-}
+trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
 #[cfg(test)]
 mod tests {
@@ -75,5 +189,51 @@ mod tests {
         assert_eq!(response.body(), "{}");
         assert!(get(b"HTTP/1.0 200 OK\r\n\r\ntoo long").await.is_err());
         assert!(get(b"\x16\x03").await.is_err());
+        let truncated = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}";
+        assert!(get(truncated).await.is_err());
+    }
+
+    /// Sends a blocking request to a server that writes `response` and keeps the connection open.
+    fn send_blocking(response: &[u8], timeout: Duration) -> Result<Response<Bytes>, HttpError> {
+        use std::io::{Read as _, Write as _};
+        let (client, server) = std::os::unix::net::UnixStream::pair().unwrap();
+        let http = BlockingHttp {
+            socket: HttpSocket::Unix(client),
+            tls: None,
+            timeout,
+            max_body_bytes: 4,
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                // The client may time out before it has sent its request.
+                if (&server)
+                    .read(&mut [0; 1024])
+                    .is_ok_and(|length| length > 0)
+                {
+                    (&server).write_all(response).unwrap();
+                }
+            });
+            http.send(Request::new(Bytes::new()))
+        })
+    }
+
+    #[test]
+    fn a_complete_response_needs_no_end_of_stream() {
+        for response in [
+            &b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ntrue"[..],
+            b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ntrue\r\n0\r\n\r\n",
+        ] {
+            let response = send_blocking(response, Duration::from_secs(60));
+            assert_eq!(response.unwrap().body(), "true");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_blocking_request_times_out_even_inside_a_runtime() {
+        let outcome = send_blocking(b"", Duration::from_millis(50));
+        assert!(
+            matches!(&outcome, Err(HttpError::Connection(error)) if error.kind() == io::ErrorKind::TimedOut),
+            "{outcome:?}"
+        );
     }
 }

@@ -20,7 +20,7 @@ pub use deprecated::{anybody, comes_from, described, harmless, is_lost, plain};
 pub use error_text::{
     describe_io_error, describe_status, escape_controls, is_caused_by, is_unavailable,
 };
-pub use http::http_get;
+pub use http::{BlockingHttp, HttpError, HttpSocket, http_get, http_request};
 pub use raw::Raw;
 pub use reeve_tls::AnyCertificate;
 pub use size::human_bytes;

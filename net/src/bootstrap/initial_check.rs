@@ -127,7 +127,8 @@ fn fetch_hash(cluster: u64, revision: i64, peer: &MemberRecord, client: &PeerCli
     let urls = peer.peer_urls.iter();
     for url in urls.filter_map(|url| Url::parse(url).ok()) {
         let body = format!("{{\"revision\":{revision}}}");
-        let headers = format!("{CLUSTER_ID}: {cluster:x}\r\n");
+        let cluster = format!("{cluster:x}");
+        let headers = [(CLUSTER_ID, &*cluster)];
         let response = client.request_with("GET", &url, "/members/hashkv", &headers, &body);
         match response {
             // Skip a peer that still runs etcd, because old etcd versions compute the hash differently.

@@ -3,7 +3,7 @@
 use crate::config::{Config, TlsVersion, TransportSecurity, Url, is_unset};
 use reeve_tls::{Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version};
 use rustls::pki_types::ServerName;
-use rustls::{ClientConnection, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, ServerConnection};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -296,6 +296,23 @@ impl Credentials {
     /// # Errors
     /// A file or the URL cannot be used.
     pub(crate) fn client_session(&self, url: &Url) -> Result<ClientSession, String> {
+        let reason = Reason::default();
+        let (config, name) = self.client_config(url, &reason)?;
+        let connection = ClientConnection::new(config, name);
+        let connection = connection.map_err(|error| reason.describe(&error))?;
+        Ok(ClientSession { connection, reason })
+    }
+
+    /// The configuration and the server name for one connection to `url`. If the server's certificate is rejected, `reason`
+    /// receives the cause. Blocks on file I/O.
+    ///
+    /// # Errors
+    /// A file or the URL cannot be used.
+    pub(crate) fn client_config(
+        &self,
+        url: &Url,
+        reason: &Reason,
+    ) -> Result<(Arc<ClientConfig>, ServerName<'static>), String> {
         let host = if url.is_unix() {
             "localhost"
         } else {
@@ -303,11 +320,9 @@ impl Credentials {
         };
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("{url}: the host is not a valid TLS server name"))?;
-        let reason = Reason::default();
-        let config = self.load(&self.dialing)?.client_config(Some(&reason));
-        let connection = config.and_then(|config| ClientConnection::new(Arc::new(config), name));
-        let connection = connection.map_err(|error| reason.describe(&error))?;
-        Ok(ClientSession { connection, reason })
+        let config = self.load(&self.dialing)?.client_config(Some(reason));
+        let config = config.map_err(|error| reason.describe(&error))?;
+        Ok((Arc::new(config), name))
     }
 
     fn load(&self, loader: &Loader) -> Result<Tls, String> {

@@ -1,6 +1,7 @@
 //! Runs etcdctl 3.4 and reevectl in v2 mode, each against both Reeve and etcd 3.4, and compares their output.
 
 use crate::servers::{self, etcd_program};
+use reeve_testing::certificates::Authority;
 use reeve_testing::programs::built_program;
 use reeve_testing::server::Launch;
 use regex::Regex;
@@ -94,4 +95,36 @@ fn both_clients_print_the_same_for_both_servers() {
             assert_eq!(actual, expected, "{}", client.display());
         }
     }
+}
+
+/// rustls's own verifier rejects a CA certificate as a server's certificate, which Go accepts.
+#[test]
+fn the_v2_client_accepts_the_same_certificates_as_the_v3_client() {
+    let Some(reevectl) = built_program("reevectl") else {
+        return;
+    };
+    let (folder, other_folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let files = Authority::new("self-signed").itself(folder.path());
+    let port = reeve_testing::ports::free();
+    let _server = servers::reeve()
+        .client_port(port)
+        .argument(format!(
+            "--listen-client-urls=http://127.0.0.1:{port},https://127.0.0.1:{port}"
+        ))
+        .argument(format!("--cert-file={}", files.certificate.display()))
+        .argument(format!("--key-file={}", files.key.display()))
+        .start();
+    let set = |ca_file: &Path| {
+        let mut command = Command::new(&reevectl);
+        command.env_clear().env("ETCDCTL_API", "2");
+        command.args(["--total-timeout=60s", "--timeout=60s", "--no-sync"]);
+        command.arg(format!("--endpoints=https://127.0.0.1:{port}"));
+        command.arg("--ca-file").arg(ca_file);
+        command.args(["set", "/key", "value"]).output().unwrap()
+    };
+    let accepted = set(&files.certificate);
+    assert_eq!(accepted.stdout, b"value\n", "{accepted:?}");
+    let rejected = set(&Authority::new("other").write(other_folder.path()));
+    let message = String::from_utf8_lossy(&rejected.stderr);
+    assert!(message.contains("unknown authority"), "{rejected:?}");
 }

@@ -4,13 +4,11 @@ use crate::json::ErrorBody;
 use base64::Engine as _;
 use bytes::Bytes;
 use http::{Method, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use reeve_tls::ClientOptions;
+use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -136,18 +134,17 @@ impl Client {
             let is_same = (uri.scheme(), uri.authority()) == (first.scheme(), first.authority());
             let login = self.login.as_deref().filter(|_| is_same);
             let response = self.exchange(&method, &uri, login, body.clone()).await?;
-            let (head, incoming) = response.into_parts();
+            let (head, response_body) = response.into_parts();
             let text = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
             if let Some(location) = text("location").filter(|_| head.status.is_redirection()) {
                 uri = resolve(&uri, location)?;
                 continue;
             }
             let index = text("x-etcd-index").and_then(|index| index.parse().ok());
-            let body = Limited::new(incoming, MAX_RESPONSE_BYTES).collect().await;
             return Ok(Reply {
                 status: head.status,
                 index: index.unwrap_or(0),
-                body: body.map_err(transport)?.to_bytes(),
+                body: response_body,
             });
         }
         Err(transport("too many redirects"))
@@ -159,7 +156,7 @@ impl Client {
         uri: &Uri,
         login: Option<&str>,
         body: Bytes,
-    ) -> Result<http::Response<hyper::body::Incoming>, ClientError> {
+    ) -> Result<http::Response<Bytes>, ClientError> {
         let host = uri.host().unwrap_or_default();
         let port = uri.port().map(|port| format!(":{port}"));
         let mut request = http::Request::builder()
@@ -171,13 +168,10 @@ impl Client {
             let encoded = base64::engine::general_purpose::STANDARD.encode(login);
             request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
         }
-        let request = request.body(Full::new(body)).map_err(transport)?;
-        let stream = TokioIo::new(self.connect(uri).await?);
-        let handshake = hyper::client::conn::http1::handshake(stream).await;
-        let (mut sender, connection) = handshake.map_err(transport)?;
-        // The task ends when the response has been read or dropped.
-        tokio::spawn(connection);
-        sender.send_request(request).await.map_err(transport)
+        let request = request.body(body).map_err(transport)?;
+        let stream = self.connect(uri).await?;
+        let response = reeve_client::http_request(stream, request, MAX_RESPONSE_BYTES).await;
+        response.map_err(transport)
     }
 
     async fn connect(&self, uri: &Uri) -> Result<Box<dyn Connection>, ClientError> {
@@ -197,28 +191,18 @@ impl Client {
         let result = tokio::time::timeout(self.connect_timeout, connect).await;
         let result = result.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
         result.map_err(|error: std::io::Error| {
-            ClientError::Connect(format!("{host}:{port}: {error}"))
+            ClientError::Connect(format!("{host}:{port}: {}", reeve_tls::describe_io(&error)))
         })
     }
 
     fn tls_config(&self) -> Result<rustls::ClientConfig, ClientError> {
-        let invalid = |error: rustls::Error| ClientError::Configuration(error.to_string());
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.ca_file {
-            Some(path) => read_certificates(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(invalid)?
-            .with_root_certificates(roots);
-        let Some((certificate, key)) = &self.identity else {
-            return Ok(builder.with_no_client_auth());
+        let options = ClientOptions {
+            ca_file: self.ca_file.clone(),
+            identity: self.identity.clone(),
+            skip_verification: false,
         };
-        let key = PrivateKeyDer::from_pem_file(key).map_err(|error| invalid_file(key, &error))?;
-        let config = builder.with_client_auth_cert(read_certificates(certificate)?, key);
-        config.map_err(invalid)
+        let config = options.config(&["http/1.1"]);
+        config.map_err(|error| ClientError::Configuration(error.to_string()))
     }
 }
 
@@ -229,15 +213,6 @@ fn resolve(base: &Uri, location: &str) -> Result<Uri, ClientError> {
         }
         _ => parse_url(location),
     }
-}
-
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
-    let certificates = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    certificates.map_err(|error| invalid_file(path, &error))
-}
-
-fn invalid_file(path: &Path, error: &rustls::pki_types::pem::Error) -> ClientError {
-    ClientError::Configuration(format!("{}: {error}", path.display()))
 }
 
 fn transport(error: impl ToString) -> ClientError {

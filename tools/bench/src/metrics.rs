@@ -1,10 +1,13 @@
 //! Metrics of a server, scraped from the client port.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 use std::time::Duration;
+
+use bytes::Bytes;
+use reeve_client::{BlockingHttp, HttpSocket};
+use rustls::pki_types::ServerName;
 
 use super::result::MetricChange;
 use super::target::{Endpoint, Target};
@@ -13,45 +16,32 @@ use super::target::{Endpoint, Target};
 pub type Metrics = BTreeMap<String, f64>;
 
 /// Maximum size of the HTTP response.
-const MAX_BYTES: u64 = 8 << 20;
+const MAX_BYTES: usize = 8 << 20;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Scrapes the metrics of `endpoint`, or returns `None` if it serves none.
 #[must_use]
 pub fn scrape(target: &Target, endpoint: &Endpoint) -> Option<Metrics> {
-    let text = fetch(target, endpoint).ok()?;
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    head.lines().next()?.contains(" 200 ").then(|| parse(body))
-}
-
-/// Uses HTTP/1.0, so that the response is not chunked and ends when the connection closes.
-fn fetch(target: &Target, endpoint: &Endpoint) -> io::Result<String> {
-    let timeout = Duration::from_secs(2);
-    let mut socket = TcpStream::connect_timeout(&endpoint.address, target.dial_timeout)?;
-    socket.set_read_timeout(Some(timeout))?;
-    socket.set_write_timeout(Some(timeout))?;
-    let request = format!(
-        "GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n",
-        endpoint.authority
-    );
-    let mut text = String::new();
-    match target.tls.as_ref().filter(|_| endpoint.secure) {
-        None => {
-            socket.write_all(request.as_bytes())?;
-            socket.take(MAX_BYTES).read_to_string(&mut text)?;
-        }
+    let socket = TcpStream::connect_timeout(&endpoint.address, target.dial_timeout).ok()?;
+    let tls = match target.tls.as_ref().filter(|_| endpoint.secure) {
+        None => None,
         Some(config) => {
             let mut config = (**config).clone();
             config.alpn_protocols = vec![b"http/1.1".to_vec()];
-            let name = rustls::pki_types::ServerName::try_from(endpoint.host.clone())
-                .map_err(io::Error::other)?;
-            let session =
-                rustls::ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-            let mut stream = rustls::StreamOwned::new(session, socket);
-            stream.write_all(request.as_bytes())?;
-            stream.take(MAX_BYTES).read_to_string(&mut text)?;
+            let name = ServerName::try_from(endpoint.host.clone()).ok()?;
+            Some((Arc::new(config), name))
         }
-    }
-    Ok(text)
+    };
+    let connection = BlockingHttp {
+        socket: HttpSocket::Tcp(socket),
+        tls,
+        timeout: REQUEST_TIMEOUT,
+        max_body_bytes: MAX_BYTES,
+    };
+    let request = http::Request::get("/metrics").header("host", &endpoint.authority);
+    let response = connection.send(request.body(Bytes::new()).ok()?).ok()?;
+    (response.status() == 200).then(|| parse(&String::from_utf8_lossy(response.body())))
 }
 
 /// Parses the Prometheus text format. Keeps metrics that start with `etcd_`, `reeve_` or `process_`, except histogram buckets.

@@ -1,19 +1,19 @@
 //! A blocking HTTP client for the peer port, used at startup and on blocking threads.
 
 use crate::config::Url;
-use crate::tls::{ClientSession, Credentials};
+use crate::tls::Credentials;
+use bytes::Bytes;
+use reeve_client::{BlockingHttp, HttpError, HttpSocket};
+use reeve_tls::Reason;
 use socket2::{Domain, Socket, Type};
-use std::io::{self, Read, Write};
+use std::io;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The maximum response size, enough for a list of hundreds of members.
-const MAX_RESPONSE_BYTES: u64 = 4 << 20;
-
-/// The maximum number of response headers.
-const MAX_HEADERS: usize = 64;
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
 
 /// Why a request to a peer failed.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +25,7 @@ pub(crate) enum PeerClientError {
         url: String,
         source: io::Error,
     },
-    /// No TLS session can be set up for the URL.
+    /// No request or TLS session can be set up for the URL.
     #[error("{url}: {why}")]
     Unusable { url: String, why: String },
     /// The peer sent nothing, for example because it rejected this member's certificate after the TLS handshake.
@@ -41,7 +41,7 @@ pub(crate) enum PeerClientError {
 pub(crate) struct PeerResponse {
     /// The HTTP status.
     pub(crate) status: u16,
-    headers: Vec<(String, String)>,
+    headers: http::HeaderMap,
     pub(crate) body: Vec<u8>,
 }
 
@@ -49,7 +49,7 @@ impl PeerResponse {
     /// Creates a response without headers.
     #[cfg(test)]
     pub(crate) fn new(status: u16, body: Vec<u8>) -> Self {
-        let headers = Vec::new();
+        let headers = http::HeaderMap::new();
         PeerResponse {
             status,
             headers,
@@ -59,9 +59,7 @@ impl PeerResponse {
 
     /// Looks up a header, ignoring case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.headers.iter();
-        let found = headers.find(|(known, _)| known.eq_ignore_ascii_case(name));
-        found.map(|(_, value)| value.as_str())
+        self.headers.get(name)?.to_str().ok()
     }
 }
 
@@ -85,10 +83,10 @@ impl PeerClient {
         url: &Url,
         path: &str,
     ) -> Result<PeerResponse, PeerClientError> {
-        self.request_with(method, url, path, "", "")
+        self.request_with(method, url, path, &[], "")
     }
 
-    /// Sends a request with a body and extra headers, each terminated by CRLF.
+    /// Sends a request with a body and extra headers.
     ///
     /// # Errors
     /// [`PeerClientError`].
@@ -97,7 +95,7 @@ impl PeerClient {
         method: &str,
         url: &Url,
         path: &str,
-        headers: &str,
+        headers: &[(&str, &str)],
         body: &str,
     ) -> Result<PeerResponse, PeerClientError> {
         let deadline = Instant::now() + self.timeout;
@@ -105,34 +103,49 @@ impl PeerClient {
             url: format!("{url}{path}"),
             source,
         };
-        // With HTTP/1.0, the response is not chunked and the connection closes after it.
-        let length = match body.len() {
-            0 => String::new(),
-            length => format!("Content-Length: {length}\r\n"),
-        };
-        let request = format!(
-            "{method} {path} HTTP/1.0\r\nHost: {}\r\n{headers}{length}\r\n{body}",
-            host(url)
-        );
-        let source = self.credentials.source_address;
-        let stream = Timed::connect(url, source, deadline).map_err(unreachable)?;
-        let bytes = if url.is_secure() {
-            let session = self.credentials.client_session(url);
-            let session = session.map_err(|why| PeerClientError::Unusable {
-                url: url.to_string(),
-                why,
-            })?;
-            exchange_encrypted(stream, session, &request)
-        } else {
-            exchange(stream, &request)
-        };
-        let bytes = bytes.map_err(unreachable)?;
-        if bytes.is_empty() {
-            let url = url.to_string();
-            return Err(PeerClientError::Closed { url });
-        }
-        parse(&bytes).ok_or_else(|| PeerClientError::NotHttp {
+        let unusable = |why| PeerClientError::Unusable {
             url: url.to_string(),
+            why,
+        };
+        let mut request = http::Request::builder().method(method).uri(path);
+        for (name, value) in [("host", &*host(url)), ("connection", "close")]
+            .iter()
+            .chain(headers)
+        {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Bytes::copy_from_slice(body.as_bytes()));
+        let request = request.map_err(|error| unusable(error.to_string()))?;
+        let socket = if url.is_unix() {
+            UnixStream::connect(&url.path).map(HttpSocket::Unix)
+        } else {
+            connect(url, self.credentials.source_address, deadline).map(HttpSocket::Tcp)
+        };
+        let socket = socket.map_err(unreachable)?;
+        let reason = Reason::default();
+        let tls = url
+            .is_secure()
+            .then(|| self.credentials.client_config(url, &reason));
+        let connection = BlockingHttp {
+            socket,
+            tls: tls.transpose().map_err(unusable)?,
+            timeout: time_left(deadline).map_err(unreachable)?,
+            max_body_bytes: MAX_RESPONSE_BYTES,
+        };
+        let url = url.to_string();
+        let response = connection.send(request).map_err(|error| match error {
+            HttpError::Connection(error) => {
+                unreachable(io::Error::new(error.kind(), reason.describe_io(&error)))
+            }
+            HttpError::TooLarge(_) => unreachable(io::Error::other(error)),
+            HttpError::Closed => PeerClientError::Closed { url },
+            HttpError::NotHttp => PeerClientError::NotHttp { url },
+        })?;
+        let (head, body) = response.into_parts();
+        Ok(PeerResponse {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body: body.into(),
         })
     }
 }
@@ -192,155 +205,6 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
     Ok(time_left)
 }
 
-/// A stream whose operations fail after a deadline.
-struct Timed {
-    stream: TimedStream,
-    deadline: Instant,
-}
-
-enum TimedStream {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-impl Timed {
-    fn connect(url: &Url, source: Option<IpAddr>, deadline: Instant) -> io::Result<Timed> {
-        let stream = if url.is_unix() {
-            TimedStream::Unix(UnixStream::connect(&url.path)?)
-        } else {
-            TimedStream::Tcp(connect(url, source, deadline)?)
-        };
-        Ok(Timed { stream, deadline })
-    }
-
-    fn limit(&self) -> io::Result<()> {
-        let time_left = time_left(self.deadline)?;
-        match &self.stream {
-            TimedStream::Tcp(stream) => {
-                stream.set_read_timeout(Some(time_left))?;
-                stream.set_write_timeout(Some(time_left))
-            }
-            TimedStream::Unix(stream) => {
-                stream.set_read_timeout(Some(time_left))?;
-                stream.set_write_timeout(Some(time_left))
-            }
-        }
-    }
-}
-
-/// The kernel reports an expired socket timeout as EWOULDBLOCK.
-fn timed_out(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::WouldBlock => io::ErrorKind::TimedOut.into(),
-        _ => error,
-    }
-}
-
-impl Read for Timed {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.limit()?;
-        let read = match &mut self.stream {
-            TimedStream::Tcp(stream) => stream.read(into),
-            TimedStream::Unix(stream) => stream.read(into),
-        };
-        read.map_err(timed_out)
-    }
-}
-
-impl Write for Timed {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.limit()?;
-        let written = match &mut self.stream {
-            TimedStream::Tcp(stream) => stream.write(bytes),
-            TimedStream::Unix(stream) => stream.write(bytes),
-        };
-        written.map_err(timed_out)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn exchange_encrypted(
-    mut stream: Timed,
-    session: ClientSession,
-    request: &str,
-) -> io::Result<Vec<u8>> {
-    let ClientSession {
-        mut connection,
-        reason,
-    } = session;
-    let encrypted = rustls::Stream::new(&mut connection, &mut stream);
-    exchange(encrypted, request)
-        .map_err(|error| io::Error::new(error.kind(), reason.describe_io(&error)))
-}
-
-fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>> {
-    stream.write_all(request.as_bytes())?;
-    stream.flush()?;
-    let mut bytes = Vec::new();
-    let mut piece = [0; 4096];
-    loop {
-        let count = match stream.read(&mut piece) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            other => other?,
-        };
-        if count == 0 {
-            return Ok(bytes);
-        }
-        bytes.extend_from_slice(piece.get(..count).unwrap_or_default());
-        if bytes.len() as u64 > MAX_RESPONSE_BYTES {
-            return Err(io::Error::other("the response is too large"));
-        }
-        // etcd's peer port can keep a connection open for seconds after its response.
-        if is_complete(&bytes) {
-            return Ok(bytes);
-        }
-    }
-}
-
-/// Whether a response is complete: its body matches `Content-Length` or, without that header, is a full line of JSON.
-fn is_complete(bytes: &[u8]) -> bool {
-    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let mut response = httparse::Response::new(&mut headers);
-    let Ok(httparse::Status::Complete(head)) = response.parse(bytes) else {
-        return false;
-    };
-    let body = &bytes[head..];
-    let mut headers = response.headers.iter();
-    match headers.find(|header| header.name.eq_ignore_ascii_case("content-length")) {
-        Some(length) => length.value == body.len().to_string().as_bytes(),
-        None => body.ends_with(b"]\n") && serde_json::from_slice::<serde_json::Value>(body).is_ok(),
-    }
-}
-
-fn parse(bytes: &[u8]) -> Option<PeerResponse> {
-    let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-    let mut response = httparse::Response::new(&mut headers);
-    let Ok(httparse::Status::Complete(length)) = response.parse(bytes) else {
-        return None;
-    };
-    let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-    let headers: Vec<(String, String)> = response
-        .headers
-        .iter()
-        .map(|header| (header.name.to_owned(), text(header.value)))
-        .collect();
-    let parsed = PeerResponse {
-        status: response.code?,
-        headers,
-        body: bytes.get(length..)?.to_vec(),
-    };
-    // A truncated response must not be mistaken for a complete one.
-    let announced: Option<usize> = parsed
-        .header("content-length")
-        .and_then(|value| value.parse().ok());
-    announced
-        .is_none_or(|length| length == parsed.body.len())
-        .then_some(parsed)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -348,17 +212,6 @@ mod tests {
     use crate::transport::BlackHole;
     use std::collections::BTreeMap;
     use std::net::{Shutdown, TcpListener};
-
-    #[test]
-    fn a_complete_response_needs_no_end_of_stream() {
-        for response in [
-            &b"HTTP/1.0 200 OK\r\nContent-Length: 4\r\n\r\ntrue"[..],
-            b"HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]\n",
-        ] {
-            assert!(is_complete(response));
-            assert!((0..response.len()).all(|length| !is_complete(&response[..length])));
-        }
-    }
 
     #[test]
     fn the_next_address_is_tried_if_one_drops_packets() {
