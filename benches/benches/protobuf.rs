@@ -84,7 +84,7 @@ fn encoding(criterion: &mut Criterion) {
         header: Some(header()),
         prev_kv: None,
     };
-    group.bench_function("answer to a put", |bencher| {
+    group.bench_function("put response", |bencher| {
         bencher.iter(|| black_box(&response).encode_to_vec());
     });
     let page = RangeResponse {
@@ -105,9 +105,12 @@ fn encoding(criterion: &mut Criterion) {
         ..WatchResponse::default()
     };
     group.throughput(Throughput::Elements(500));
-    group.bench_function("page of 500, from messages", |bencher| {
-        bencher.iter(|| black_box(&page).encode_to_vec());
-    });
+    group.bench_function(
+        "range response with 500 key-values, from prost structs",
+        |bencher| {
+            bencher.iter(|| black_box(&page).encode_to_vec());
+        },
+    );
     // This is how the server does it: key-values are encoded directly from the tree, without building a message first.
     let stored = mvcc::KeyValue {
         key: KEY,
@@ -118,13 +121,16 @@ fn encoding(criterion: &mut Criterion) {
         value_length: VALUE.len() as u64,
         lease: 0,
     };
-    group.bench_function("page of 500, from stored pairs", |bencher| {
-        bencher.iter(|| {
-            let mut out = Vec::with_capacity(500 * 360);
-            (0..500).for_each(|_| black_box(&stored).encode(&mut out));
-            out
-        });
-    });
+    group.bench_function(
+        "range response with 500 key-values, from the store",
+        |bencher| {
+            bencher.iter(|| {
+                let mut out = Vec::with_capacity(500 * 360);
+                (0..500).for_each(|_| black_box(&stored).encode(&mut out));
+                out
+            });
+        },
+    );
     group.throughput(Throughput::Elements(100));
     group.bench_function("100 watch events", |bencher| {
         bencher.iter(|| black_box(&events).encode_to_vec());

@@ -2,7 +2,40 @@
 #![allow(deprecated)]
 
 pub(crate) mod disk {
-    use crate::disk::{MINIMUM_LINUX_VERSION, SimulatedMedium, UringUnavailable};
+    use crate::disk::simulated::{CrashOutcome, FaultInjector, IoOutcome};
+    use crate::disk::{MINIMUM_LINUX_VERSION, SimulatedDevice, SimulatedDisk, UringUnavailable};
+    use std::path::Path;
+
+    /// Former name of [`FaultInjector`].
+    #[deprecated(note = "renamed to `FaultInjector`")]
+    pub use crate::disk::simulated::FaultInjector as Host;
+
+    /// Former name of [`SimulatedDevice`].
+    #[deprecated(note = "renamed to `SimulatedDevice`")]
+    pub type SimulatedMedium = SimulatedDevice;
+
+    /// Former name of [`CrashOutcome`].
+    #[deprecated(note = "renamed to `CrashOutcome`")]
+    pub type Fate = CrashOutcome;
+
+    /// Former name of [`IoOutcome`].
+    #[deprecated(note = "renamed to `IoOutcome`")]
+    pub type Verdict = IoOutcome;
+
+    impl IoOutcome {
+        /// Former name of [`IoOutcome::IMMEDIATE_SUCCESS`].
+        #[deprecated(note = "renamed to `IMMEDIATE_SUCCESS`")]
+        pub const PROMPT: Self = Self::IMMEDIATE_SUCCESS;
+    }
+
+    impl SimulatedDisk {
+        /// Former name of [`SimulatedDisk::device`].
+        #[deprecated(note = "renamed to `device`")]
+        #[must_use]
+        pub fn medium(&self) -> SimulatedDevice {
+            self.device()
+        }
+    }
 
     /// Former name of [`MINIMUM_LINUX_VERSION`].
     #[deprecated(note = "renamed to `MINIMUM_LINUX_VERSION`")]
@@ -17,8 +50,20 @@ pub(crate) mod disk {
         }
     }
 
-    impl SimulatedMedium {
-        /// Former name of [`SimulatedMedium::lose_power_randomly`].
+    impl SimulatedDevice {
+        /// Former name of [`SimulatedDevice::set_fault_injector`].
+        #[deprecated(note = "renamed to `set_fault_injector`")]
+        pub fn set_host(&self, injector: impl FaultInjector + 'static) {
+            self.set_fault_injector(injector);
+        }
+
+        /// Former name of [`SimulatedDevice::corrupt`].
+        #[deprecated(note = "renamed to `corrupt`")]
+        pub fn damage(&self, path: &Path, offset: u64, change: impl FnMut(&mut [u8])) -> bool {
+            self.corrupt(path, offset, change)
+        }
+
+        /// Former name of [`SimulatedDevice::lose_power_randomly`].
         #[deprecated(note = "renamed to `lose_power_randomly`")]
         pub fn lose_power_by_chance(&self, seed: u64) {
             self.lose_power_randomly(seed);
@@ -27,7 +72,7 @@ pub(crate) mod disk {
 }
 
 pub(crate) mod pages {
-    use crate::pages::{Corruption, CorruptionKind, PageSpace, TreeId};
+    use crate::pages::{Corruption, CorruptionKind, PageFault, PageSpace, TreeId};
 
     /// Former name of [`Corruption`].
     #[deprecated(note = "renamed to `Corruption`")]
@@ -44,6 +89,13 @@ pub(crate) mod pages {
     }
 
     impl PageSpace {
+        /// Former name of [`PageSpace::load_pages`].
+        #[deprecated(note = "renamed to `load_pages`")]
+        #[allow(clippy::missing_errors_doc)]
+        pub fn bring_in(&self, faults: &[PageFault]) -> Result<(), Corruption> {
+            self.load_pages(faults)
+        }
+
         /// Former name of [`PageSpace::detect_external_writes`].
         #[deprecated(note = "renamed to `detect_external_writes`")]
         pub fn look_for_writes(&self) {

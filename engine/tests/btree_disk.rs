@@ -155,11 +155,11 @@ impl Run {
             // The checkpoint in progress may just have completed.
             self.record_checkpoint(state);
         }
-        let medium = self.rig.medium.clone();
+        let device = self.rig.device.clone();
         let newest = self.random.below(4) > 0;
         let (latest, _) = self.checkpoints[self.checkpoints.len() - 1];
-        self.rig = Rig::open(&medium, CACHE_BYTES, |applied| newest || applied < latest)
-            .or_else(|_| Rig::open(&medium, CACHE_BYTES, |_| true))
+        self.rig = Rig::open(&device, CACHE_BYTES, |applied| newest || applied < latest)
+            .or_else(|_| Rig::open(&device, CACHE_BYTES, |_| true))
             .unwrap();
         let index = self.rig.opened_at;
         let found = self
@@ -272,7 +272,7 @@ fn an_unchanged_tree_survives_write_outs_of_other_trees() {
         assert!(rig.look(look).unwrap());
     }
     rig.checkpoint(2);
-    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(rig.opened_at, 2);
     assert_eq!(rig.store.verify().unwrap().records, 7);
 }
@@ -310,7 +310,7 @@ fn a_collapsed_root_survives_write_outs_of_other_trees() {
         assert!(rig.look(look).unwrap());
     }
     rig.checkpoint(1);
-    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(
         rig.store.verify().unwrap().records,
         u64::from(16 - removed) + 4
@@ -341,7 +341,7 @@ fn a_large_unpublished_batch_survives_partial_write_outs() {
     }
     rig.store.publish();
     rig.checkpoint(1);
-    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(rig.store.verify().unwrap().records, u64::from(inserted));
 }
 
@@ -351,7 +351,7 @@ fn a_large_unpublished_batch_survives_partial_write_outs() {
 fn the_prefix_compression_flag_is_permanent() {
     let features = |rig: &Rig| {
         let file = rig
-            .medium
+            .device
             .read_file(&crate::btree_support::rig::path())
             .unwrap();
         [file[48], file[8192 + 48]]
@@ -374,7 +374,7 @@ fn the_prefix_compression_flag_is_permanent() {
     rig.write(|store| store.remove(TreeId::Facts, b"any"))
         .unwrap();
     assert_eq!(change(&mut rig), [2, 2]);
-    let mut reopened = Rig::open(&rig.medium.copy(), CACHE_BYTES, |_| true).unwrap();
+    let mut reopened = Rig::open(&rig.device.copy(), CACHE_BYTES, |_| true).unwrap();
     assert_eq!(change(&mut reopened), [2, 2]);
 }
 
@@ -405,7 +405,7 @@ fn an_urgent_checkpoint_submits_more_concurrent_writes() {
 
     blocking::run_job(&mut rig.disk, &mut job);
     rig.store.finish_write_out(job).unwrap();
-    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(rig.opened_at, 1);
     assert_eq!(rig.store.verify().unwrap().records, KEYS);
 }

@@ -7,7 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::contents::try_blocking_read;
-use crate::btree_support::rig::{Rig, new_medium, path};
+use crate::btree_support::rig::{Rig, new_device, path};
 use crate::forge::{FIRST, fix_checksums, forge};
 use crate::fuzz;
 use reeve_engine::apply::{Applier, ApplyTask};
@@ -16,7 +16,7 @@ use reeve_engine::command::{
     Body, Compact, DeleteRange, Encoder, Header, Interval, LeaseGrant, Put, RangeRequest,
     ValueEncoding,
 };
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::lease::LeaseKeysTask;
 use reeve_engine::mvcc::{
     Answer, Budget, Events, HashKvTask, HashTask, RangeTask, Step, WatchScan,
@@ -40,7 +40,7 @@ const ENCODINGS: [ValueEncoding; 3] = [
 
 /// A small store with rows of all kinds, as the bytes of its file.
 fn sample(puts: u8) -> Vec<u8> {
-    let mut rig = Rig::open(&new_medium(), u64::MAX, |_| true).unwrap();
+    let mut rig = Rig::open(&new_device(), u64::MAX, |_| true).unwrap();
     let mut applier = Applier::open(&rig.store).unwrap();
     let (mut encoder, mut events, mut index) = (Encoder::new(), Events::new(), 0);
     let mut apply = |rig: &mut Rig, body: &Body<'_>| {
@@ -108,7 +108,7 @@ fn sample(puts: u8) -> Vec<u8> {
     );
     rig.store.publish();
     rig.checkpoint(index);
-    rig.medium.read_file(&path()).unwrap()
+    rig.device.read_file(&path()).unwrap()
 }
 
 /// The tree pages and overflow pages of a sample file, in file order.
@@ -125,7 +125,7 @@ fn try_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>) -> (u64,
         match read() {
             Ok(found) => return (0, Some(found)),
             Err(Stop::NeedPages(faults)) => {
-                if space.bring_in(&faults).is_err() {
+                if space.load_pages(&faults).is_err() {
                     return (1, None);
                 }
             }
@@ -220,9 +220,9 @@ fn read_everything(rig: &Rig) -> u64 {
 }
 
 fn open_and_read(file: &[u8]) -> u64 {
-    let medium = SimulatedMedium::new();
-    medium.write_file(&path(), file);
-    match Rig::open_any(&medium) {
+    let device = SimulatedDevice::new();
+    device.write_file(&path(), file);
+    match Rig::open_any(&device) {
         Ok(rig) => read_everything(&rig),
         Err(OpenError::Damage { .. }) => 1,
         Err(OpenError::NoCheckpoint { .. }) => 2,
@@ -256,9 +256,9 @@ fn mutated_meta_pages_and_maps() {
 #[test]
 fn forged_files_are_read() {
     for puts in [3, 24, 90, 200] {
-        let medium = SimulatedMedium::new();
-        medium.write_file(&path(), &forge(&pages(&sample(puts))));
-        let rig = Rig::open_any(&medium).unwrap();
+        let device = SimulatedDevice::new();
+        device.write_file(&path(), &forge(&pages(&sample(puts))));
+        let rig = Rig::open_any(&device).unwrap();
         let view = rig.reader.view();
         let live = try_blocking_read(&rig.space, || view.count_live(TreeId::Keys, b"", None));
         assert!(live.unwrap() > 0);

@@ -90,7 +90,7 @@ fn defragment(rig: &mut Rig) -> Result<u64, Stop> {
 
 /// The offset of the only occurrence of `bytes` in the file.
 fn offset_of(rig: &Rig, bytes: &[u8]) -> usize {
-    let file = rig.medium.read_file(&path()).unwrap();
+    let file = rig.device.read_file(&path()).unwrap();
     let mut windows_left = file.windows(bytes.len()).enumerate();
     let offset = windows_left.find(|(_, window)| *window == bytes).unwrap().0;
     assert!(windows_left.all(|(_, window)| window != bytes));
@@ -117,7 +117,7 @@ fn a_write_does_not_give_a_corrupt_page_a_valid_checksum() {
     let mut rig = rig();
     let offset = offset_of(&rig, &key(1000));
     // Corrupt the value that follows the key.
-    rig.rot(offset + 50);
+    rig.flip_mapped_bit(offset + 50);
     rig.write(|store| store.insert(TreeId::Keys, &key(1001), b"new", None, true))
         .unwrap();
     rig.store.publish();
@@ -131,9 +131,9 @@ fn a_write_to_a_corrupt_page_reports_it() {
     for change in 0..3 {
         let mut rig = rig();
         let offset = offset_of(&rig, &key(1000));
-        rig.rot(offset + 50);
-        rig.medium
-            .damage(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
+        rig.flip_mapped_bit(offset + 50);
+        rig.device
+            .corrupt(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
         let stop = rig.write(|store| match change {
             0 => store.insert(TreeId::Keys, &key(1001), b"new", None, true),
             1 => store.insert(TreeId::Keys, &key(1000), b"new", None, true),
@@ -148,13 +148,13 @@ fn a_page_is_verified_again_after_checks_expire() {
     let mut rig = rig();
     let offset = offset_of(&rig, &key(1000));
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-    rig.rot(offset + 50);
+    rig.flip_mapped_bit(offset + 50);
     rig.space.expire_checks();
     // The data on disk is intact, so the page is simply reread.
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-    rig.rot(offset + 50);
-    rig.medium
-        .damage(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
+    rig.flip_mapped_bit(offset + 50);
+    rig.device
+        .corrupt(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
     rig.space.expire_checks();
     let stop = value(&mut rig, 1000).unwrap_err();
     assert_eq!(corrupt_page(&stop), offset / PAGE_BYTES);
@@ -176,9 +176,9 @@ fn a_scrub_finds_corruption_in_unread_pages() {
         };
         let steps: u32 = round().unwrap();
         assert!((5..100).contains(&steps), "{steps}");
-        rig.rot(offset + 40);
-        rig.medium
-            .damage(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
+        rig.flip_mapped_bit(offset + 40);
+        rig.device
+            .corrupt(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
         let corruption: reeve_engine::pages::Corruption = round().unwrap_err();
         let first = corruption.page.0 as usize;
         assert!(
@@ -194,7 +194,7 @@ fn defragmentation_does_not_copy_corrupt_data() {
     for contents in [&key(1000)[..], &blob] {
         let mut rig = scattered();
         let offset = offset_of(&rig, contents);
-        rig.rot(offset + 40);
+        rig.flip_mapped_bit(offset + 40);
         assert!(defragment(&mut rig).unwrap() > 0);
         release_old_pages(&mut rig);
         assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
@@ -206,9 +206,9 @@ fn defragmentation_does_not_copy_corrupt_data() {
         assert!(found.unwrap());
 
         let mut rig = scattered();
-        rig.rot(offset + 40);
-        rig.medium
-            .damage(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
+        rig.flip_mapped_bit(offset + 40);
+        rig.device
+            .corrupt(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
         let first = corrupt_page(&defragment(&mut rig).unwrap_err());
         assert!(first <= offset / PAGE_BYTES && offset / PAGE_BYTES < first + 7);
     }
@@ -217,8 +217,8 @@ fn defragmentation_does_not_copy_corrupt_data() {
 /// A reader gets a page fault and drops its view. The file is then truncated before the page is loaded.
 #[test]
 fn a_page_truncated_after_its_fault_is_not_corruption() {
-    let medium = scattered().medium.clone();
-    let mut rig = Rig::open(&medium, CACHE_BYTES, |_| true).unwrap();
+    let device = scattered().device.clone();
+    let mut rig = Rig::open(&device, CACHE_BYTES, |_| true).unwrap();
     rig.store.prefer_low_pages(true);
     let reader = rig.store.reader();
     let view = reader.view();
@@ -227,7 +227,7 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
     // Evict all pages, so that the next read through the view gets a page fault.
     rig.space.set_cache_bytes(0);
     for _ in 0..3 {
-        rig.space.bring_in(&[]).unwrap();
+        rig.space.load_pages(&[]).unwrap();
     }
     rig.space.set_cache_bytes(CACHE_BYTES);
     let Err(Stop::NeedPages(faults)) = view.get(TreeId::Keys, &key(1000)) else {
@@ -241,7 +241,7 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
         faults[0].page.offset() >= length,
         "the page must be past EOF"
     );
-    rig.space.bring_in(&faults).unwrap();
+    rig.space.load_pages(&faults).unwrap();
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
 }
 
@@ -277,7 +277,7 @@ fn a_scrub_stays_paced_when_few_pages_are_resident() {
     }
     rig.store.publish();
     rig.checkpoint(1);
-    let mut rig = Rig::open(&rig.medium.clone(), CACHE_BYTES, |_| true).unwrap();
+    let mut rig = Rig::open(&rig.device.clone(), CACHE_BYTES, |_| true).unwrap();
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
     // Only one leaf and its ancestors are in memory. The ancestors refer to hundreds of other leaves.
     assert!(rig.page_ins < 10);

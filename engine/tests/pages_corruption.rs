@@ -8,10 +8,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::btree_support::contents::{Contents, contents_of, get_each, read_all};
-use crate::btree_support::rig::{Rig, new_medium, path};
+use crate::btree_support::rig::{Rig, new_device, path};
 use crate::effort;
 use reeve_engine::btree::TreeId;
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::pages::{Corruption, OpenError, PAGE_BYTES};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ fn put(rig: &mut Rig, tree: TreeId, key: &[u8], inline: &[u8], blob: Option<&[u8
 /// A file with leaves, an inner page, overflow pages for long keys and values, and two checkpoints that share some pages. The file
 /// is truncated after its last used page.
 fn sample() -> Sample {
-    let mut rig = Rig::open(&new_medium(), CACHE_BYTES, |_| true).unwrap();
+    let mut rig = Rig::open(&new_device(), CACHE_BYTES, |_| true).unwrap();
     for number in 0..30_u8 {
         let key = format!("key {number:03}");
         put(&mut rig, TreeId::Keys, key.as_bytes(), &[number; 400], None);
@@ -71,7 +71,7 @@ fn sample() -> Sample {
     rig.checkpoint(9);
     let newer = contents_of(&rig.store, &rig.space);
     rig.store.verify().unwrap();
-    let mut file = rig.medium.read_file(&path()).unwrap();
+    let mut file = rig.device.read_file(&path()).unwrap();
     let used = file.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     file.truncate(used.next_multiple_of(PAGE_BYTES));
     Sample {
@@ -101,8 +101,8 @@ fn reported_page(damage: &Corruption) -> u32 {
 }
 
 /// Opens the file at the newest checkpoint with an applied index of at most `limit`, and reads all records.
-fn read_file(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
-    let rig = match Rig::open(medium, CACHE_BYTES, |applied| applied <= limit) {
+fn read_file(sample: &Sample, device: &SimulatedDevice, limit: u64) -> Found {
+    let rig = match Rig::open(device, CACHE_BYTES, |applied| applied <= limit) {
         Ok(rig) => rig,
         Err(OpenError::Damage { damage, .. }) => return Found::Refused(reported_page(&damage)),
         Err(OpenError::NoCheckpoint { .. } | OpenError::NotContinued { .. }) => {
@@ -121,7 +121,10 @@ fn read_file(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
     match (verified, read) {
         (Ok(_), Ok(())) => found,
         (Err(verified), Err(read)) => {
-            assert_eq!(verified.page, read.page, "{verified}, but {read}");
+            assert_eq!(
+                verified.page, read.page,
+                "verification reports {verified}, but a read reports {read}"
+            );
             Found::Corrupt(reported_page(&read))
         }
         (verified, read) => panic!("verify returned {verified:?}, the scan {read:?}"),
@@ -129,10 +132,10 @@ fn read_file(sample: &Sample, medium: &SimulatedMedium, limit: u64) -> Found {
 }
 
 /// Reads the file at the newest checkpoint and at the previous one.
-fn read_both_checkpoints(sample: &Sample, medium: &SimulatedMedium) -> [Found; 2] {
+fn read_both_checkpoints(sample: &Sample, device: &SimulatedDevice) -> [Found; 2] {
     // Use a copy, because opening a file at the older checkpoint erases the newer one.
-    let newest = read_file(sample, &medium.copy(), u64::MAX);
-    [newest, read_file(sample, medium, sample.older.0)]
+    let newest = read_file(sample, &device.copy(), u64::MAX);
+    [newest, read_file(sample, device, sample.older.0)]
 }
 
 /// How many of `0..numbers` are tested.
@@ -144,17 +147,17 @@ fn tested_count(numbers: usize) -> u64 {
 /// core, and each thread builds its own sample.
 fn for_all<T: Ord + Send>(
     end: usize,
-    case: impl Fn(&Sample, &SimulatedMedium, usize) -> T + Sync,
+    case: impl Fn(&Sample, &SimulatedDevice, usize) -> T + Sync,
 ) -> BTreeMap<T, u64> {
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let count = |first: usize| {
-        let (sample, medium, mut counts) =
-            (sample(), SimulatedMedium::new(), BTreeMap::<T, u64>::new());
-        medium.write_file(&path(), &sample.file);
+        let (sample, device, mut counts) =
+            (sample(), SimulatedDevice::new(), BTreeMap::<T, u64>::new());
+        device.write_file(&path(), &sample.file);
         let numbers = (0..end).step_by(effort::stride());
         for number in numbers.skip(first).step_by(cores) {
             *counts
-                .entry(case(&sample, &medium.copy(), number))
+                .entry(case(&sample, &device.copy(), number))
                 .or_default() += 1;
         }
         counts
@@ -179,10 +182,10 @@ fn for_all<T: Ord + Send>(
 fn pages_of(sample: &Sample, limit: u64) -> (BTreeSet<u32>, BTreeSet<u32>) {
     let (mut refused, mut corrupt) = (BTreeSet::new(), BTreeSet::new());
     for page in 2..(sample.file.len() / PAGE_BYTES) as u32 {
-        let medium = SimulatedMedium::new();
-        medium.write_file(&path(), &sample.file);
-        medium.flip_bit(&path(), u64::from(page) * PAGE_BYTES as u64 * 8);
-        match read_file(sample, &medium, limit) {
+        let device = SimulatedDevice::new();
+        device.write_file(&path(), &sample.file);
+        device.flip_bit(&path(), u64::from(page) * PAGE_BYTES as u64 * 8);
+        match read_file(sample, &device, limit) {
             Found::Refused(reported) => assert!(reported == page && refused.insert(page)),
             // Corruption in a sequence of overflow pages is reported with the number of the first of them.
             Found::Corrupt(reported) => assert!(reported <= page && corrupt.insert(page)),
@@ -209,11 +212,11 @@ fn every_corrupt_byte_is_detected_or_harmless() {
     let sample = sample();
     let (maps, newer) = pages_of(&sample, u64::MAX);
     let (older_maps, older) = pages_of(&sample, sample.older.0);
-    let counts = for_all(sample.file.len(), |thread_sample, medium, at| {
+    let counts = for_all(sample.file.len(), |thread_sample, device, at| {
         let change = 1 + (at % 255) as u8;
-        medium.damage(&path(), at as u64, |byte| byte[0] ^= change);
+        device.corrupt(&path(), at as u64, |byte| byte[0] ^= change);
         let page = (at / PAGE_BYTES) as u32;
-        let found = read_both_checkpoints(thread_sample, medium);
+        let found = read_both_checkpoints(thread_sample, device);
         let expect = |maps: &BTreeSet<u32>, trees: &BTreeSet<u32>, found: Found, intact: Found| {
             match found {
                 Found::Refused(reported) => assert!(maps.contains(&page) && reported == page),
@@ -249,9 +252,9 @@ fn every_truncation_is_detected_or_harmless() {
         maps.into_iter().chain(trees).max().unwrap() as usize
     };
     let ends = [u64::MAX, sample.older.0].map(|limit| (last_of(limit) + 1) * PAGE_BYTES);
-    let counts = for_all(sample.file.len() + 1, |thread_sample, medium, length| {
-        medium.set_length(&path(), length as u64);
-        let found = read_both_checkpoints(thread_sample, medium);
+    let counts = for_all(sample.file.len() + 1, |thread_sample, device, length| {
+        device.set_length(&path(), length as u64);
+        let found = read_both_checkpoints(thread_sample, device);
         for ((end, found), intact) in ends.iter().zip(found).zip([Found::Newer, Found::Older]) {
             match found {
                 Found::Refused(page) => {
@@ -285,9 +288,9 @@ fn misplaced_pages_are_detected() {
                 continue;
             }
             file.copy_within(bytes(from), to as usize * PAGE_BYTES);
-            let medium = SimulatedMedium::new();
-            medium.write_file(&path(), &file);
-            let found = read_file(&sample, &medium, u64::MAX);
+            let device = SimulatedDevice::new();
+            device.write_file(&path(), &file);
+            let found = read_file(&sample, &device, u64::MAX);
             assert!(
                 matches!(found, Found::Corrupt(reported) if reported <= to),
                 "page {from} copied over page {to}: {found:?}"

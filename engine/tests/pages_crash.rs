@@ -9,12 +9,12 @@
 //! Method: small stores on the simulated disk. Dirty pages are written in small steps, with and without checkpoints.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::btree_support::rig::{Rig, new_medium, path};
+use crate::btree_support::rig::{Rig, new_device, path};
 use crate::btree_support::script::{CACHE_BYTES, End, Script, compare};
 use crate::btree_support::{Model, Random, Shape};
 use crate::effort;
-use reeve_engine::disk::simulated::{FailNth, Fate, Fault, Request, Verdict};
-use reeve_engine::disk::{Action, SimulatedMedium};
+use reeve_engine::disk::simulated::{CrashOutcome, FailNth, Fault, IoOutcome, Request};
+use reeve_engine::disk::{Action, SimulatedDevice};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -35,9 +35,9 @@ const SHAPE: Shape = Shape {
 };
 
 /// Operations take 1 to 50 nanoseconds, so that they complete out of order.
-fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> Verdict {
+fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> IoOutcome {
     let mut random = Random(seed | 1);
-    move |_: &Request<'_>| Verdict::after(1 + random.below(50))
+    move |_: &Request<'_>| IoOutcome::after(1 + random.below(50))
 }
 
 /// The checkpoints of an empty file: one without records, at index 0.
@@ -45,8 +45,8 @@ fn empty_checkpoints() -> BTreeMap<u64, Model> {
     BTreeMap::from([(0, Model::new())])
 }
 
-fn begin(medium: &SimulatedMedium, seed: u64) -> Script {
-    let rig = Rig::open(medium, CACHE_BYTES, |_| true).unwrap();
+fn begin(device: &SimulatedDevice, seed: u64) -> Script {
+    let rig = Rig::open(device, CACHE_BYTES, |_| true).unwrap();
     Script::new(rig, empty_checkpoints(), seed, SHAPE)
 }
 
@@ -78,15 +78,15 @@ fn every_crash_leaves_a_checkpoint() {
     let seeds = effort::seeds(0, 1, 4);
     let minimum = 5_000 * (seeds.end - seeds.start);
     let images = on_all_cores(seeds, |seed| {
-        let mut script = begin(&new_medium(), seed);
-        script.rig.medium.set_host(jitter(seed));
+        let mut script = begin(&new_device(), seed);
+        script.rig.device.set_fault_injector(jitter(seed));
         let (mut images, mut seen) = (0, (0, 0));
-        while script.rig.medium.operations() < 600 && images < MAX_IMAGES_PER_SEED {
+        while script.rig.device.operations() < 600 && images < MAX_IMAGES_PER_SEED {
             let stepped = script.step(&mut |script| {
-                let medium = &script.rig.medium;
-                let now = (medium.operations(), medium.at_risk());
+                let device = &script.rig.device;
+                let now = (device.operations(), device.at_risk());
                 if std::mem::replace(&mut seen, now) != now {
-                    for image in medium.crash_images(IMAGES) {
+                    for image in device.crash_images(IMAGES) {
                         images += 1;
                         script.check_image(&image);
                     }
@@ -101,26 +101,26 @@ fn every_crash_leaves_a_checkpoint() {
 }
 
 /// All crash images in which one block of an in-flight write is unreadable.
-fn unreadable_images(medium: &SimulatedMedium) -> Vec<SimulatedMedium> {
-    unreadable_among(medium, &Fate::Kept)
+fn unreadable_images(device: &SimulatedDevice) -> Vec<SimulatedDevice> {
+    unreadable_among(device, &CrashOutcome::Kept)
 }
 
 /// Like `unreadable_images`, but `others` says whether the other unsynced writes are kept or lost.
-fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMedium> {
+fn unreadable_among(device: &SimulatedDevice, others: &CrashOutcome) -> Vec<SimulatedDevice> {
     let mut writes = Vec::new();
-    let _ = medium.crash_image(|unit| {
+    let _ = device.crash_image(|unit| {
         if !unit.is_name {
             writes.push((unit.number, unit.sectors));
         }
-        Fate::Kept
+        CrashOutcome::Kept
     });
     let ends = writes
         .into_iter()
         .flat_map(|(number, count)| [(number, 0), (number, count - 1)]);
     let image = |(number, sector)| {
-        medium.crash_image(|unit| {
+        device.crash_image(|unit| {
             if unit.number == number {
-                Fate::Unreadable(sector)
+                CrashOutcome::Unreadable(sector)
             } else {
                 others.clone()
             }
@@ -134,15 +134,15 @@ fn an_unreadable_block_after_a_crash_loses_no_checkpoint() {
     let seeds = effort::seeds(20, 1, 4);
     let minimum = 500 * (seeds.end - seeds.start);
     let images = on_all_cores(seeds, |seed| {
-        let mut script = begin(&new_medium(), seed);
-        script.rig.medium.set_host(jitter(seed));
+        let mut script = begin(&new_device(), seed);
+        script.rig.device.set_fault_injector(jitter(seed));
         let (mut images, mut seen) = (0, (0, 0));
-        while script.rig.medium.operations() < 400 {
+        while script.rig.device.operations() < 400 {
             let stepped = script.step(&mut |script| {
-                let medium = &script.rig.medium;
-                let now = (medium.operations(), medium.at_risk());
+                let device = &script.rig.device;
+                let now = (device.operations(), device.at_risk());
                 if std::mem::replace(&mut seen, now) != now {
-                    for image in unreadable_images(medium) {
+                    for image in unreadable_images(device) {
                         images += 1;
                         script.check_image(&image);
                     }
@@ -158,12 +158,12 @@ fn an_unreadable_block_after_a_crash_loses_no_checkpoint() {
 
 /// Cuts the power at each operation of a startup in turn, so that a block that the startup was writing becomes unreadable. Repeats
 /// this for `depth` consecutive startups. Each time, a checkpoint with an applied index of at most `limit` must open.
-fn crash_startups(script: &Script, image: &SimulatedMedium, limit: u64, depth: u32) -> u64 {
+fn crash_startups(script: &Script, image: &SimulatedDevice, limit: u64, depth: u32) -> u64 {
     let mut images = 0;
     for number in 0.. {
         let trial = image.copy();
         let fault = Fault::PowerLoss;
-        trial.set_host(FailNth { number, fault });
+        trial.set_fault_injector(FailNth { number, fault });
         match Rig::open(&trial, CACHE_BYTES, |applied| applied <= limit) {
             Ok(_) => break,
             Err(error) => assert!(trial.operations() > number, "open failed: {error}"),
@@ -184,15 +184,15 @@ fn crash_startups(script: &Script, image: &SimulatedMedium, limit: u64, depth: u
 #[test]
 fn a_crash_during_startup_loses_no_checkpoint() {
     let images = on_all_cores(effort::seeds(40, 1, 2), |seed| {
-        let mut script = begin(&new_medium(), seed);
-        script.rig.medium.set_host(jitter(seed));
+        let mut script = begin(&new_device(), seed);
+        script.rig.device.set_fault_injector(jitter(seed));
         let mut images = 0;
         for _ in 0..4 {
             for _ in 0..20 {
                 script.step(&mut |_| {}).unwrap();
             }
-            let after_crash = unreadable_images(&script.rig.medium).pop();
-            for image in after_crash.into_iter().chain([script.rig.medium.copy()]) {
+            let after_crash = unreadable_images(&script.rig.device).pop();
+            for image in after_crash.into_iter().chain([script.rig.device.copy()]) {
                 images += crash_startups(&script, &image, u64::MAX, 2);
                 // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
                 let oldest = script.rig.store.oldest_checkpoint().applied_index;
@@ -209,28 +209,28 @@ fn a_crash_during_startup_loses_no_checkpoint() {
 
 /// Kills a startup between a write and its fsync, so that the write is visible but not durable. The next startup then loses power
 /// at each operation in turn.
-fn kill_startups(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
+fn kill_startups(script: &Script, image: &SimulatedDevice, limit: u64) -> u64 {
     let mut images = 0;
     for (killed, number) in (0..).flat_map(|killed| (0..40).map(move |number| (killed, number))) {
         let trial = image.copy();
         let mut writes = 0;
-        trial.set_host(move |request: &Request<'_>| {
+        trial.set_fault_injector(move |request: &Request<'_>| {
             writes += u64::from(request.durable);
             if request.durable && writes == killed + 1 {
-                Verdict::fault(Fault::Killed)
+                IoOutcome::fault(Fault::Killed)
             } else {
-                Verdict::PROMPT
+                IoOutcome::IMMEDIATE_SUCCESS
             }
         });
         if Rig::open(&trial, CACHE_BYTES, |applied| applied <= limit).is_ok() {
             break;
         }
         let (number, fault) = (trial.operations() + number, Fault::PowerLoss);
-        trial.set_host(FailNth { number, fault });
+        trial.set_fault_injector(FailNth { number, fault });
         if Rig::open(&trial, CACHE_BYTES, |applied| applied <= limit).is_ok() {
             continue;
         }
-        for after_crash in unreadable_among(&trial, &Fate::Lost) {
+        for after_crash in unreadable_among(&trial, &CrashOutcome::Lost) {
             images += 1;
             assert!(script.open_as_it_was(&after_crash, limit).is_some());
         }
@@ -241,13 +241,13 @@ fn kill_startups(script: &Script, image: &SimulatedMedium, limit: u64) -> u64 {
 #[test]
 fn a_killed_startup_followed_by_a_crash_loses_no_checkpoint() {
     let images = on_all_cores(44..46, |seed| {
-        let mut script = begin(&new_medium(), seed);
+        let mut script = begin(&new_device(), seed);
         let mut images = 0;
         for _ in 0..4 {
             for _ in 0..15 {
                 script.step(&mut |_| {}).unwrap();
             }
-            let image = script.rig.medium.copy();
+            let image = script.rig.device.copy();
             images += kill_startups(&script, &image, u64::MAX);
             // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
@@ -263,16 +263,19 @@ fn a_store_keeps_working_after_a_crash() {
     let seeds = effort::seeds(100, 6, 30);
     let minimum = 50 * (seeds.end - seeds.start);
     let checkpoints = on_all_cores(seeds, |seed| {
-        let mut script = begin(&new_medium(), seed);
+        let mut script = begin(&new_device(), seed);
         let mut checkpoints = 0;
         for restart in 0..12 {
-            script.rig.medium.set_host(jitter(seed * 100 + restart));
+            script
+                .rig
+                .device
+                .set_fault_injector(jitter(seed * 100 + restart));
             for _ in 0..script.random.below(60) {
                 script.step(&mut |_| {}).unwrap();
             }
             script.check_working_state().unwrap();
             checkpoints += script.newest;
-            let mut images = script.rig.medium.crash_images(1000);
+            let mut images = script.rig.device.crash_images(1000);
             let chosen = script.random.below(images.len() as u64) as usize;
             let image = images.swap_remove(chosen);
             let index = script.check_image(&image.copy());
@@ -290,14 +293,14 @@ fn a_store_keeps_working_after_a_crash() {
 
 /// Runs a script in which operation `number` fails, and checks the result. Returns false if the script has fewer operations.
 fn fail_one(number: u64, fault: Fault) -> bool {
-    let medium = new_medium();
-    let first = medium.operations();
-    medium.set_host(FailNth {
+    let device = new_device();
+    let first = device.operations();
+    device.set_fault_injector(FailNth {
         number: first + number,
         fault,
     });
-    let Ok(rig) = Rig::open(&medium, CACHE_BYTES, |_| true) else {
-        for image in medium.crash_images(FAILURE_IMAGES) {
+    let Ok(rig) = Rig::open(&device, CACHE_BYTES, |_| true) else {
+        for image in device.crash_images(FAILURE_IMAGES) {
             let rig = Rig::open(&image, CACHE_BYTES, |_| true).unwrap();
             compare(&rig, &Model::new()).unwrap();
         }
@@ -322,13 +325,13 @@ fn fail_one(number: u64, fault: Fault) -> bool {
             script.rig.store.publish();
             script.check_working_state().unwrap();
         }
-        Err(End::Damage(damage)) => panic!("{damage}"),
+        Err(End::Damage(corruption)) => panic!("{corruption}"),
     }
-    for image in script.rig.medium.crash_images(FAILURE_IMAGES) {
+    for image in script.rig.device.crash_images(FAILURE_IMAGES) {
         script.check_image(&image);
     }
-    script.check_image(&script.rig.medium.copy());
-    script.rig.medium.operations() > first + number
+    script.check_image(&script.rig.device.copy());
+    script.rig.device.operations() > first + number
 }
 
 #[test]
@@ -349,28 +352,28 @@ fn a_failure_of_any_operation_leaves_a_checkpoint() {
 }
 
 /// Injects a fault into one write of the page file. The returned flag is set once that write happens.
-fn inject(medium: &SimulatedMedium, number: u64, fault: Fault) -> Rc<RefCell<bool>> {
+fn inject(device: &SimulatedDevice, number: u64, fault: Fault) -> Rc<RefCell<bool>> {
     let injected = Rc::new(RefCell::new(false));
     let (seen, path) = (Rc::clone(&injected), path());
     let mut writes = 0;
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         if request.action != Action::Write || request.path != path {
-            return Verdict::PROMPT;
+            return IoOutcome::IMMEDIATE_SUCCESS;
         }
         writes += 1;
         if writes != number + 1 {
-            return Verdict::PROMPT;
+            return IoOutcome::IMMEDIATE_SUCCESS;
         }
         *seen.borrow_mut() = true;
-        Verdict::fault(fault)
+        IoOutcome::fault(fault)
     });
     injected
 }
 
 /// Runs a script in which one write fails silently. Returns whether that write happened, and whether the fault was detected.
 fn run_with_silent_fault(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
-    let mut script = begin(&new_medium(), seed);
-    let injected = inject(&script.rig.medium, number, fault);
+    let mut script = begin(&new_device(), seed);
+    let injected = inject(&script.rig.device, number, fault);
     for _ in 0..120 {
         match script.step(&mut |_| {}) {
             Ok(()) => {}
@@ -380,7 +383,7 @@ fn run_with_silent_fault(number: u64, fault: Fault, seed: u64) -> (bool, bool) {
     }
     let mut found = script.check_working_state().is_err();
     for newest in [u64::MAX, script.newest.saturating_sub(1)] {
-        match Rig::open(&script.rig.medium.copy(), CACHE_BYTES, |index| {
+        match Rig::open(&script.rig.device.copy(), CACHE_BYTES, |index| {
             index <= newest
         }) {
             Ok(rig) => {

@@ -107,7 +107,7 @@ fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
             panic!("{stop}")
         };
         batch_sizes.push(faults.len());
-        store.space().bring_in(&faults).unwrap();
+        store.space().load_pages(&faults).unwrap();
     }
     assert!(batch_sizes.iter().sum::<usize>() > 50, "{batch_sizes:?}");
     assert!(batch_sizes.len() < 5, "{batch_sizes:?}");

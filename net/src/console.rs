@@ -34,7 +34,7 @@ impl Console {
     }
 
     /// Responds to a request, or returns `None` for an API call that the gateway serves.
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &self,
         request: &Request,
         certificate_name: Option<&str>,

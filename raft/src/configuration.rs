@@ -153,8 +153,8 @@ impl ConfigurationState {
 }
 
 fn insert(ids: &mut Vec<MemberId>, member: MemberId) {
-    if let Err(place) = ids.binary_search(&member) {
-        ids.insert(place, member);
+    if let Err(position) = ids.binary_search(&member) {
+        ids.insert(position, member);
     }
 }
 

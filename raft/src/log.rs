@@ -21,7 +21,7 @@ pub(crate) struct Log {
     runs: VecDeque<LogPoint>,
     memory: VecDeque<Slot>,
     /// Index of the first slot; one past the last entry if there is none.
-    memory_first: u64,
+    first_in_memory: u64,
     /// The first index that was not yet handed to the application for writing.
     unwritten: u64,
 }
@@ -34,7 +34,7 @@ impl Log {
             start,
             runs: terms.into(),
             memory: VecDeque::with_capacity(entries.len()),
-            memory_first: first,
+            first_in_memory: first,
             unwritten: first,
         };
         for entry in entries {
@@ -48,12 +48,12 @@ impl Log {
         self.start
     }
 
-    pub(crate) fn memory_first(&self) -> u64 {
-        self.memory_first
+    pub(crate) fn first_in_memory(&self) -> u64 {
+        self.first_in_memory
     }
 
     pub(crate) fn last_index(&self) -> u64 {
-        self.memory_first + self.memory.len() as u64 - 1
+        self.first_in_memory + self.memory.len() as u64 - 1
     }
 
     pub(crate) fn last(&self) -> LogPoint {
@@ -75,7 +75,7 @@ impl Log {
                 .partition_point(|run| run.index <= index)
                 .checked_sub(1)
             {
-                Some(place) => self.runs[place].term,
+                Some(position) => self.runs[position].term,
                 None => self.start.term,
             },
         })
@@ -123,8 +123,8 @@ impl Log {
             "what is compacted cannot be superseded"
         );
         self.memory
-            .truncate(index.saturating_sub(self.memory_first) as usize);
-        self.memory_first = self.memory_first.min(index);
+            .truncate(index.saturating_sub(self.first_in_memory) as usize);
+        self.first_in_memory = self.first_in_memory.min(index);
         while self.runs.back().is_some_and(|run| run.index >= index) {
             self.runs.pop_back();
         }
@@ -136,8 +136,8 @@ impl Log {
         self.start = start;
         self.runs.clear();
         self.memory.clear();
-        self.memory_first = start.index + 1;
-        self.unwritten = self.memory_first;
+        self.first_in_memory = start.index + 1;
+        self.unwritten = self.first_in_memory;
     }
 
     /// Moves the start up to `index`, which is in the log.
@@ -161,10 +161,10 @@ impl Log {
             }
             break;
         }
-        while self.memory_first <= index && self.memory.pop_front().is_some() {
-            self.memory_first += 1;
+        while self.first_in_memory <= index && self.memory.pop_front().is_some() {
+            self.first_in_memory += 1;
         }
-        self.memory_first = self.memory_first.max(index + 1);
+        self.first_in_memory = self.first_in_memory.max(index + 1);
     }
 
     /// Evicts the oldest entries, none above `up_to`, until at most `bound` bytes remain.
@@ -178,13 +178,13 @@ impl Log {
                 return;
             }
             self.memory.pop_front();
-            self.memory_first += 1;
+            self.first_in_memory += 1;
         }
     }
 
     fn slot(&self, index: u64) -> Option<&Slot> {
         self.memory
-            .get(index.checked_sub(self.memory_first)? as usize)
+            .get(index.checked_sub(self.first_in_memory)? as usize)
     }
 
     /// Bytes of those entries in `first..=last` that are in memory.
@@ -192,7 +192,7 @@ impl Log {
         let Some(end) = self.slot(last.min(self.last_index())) else {
             return 0;
         };
-        let Some(begin) = self.slot(first.max(self.memory_first)) else {
+        let Some(begin) = self.slot(first.max(self.first_in_memory)) else {
             return 0;
         };
         (end.end + begin.entry.size()).saturating_sub(begin.end)
@@ -210,18 +210,18 @@ impl Log {
             return last;
         }
         let fitting = self.memory.partition_point(|slot| slot.end <= limit) as u64;
-        (self.memory_first + fitting)
+        (self.first_in_memory + fitting)
             .saturating_sub(1)
             .clamp(first, last)
     }
 
     fn entries(&self, first: u64, last: u64) -> impl ExactSizeIterator<Item = &Entry> {
         assert!(
-            first >= self.memory_first && last <= self.last_index(),
+            first >= self.first_in_memory && last <= self.last_index(),
             "entries are in memory"
         );
-        let begin = (first - self.memory_first) as usize;
-        let end = (last + 1 - self.memory_first) as usize;
+        let begin = (first - self.first_in_memory) as usize;
+        let end = (last + 1 - self.first_in_memory) as usize;
         self.memory
             .range(begin..end.max(begin))
             .map(|slot| &slot.entry)

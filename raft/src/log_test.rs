@@ -10,7 +10,7 @@ use crate::random::Random;
 struct Model {
     start: LogPoint,
     entries: Vec<Entry>,
-    memory_first: u64,
+    first_in_memory: u64,
     written: u64,
 }
 
@@ -23,8 +23,8 @@ impl Model {
         if index == self.start.index {
             return Some(self.start.term);
         }
-        let place = index.checked_sub(self.start.index + 1)?;
-        self.entries.get(place as usize).map(|entry| entry.term)
+        let position = index.checked_sub(self.start.index + 1)?;
+        self.entries.get(position as usize).map(|entry| entry.term)
     }
 
     fn bytes(&self, first: u64) -> u64 {
@@ -77,8 +77,8 @@ fn compare(log: &Log, model: &Model, random: &mut Random) {
 }
 
 fn compare_memory(log: &Log, model: &Model, random: &mut Random) {
-    let (first, last) = (model.memory_first, model.last().index);
-    assert_eq!(log.memory_first(), first);
+    let (first, last) = (model.first_in_memory, model.last().index);
+    assert_eq!(log.first_in_memory(), first);
     if first > last {
         return;
     }
@@ -106,7 +106,7 @@ fn the_log_behaves_like_a_list() {
         let mut model = Model {
             start: LogPoint::default(),
             entries: Vec::new(),
-            memory_first: 1,
+            first_in_memory: 1,
             written: 0,
         };
         for _ in 0..200 {
@@ -132,7 +132,7 @@ fn step(log: &mut Log, model: &mut Model, random: &mut Random) {
             model
                 .entries
                 .truncate((index - model.start.index - 1) as usize);
-            model.memory_first = model.memory_first.min(index);
+            model.first_in_memory = model.first_in_memory.min(index);
             model.written = model.written.min(index - 1);
         }
         5 => {
@@ -145,8 +145,8 @@ fn step(log: &mut Log, model: &mut Model, random: &mut Random) {
             let up_to = model.written.saturating_sub(u64::from(random.below(3)));
             let bound = u64::from(random.below(600));
             log.evict(up_to, bound);
-            while model.memory_first <= up_to && model.bytes(model.memory_first) > bound {
-                model.memory_first += 1;
+            while model.first_in_memory <= up_to && model.bytes(model.first_in_memory) > bound {
+                model.first_in_memory += 1;
             }
         }
         7 if model.written > model.start.index && random.below(4) == 0 => {
@@ -156,7 +156,7 @@ fn step(log: &mut Log, model: &mut Model, random: &mut Random) {
             log.compact(index);
             model.entries.retain(|entry| entry.index > index);
             model.start = LogPoint { index, term };
-            model.memory_first = model.memory_first.max(index + 1);
+            model.first_in_memory = model.first_in_memory.max(index + 1);
         }
         _ => {}
     }

@@ -14,8 +14,8 @@ pub struct HardState {
     pub term: u64,
     /// The candidate that this member voted for in that term.
     pub vote: Option<MemberId>,
-    /// The commit index, limited to entries that earlier writes have stored. After a crash, the recovered value may be lower than
-    /// the last one in memory.
+    /// The commit index, capped at the last log index that earlier storage writes have persisted. After a crash, the recovered
+    /// value may be lower than the last one in memory.
     pub commit: u64,
 }
 
@@ -99,8 +99,8 @@ pub struct LogRead {
 /// are reused. The [crate documentation](crate) lists the obligations for each field.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// If set, `hard_state`, `install` and `entries` are to be written, in this order and after
-    /// all writes with lower numbers; [`Raft::persisted`](crate::Raft::persisted) takes the number.
+    /// The sequence number of this storage write, if there is one. Persist `hard_state`, `install` and `entries` in that order,
+    /// after all earlier writes. Then pass the number to [`Raft::persisted`](crate::Raft::persisted).
     pub write: Option<u64>,
     /// New hard state to write.
     pub hard_state: Option<HardState>,

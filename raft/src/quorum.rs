@@ -9,7 +9,7 @@ pub(crate) const fn majority(voters: usize) -> usize {
 pub(crate) fn quorum_value(reached: &mut [u64]) -> u64 {
     reached.sort_unstable();
     match reached.len().checked_sub(majority(reached.len())) {
-        Some(place) => reached[place],
+        Some(position) => reached[position],
         None => 0,
     }
 }

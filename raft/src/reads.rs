@@ -115,13 +115,13 @@ impl Reads {
 
     /// Handles the leader's response for a group.
     pub(crate) fn answered(&mut self, number: u64, index: u64) {
-        let Ok(place) = self
+        let Ok(position) = self
             .forwarded
             .binary_search_by_key(&number, |group| group.number)
         else {
             return;
         };
-        let Some(group) = self.forwarded.remove(place) else {
+        let Some(group) = self.forwarded.remove(position) else {
             return;
         };
         for reader in group.readers {

@@ -11,7 +11,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use interleaved_engine::btree::{Reader, Scrub, Store, StoreOptions, TreeId, View};
-use interleaved_engine::disk::{Operation, SimulatedDisk, SimulatedMedium};
+use interleaved_engine::disk::{Operation, SimulatedDevice, SimulatedDisk};
 use interleaved_engine::pages::{
     Outcome, SimulatedSource, Stop, WritePlan, blocking, create_page_file,
 };
@@ -42,9 +42,9 @@ struct Writer {
 }
 
 impl Writer {
-    fn open(medium: &SimulatedMedium) -> Writer {
-        let mut disk = medium.attach();
-        let source = SimulatedSource::new(medium, path().to_path_buf(), RANGE_BYTES).unwrap();
+    fn open(device: &SimulatedDevice) -> Writer {
+        let mut disk = device.attach();
+        let source = SimulatedSource::new(device, path().to_path_buf(), RANGE_BYTES).unwrap();
         let options = StoreOptions {
             reserve_bytes: 64 << 10,
             cache_bytes: CACHE_BYTES,
@@ -75,7 +75,7 @@ impl Writer {
                 Ok(done) => return done,
                 Err(Stop::NeedPages(faults)) => {
                     self.store.unpin();
-                    self.store.space().bring_in(&faults).unwrap();
+                    self.store.space().load_pages(&faults).unwrap();
                 }
                 Err(stop) => panic!("{stop}"),
             }
@@ -97,9 +97,9 @@ impl Writer {
 
 /// The initial page file for each test run. All its records have the value of round 0.
 fn file() -> Vec<u8> {
-    let medium = SimulatedMedium::new();
-    create_page_file(&mut medium.attach(), path(), [1, 2]).unwrap();
-    let mut writer = Writer::open(&medium);
+    let device = SimulatedDevice::new();
+    create_page_file(&mut device.attach(), path(), [1, 2]).unwrap();
+    let mut writer = Writer::open(&device);
     for number in 0..KEYS {
         writer.put(number, 0);
     }
@@ -107,7 +107,7 @@ fn file() -> Vec<u8> {
     writer.checkpoint(1);
     let length = writer.store.occupied_bytes() as usize;
     drop(writer);
-    let mut file = medium.read_file(path()).unwrap();
+    let mut file = device.read_file(path()).unwrap();
     file.truncate(length);
     file
 }
@@ -140,9 +140,9 @@ fn read(reader: &Reader) {
 
 /// One test run: a writer, two readers, and a thread that invalidates earlier checksum verifications and scrubs the pages.
 fn run(file: &[u8]) {
-    let medium = SimulatedMedium::new();
-    medium.write_file(path(), file);
-    let mut writer = Writer::open(&medium);
+    let device = SimulatedDevice::new();
+    device.write_file(path(), file);
+    let mut writer = Writer::open(&device);
     let mut others = Vec::new();
     for _ in 0..2 {
         let reader = writer.store.reader();

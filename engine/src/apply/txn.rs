@@ -3,7 +3,7 @@
 use super::deletes::Deletes;
 use super::{Applied, Context};
 use crate::command::{Body, Command, DeleteRange};
-use crate::mvcc::{Flat, KeyValues, OperationResult, TxnProgress, TxnResult};
+use crate::mvcc::{FlatOperation, KeyValues, OperationResult, TxnProgress, TxnResult};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
 use bytes::Bytes;
@@ -65,18 +65,18 @@ impl TxnWork {
 }
 
 fn execute<W: Writer>(
-    operation: &Flat<'_>,
+    operation: &FlatOperation<'_>,
     progress: &mut TxnProgress,
     deletion: &mut Option<(Deletes, KeyValues)>,
     context: &mut Context<'_, W>,
 ) -> Outcome<Step<OperationResult>> {
     Ok(match operation {
-        Flat::Range(range) if context.response.is_wanted() => {
+        FlatOperation::Range(range) if context.response.is_wanted() => {
             let point = context.read_point();
             let (response, budget) = (&mut *context.response, &mut *context.budget);
             return progress.range(context.store, range, point, response, budget);
         }
-        Flat::Range(_) => {
+        FlatOperation::Range(_) => {
             // No response is being built. Discard the state of a range that started before the response became too large.
             progress.range = None;
             Step::Done(OperationResult::Range {
@@ -86,16 +86,16 @@ fn execute<W: Writer>(
                 pairs: KeyValues::default(),
             })
         }
-        Flat::Put(put) => {
+        FlatOperation::Put(put) => {
             let (revision, previous) = context.put(put)?;
             Step::Done(OperationResult::Put { revision, previous })
         }
-        Flat::DeleteRange(delete) => return delete_range(delete, deletion, context),
-        Flat::Txn { succeeded, .. } => Step::Done(OperationResult::Txn(TxnResult {
+        FlatOperation::DeleteRange(delete) => return delete_range(delete, deletion, context),
+        FlatOperation::Txn { succeeded, .. } => Step::Done(OperationResult::Txn(TxnResult {
             succeeded: *succeeded,
             results: Vec::new(),
         })),
-        Flat::Unset => unreachable!("the check has refused it"),
+        FlatOperation::Unset => unreachable!("the check has refused it"),
     })
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct AuthChange {
     resume: Vec<u8>,
 }
 
-type Changing = Outcome<Step<Changed>>;
+type ChangeOutcome = Outcome<Step<Changed>>;
 
 /// The context in which an auth change is applied.
 struct Changer<'a, W> {
@@ -73,7 +73,7 @@ impl AuthChange {
         state: AuthState,
         command: &AuthCommand<'_>,
         budget: &mut Budget,
-    ) -> Changing {
+    ) -> ChangeOutcome {
         let mut changer = Changer { store, state };
         match *command {
             AuthCommand::Enable => changer.enable(),
@@ -104,19 +104,19 @@ impl AuthChange {
     }
 }
 
-fn refused(refusal: AuthRefusal) -> Changing {
+fn refused(refusal: AuthRefusal) -> ChangeOutcome {
     Ok(Step::Refused(refusal.into()))
 }
 
 impl<W: Writer> Changer<'_, W> {
-    fn unchanged(&self) -> Changing {
+    fn unchanged(&self) -> ChangeOutcome {
         Ok(Step::Done(Changed {
             state: self.state,
             row: None,
         }))
     }
 
-    fn changed(state: AuthState, key: Vec<u8>, row: Vec<u8>) -> Changing {
+    fn changed(state: AuthState, key: Vec<u8>, row: Vec<u8>) -> ChangeOutcome {
         Ok(Step::Done(Changed {
             state,
             row: Some((key, row)),
@@ -131,7 +131,7 @@ impl<W: Writer> Changer<'_, W> {
         }
     }
 
-    fn enable(&mut self) -> Changing {
+    fn enable(&mut self) -> ChangeOutcome {
         if self.state.enabled {
             return self.unchanged();
         }
@@ -147,7 +147,7 @@ impl<W: Writer> Changer<'_, W> {
         })
     }
 
-    fn disable(&mut self) -> Changing {
+    fn disable(&mut self) -> ChangeOutcome {
         if !self.state.enabled {
             return self.unchanged();
         }
@@ -157,12 +157,12 @@ impl<W: Writer> Changer<'_, W> {
         })
     }
 
-    fn switch(&mut self, state: AuthState) -> Changing {
+    fn switch(&mut self, state: AuthState) -> ChangeOutcome {
         state.save(self.store)?;
         Self::changed(state, Vec::new(), state.to_bytes().to_vec())
     }
 
-    fn authenticate(&mut self, user: &[u8]) -> Changing {
+    fn authenticate(&mut self, user: &[u8]) -> ChangeOutcome {
         if !self.state.enabled {
             return refused(AuthRefusal::NotEnabled);
         }
@@ -172,16 +172,16 @@ impl<W: Writer> Changer<'_, W> {
         }
     }
 
-    fn save_user(&mut self, name: &[u8], record: &UserRecord) -> Changing {
+    fn save_user(&mut self, name: &[u8], record: &UserRecord) -> ChangeOutcome {
         self.save(row_key(USER, name), record.to_bytes())
     }
 
-    fn save_role(&mut self, name: &[u8], record: &RoleRecord) -> Changing {
+    fn save_role(&mut self, name: &[u8], record: &RoleRecord) -> ChangeOutcome {
         self.save(row_key(ROLE, name), record.to_bytes())
     }
 
     /// Writes the new auth state, then the changed record.
-    fn save(&mut self, key: Vec<u8>, row: Vec<u8>) -> Changing {
+    fn save(&mut self, key: Vec<u8>, row: Vec<u8>) -> ChangeOutcome {
         if row.len() + key.len() > RECORD_BYTES {
             return refused(AuthRefusal::TooLarge);
         }
@@ -192,14 +192,19 @@ impl<W: Writer> Changer<'_, W> {
         Self::changed(state, key, row)
     }
 
-    fn remove(&mut self, key: Vec<u8>) -> Changing {
+    fn remove(&mut self, key: Vec<u8>) -> ChangeOutcome {
         let state = self.next();
         state.save(self.store)?;
         self.store.remove(TreeId::Auth, &key)?;
         Self::changed(state, key, Vec::new())
     }
 
-    fn add_user(&mut self, name: &[u8], password: Secret<&[u8]>, no_password: bool) -> Changing {
+    fn add_user(
+        &mut self,
+        name: &[u8],
+        password: Secret<&[u8]>,
+        no_password: bool,
+    ) -> ChangeOutcome {
         if name.is_empty() {
             return refused(AuthRefusal::UserEmpty);
         }
@@ -214,7 +219,7 @@ impl<W: Writer> Changer<'_, W> {
         self.save_user(name, &record)
     }
 
-    fn delete_user(&mut self, name: &[u8]) -> Changing {
+    fn delete_user(&mut self, name: &[u8]) -> ChangeOutcome {
         if self.state.enabled && name == ROOT {
             return refused(AuthRefusal::InvalidManagement);
         }
@@ -224,7 +229,7 @@ impl<W: Writer> Changer<'_, W> {
         self.remove(row_key(USER, name))
     }
 
-    fn change_password(&mut self, name: &[u8], password: Secret<&[u8]>) -> Changing {
+    fn change_password(&mut self, name: &[u8], password: Secret<&[u8]>) -> ChangeOutcome {
         let Some(mut record) = load_user(self.store, name)? else {
             return refused(AuthRefusal::UserNotFound);
         };
@@ -234,7 +239,7 @@ impl<W: Writer> Changer<'_, W> {
         self.save_user(name, &record)
     }
 
-    fn grant_role(&mut self, name: &[u8], role: &[u8]) -> Changing {
+    fn grant_role(&mut self, name: &[u8], role: &[u8]) -> ChangeOutcome {
         let Some(mut record) = load_user(self.store, name)? else {
             return refused(AuthRefusal::UserNotFound);
         };
@@ -253,7 +258,7 @@ impl<W: Writer> Changer<'_, W> {
         }
     }
 
-    fn revoke_role(&mut self, name: &[u8], role: &[u8]) -> Changing {
+    fn revoke_role(&mut self, name: &[u8], role: &[u8]) -> ChangeOutcome {
         if self.state.enabled && name == ROOT && role == ROOT {
             return refused(AuthRefusal::InvalidManagement);
         }
@@ -267,7 +272,7 @@ impl<W: Writer> Changer<'_, W> {
         self.save_user(name, &record)
     }
 
-    fn add_role(&mut self, name: &[u8]) -> Changing {
+    fn add_role(&mut self, name: &[u8]) -> ChangeOutcome {
         if name.is_empty() {
             return refused(AuthRefusal::RoleEmpty);
         }
@@ -279,7 +284,12 @@ impl<W: Writer> Changer<'_, W> {
 
     /// Revokes the role from all users, and then deletes it. The role is deleted last because each resumed step checks that it
     /// exists.
-    fn delete_role(&mut self, name: &[u8], resume: &mut Vec<u8>, budget: &mut Budget) -> Changing {
+    fn delete_role(
+        &mut self,
+        name: &[u8],
+        resume: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> ChangeOutcome {
         if self.state.enabled && name == ROOT {
             return refused(AuthRefusal::InvalidManagement);
         }
@@ -319,7 +329,7 @@ impl<W: Writer> Changer<'_, W> {
         Ok(Some((key.to_vec(), user_of(key, &entry.record())?)))
     }
 
-    fn grant_permission(&mut self, name: &[u8], permission: &Permission<&[u8]>) -> Changing {
+    fn grant_permission(&mut self, name: &[u8], permission: &Permission<&[u8]>) -> ChangeOutcome {
         let Permission {
             access,
             key,
@@ -352,7 +362,7 @@ impl<W: Writer> Changer<'_, W> {
         self.save_role(name, &record)
     }
 
-    fn revoke_permission(&mut self, name: &[u8], key: &[u8], range_end: &[u8]) -> Changing {
+    fn revoke_permission(&mut self, name: &[u8], key: &[u8], range_end: &[u8]) -> ChangeOutcome {
         let Some(mut record) = load_role(self.store, name)? else {
             return refused(AuthRefusal::RoleNotFound);
         };

@@ -3,7 +3,7 @@
 use super::Caller;
 use super::permissions::{AccessKind, PermissionCache};
 use super::rows::AuthState;
-use super::spans::Reach;
+use super::spans::SpanEnd;
 use crate::btree::{TreeId, View};
 use crate::command::{AuthCommand, Body, DeleteRange, Interval, LeaseRevoke, Operation, Put, Txn};
 use crate::lease::{lease_key, lease_row_key};
@@ -150,7 +150,7 @@ impl PermissionCheck {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            let verdict = match need {
+            let result = match need {
                 Need::Root => authorizer.is_root()?,
                 Need::Current if caller.revision == state.revision => Ok(()),
                 Need::Current => Err(AuthRefusal::OldRevision),
@@ -168,7 +168,7 @@ impl PermissionCheck {
                     }
                 }
             };
-            if let Err(refusal) = verdict {
+            if let Err(refusal) = result {
                 return Ok(Step::Refused(refusal.into()));
             }
             self.met += 1;
@@ -186,11 +186,11 @@ struct Authorizer<'a, V> {
     caller: &'a Caller<'a>,
 }
 
-type Verdict<T> = Outcome<Result<T, AuthRefusal>>;
+type AuthOutcome<T> = Outcome<Result<T, AuthRefusal>>;
 
 impl<V: View> Authorizer<'_, V> {
     /// As in etcd, credentials of an old auth revision are accepted here. Only the user's current roles matter.
-    fn is_root(&mut self) -> Verdict<()> {
+    fn is_root(&mut self) -> AuthOutcome<()> {
         if self.caller.user.is_empty() {
             return Ok(Err(AuthRefusal::UserEmpty));
         }
@@ -212,7 +212,7 @@ impl<V: View> Authorizer<'_, V> {
         }
     }
 
-    fn check_range(&mut self, access: AccessKind, interval: &Interval<'_>) -> Verdict<()> {
+    fn check_range(&mut self, access: AccessKind, interval: &Interval<'_>) -> AuthOutcome<()> {
         if let Err(refusal) = self.check_credentials() {
             return Ok(Err(refusal));
         }
@@ -230,7 +230,7 @@ impl<V: View> Authorizer<'_, V> {
         access: AccessKind,
         id: i64,
         resume: &mut Vec<u8>,
-    ) -> Verdict<bool> {
+    ) -> AuthOutcome<bool> {
         if !self.caller.user.is_empty() && self.is_root()?.is_ok() {
             return Ok(Ok(true));
         }
@@ -255,8 +255,8 @@ impl<V: View> Authorizer<'_, V> {
         Ok(
             match permissions.and_then(|granted| granted.reach(access, key)) {
                 None => Err(AuthRefusal::Denied),
-                Some(Reach::Everything) => Ok(true),
-                Some(Reach::UpTo(end)) => {
+                Some(SpanEnd::Everything) => Ok(true),
+                Some(SpanEnd::UpTo(end)) => {
                     lease_key(id, end, resume);
                     Ok(false)
                 }

@@ -2,7 +2,7 @@
 
 use super::ROOT;
 use super::rows::{AuthState, load_role, load_user};
-use super::spans::{Reach, Spans};
+use super::spans::{SpanEnd, Spans};
 use crate::btree::View;
 use crate::command::{Interval, Permission};
 use crate::pages::Outcome;
@@ -68,9 +68,9 @@ impl Permissions {
     }
 
     /// The end of the contiguous permitted range that contains `key`, or `None` if the user lacks this access to `key`.
-    pub(super) fn reach(&self, access: AccessKind, key: &[u8]) -> Option<Reach<'_>> {
+    pub(super) fn reach(&self, access: AccessKind, key: &[u8]) -> Option<SpanEnd<'_>> {
         if self.is_root {
-            Some(Reach::Everything)
+            Some(SpanEnd::Everything)
         } else {
             self.of(access).reach(key)
         }

@@ -56,9 +56,13 @@ impl Spans {
     }
 
     /// The end of the span that contains `key`, or `None` if `key` is not in the set.
-    pub(super) fn reach(&self, key: &[u8]) -> Option<Reach<'_>> {
+    pub(super) fn reach(&self, key: &[u8]) -> Option<SpanEnd<'_>> {
         let span = self.around(key)?;
-        Some(span.end.as_deref().map_or(Reach::Everything, Reach::UpTo))
+        Some(
+            span.end
+                .as_deref()
+                .map_or(SpanEnd::Everything, SpanEnd::UpTo),
+        )
     }
 
     /// The span that holds a key.
@@ -72,7 +76,7 @@ impl Spans {
 
 /// The end of a span. See [`Spans::reach`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reach<'a> {
+pub(super) enum SpanEnd<'a> {
     /// The span ends before this key.
     UpTo(&'a [u8]),
     /// The span has no upper bound.

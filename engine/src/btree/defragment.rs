@@ -46,7 +46,7 @@ const RUN_PAGES: u32 = 64;
 
 /// The result of processing one leaf.
 #[derive(Clone, Copy, Debug, Default)]
-struct Lowered {
+struct LeafMoveResult {
     has_moved: bool,
     /// Pages of runs that were copied.
     run_pages: u32,
@@ -63,7 +63,7 @@ struct Runs {
     high: Vec<(ReferenceLocation, Reference)>,
     /// Whether more runs need to move than `high` holds.
     has_more: bool,
-    /// See [`Lowered::in_runs`].
+    /// See [`LeafMoveResult::in_runs`].
     in_leaf: u32,
 }
 
@@ -152,9 +152,9 @@ impl Editor<'_> {
         key: &[u8],
         limits: (PageNumber, PageNumber),
         search_cache: &mut RunSearchCache,
-    ) -> Outcome<Lowered> {
+    ) -> Outcome<LeafMoveResult> {
         if self.root.is_empty() {
-            return Ok(Lowered::default());
+            return Ok(LeafMoveResult::default());
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
         let found = self.high_references(&path, limits, search_cache)?;
@@ -165,9 +165,9 @@ impl Editor<'_> {
                 .can_move_down(page, 1, limits.0, search_cache)
         };
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
-            return Ok(Lowered {
+            return Ok(LeafMoveResult {
                 in_runs: found.in_leaf,
-                ..Lowered::default()
+                ..LeafMoveResult::default()
             });
         }
         self.workspace.check_space(path.top as u64 + 1, false)?;
@@ -188,7 +188,7 @@ impl Editor<'_> {
             let page = workspace.edit(path.steps[level].page);
             page[at..at + REFERENCE_BYTES].copy_from_slice(&encode_reference(&moved));
         }
-        Ok(Lowered {
+        Ok(LeafMoveResult {
             has_moved: true,
             run_pages,
             // If nothing could be moved, retrying would loop forever.

@@ -200,9 +200,9 @@ impl Editor<'_> {
     /// Frees the run, if there is one.
     pub(crate) fn free_run(&mut self, run: Option<Reference>) {
         if let Some(run) = run {
-            let born = self.workspace.born_not_before(run.page);
+            let created_stamp = self.workspace.born_not_before(run.page);
             let pages = u32::from(RunShape::of(&run).pages);
-            self.workspace.free(run.page, pages, born);
+            self.workspace.free(run.page, pages, created_stamp);
         }
     }
 }

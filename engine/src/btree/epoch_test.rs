@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Reader, Store, StoreOptions, TreeId};
-use crate::disk::{SimulatedDisk, SimulatedMedium};
+use crate::disk::{SimulatedDevice, SimulatedDisk};
 use crate::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
 
 /// Whether memory that is retired now would be reclaimed, which requires that no thread stays in the current epoch.
@@ -17,10 +17,10 @@ fn is_reclaimed(store: &Store) -> bool {
 }
 
 fn open() -> (SimulatedDisk, Store, WritePlan) {
-    let (medium, path) = (SimulatedMedium::new(), Path::new("/pages"));
-    let mut disk = medium.attach();
+    let (device, path) = (SimulatedDevice::new(), Path::new("/pages"));
+    let mut disk = device.attach();
     create_page_file(&mut disk, path, [1, 2]).unwrap();
-    let source = SimulatedSource::new(&medium, path.to_path_buf(), 64 << 20).unwrap();
+    let source = SimulatedSource::new(&device, path.to_path_buf(), 64 << 20).unwrap();
     let options = StoreOptions::default();
     let opened = Store::open(&mut disk, path, Box::new(source), &options, |_| true).unwrap();
     let plan = WritePlan {
@@ -47,7 +47,7 @@ fn an_idle_writer_does_not_block_reclamation() {
                     panic!("{stop}")
                 };
                 store.unpin();
-                store.space().bring_in(&faults).unwrap();
+                store.space().load_pages(&faults).unwrap();
             }
         }
         store.publish();

@@ -135,12 +135,13 @@ impl Editor<'_> {
             let Some(cell) = node.inner_cell(0) else {
                 return;
             };
-            let (child, run, born) = (cell.child, cell.key.run, header::born(node.page()));
+            let (child, run, created_stamp) =
+                (cell.child, cell.key.run, header::created_stamp(node.page()));
             count = node.count();
             if count > 1 {
                 return;
             }
-            self.workspace.free(root.page, 1, born);
+            self.workspace.free(root.page, 1, created_stamp);
             self.free_run(run);
             self.root.reference = self.workspace.with_checksum(&child);
             self.root.level -= 1;
@@ -199,8 +200,8 @@ impl Editor<'_> {
             unreachable!("the pair was opened")
         };
         let merged = self.workspace.writable(left_child.page);
-        let born = header::born(&right_page);
-        self.workspace.free(right_child.page, 1, born);
+        let created_stamp = header::created_stamp(&right_page);
+        self.workspace.free(right_child.page, 1, created_stamp);
         let mut first = Vec::new();
         if let Some(cell) = right_node.inner_cell(0).filter(|_| level > 0) {
             // The separator moves down and replaces the unused key of the right page's first cell.

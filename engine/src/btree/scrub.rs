@@ -64,7 +64,7 @@ impl Scrub {
             match self.walk(left) {
                 Ok(is_round) => return Ok(is_round),
                 Err(Stop::NeedPages(faults)) => self.reader.space().find_corruption(&faults)?,
-                Err(Stop::Damage(damage)) => return Err(*damage),
+                Err(Stop::Damage(corruption)) => return Err(*corruption),
                 Err(stop) => unreachable!("reading a page cannot fail with {stop}"),
             }
         }

@@ -180,7 +180,7 @@ pub(super) fn separate(
 
 /// A separator and the new page to its right, to be inserted into the parent.
 #[derive(Debug)]
-struct Carry {
+struct PendingSeparator {
     stored: Vec<u8>,
     run: Option<Reference>,
     right: Reference,
@@ -220,7 +220,7 @@ impl Editor<'_> {
         self.rebuild_leaf(right, left..count, cell);
         let separator = std::mem::take(&mut self.scratch.separator);
         let key = self.create_key(&separator);
-        let carry = Carry {
+        let carry = PendingSeparator {
             stored: key.stored.to_vec(),
             run: key.run,
             right: self.fresh(right),
@@ -244,7 +244,7 @@ impl Editor<'_> {
 
     /// Inserts the separator, if there is one, into the leaf's parent, splits inner pages as needed, and updates the counts along
     /// the path.
-    fn carry_up(&mut self, path: &TreePath, mut carry: Option<Carry>) {
+    fn carry_up(&mut self, path: &TreePath, mut carry: Option<PendingSeparator>) {
         for level in 0..=path.top {
             let page = path.steps[level].page;
             let left = self.fresh(page);
@@ -259,7 +259,7 @@ impl Editor<'_> {
     }
 
     /// Adds a new root above the old one.
-    fn grow(&mut self, left: Reference, up: &Carry) {
+    fn grow(&mut self, left: Reference, up: &PendingSeparator) {
         let level = self.root.level + 1;
         let page = self.create(level);
         let none = CellKey {
@@ -289,7 +289,12 @@ impl Editor<'_> {
 
     /// Inserts a separator after the cell that `path` follows at `level`. If that page splits, returns the separator for its
     /// parent.
-    fn insert_separator(&mut self, path: &TreePath, level: usize, up: Carry) -> Option<Carry> {
+    fn insert_separator(
+        &mut self,
+        path: &TreePath,
+        level: usize,
+        up: PendingSeparator,
+    ) -> Option<PendingSeparator> {
         let step = path.steps[level];
         let mut cell = Vec::with_capacity(64 + up.stored.len());
         let key = CellKey {
@@ -327,7 +332,7 @@ impl Editor<'_> {
         index: usize,
         cell: &[u8],
         is_ascending: bool,
-    ) -> Carry {
+    ) -> PendingSeparator {
         let Some(node) = Node::new(old) else {
             unreachable!("the page was validated during planning")
         };
@@ -360,7 +365,7 @@ impl Editor<'_> {
             .rebuild(&[], inner_cells(std::iter::once(&bare[..]).chain(rest)));
         self.edit(page)
             .rebuild(&[], inner_cells(cells[..left].iter().copied()));
-        Carry {
+        PendingSeparator {
             stored: first.key.stored.to_vec(),
             run: first.key.run,
             right: self.fresh(right),

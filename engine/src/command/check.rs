@@ -13,7 +13,7 @@ use crate::rows::Refusal;
 /// # Errors
 /// The first rule that the request breaks.
 pub fn range(request: &RangeRequest<'_>) -> Result<(), Refusal> {
-    key_given(request.key)?;
+    require_key(request.key)?;
     if request.sort_order == SortOrder::Unknown || request.sort_target == SortTarget::Unknown {
         return Err(Refusal::InvalidSortOption);
     }
@@ -25,7 +25,7 @@ pub fn range(request: &RangeRequest<'_>) -> Result<(), Refusal> {
 /// # Errors
 /// The first rule that the request breaks.
 pub fn put(request: &Put<'_>) -> Result<(), Refusal> {
-    key_given(request.key)?;
+    require_key(request.key)?;
     if request.ignore_value && !request.value.is_empty() {
         return Err(Refusal::ValueProvided);
     }
@@ -40,7 +40,7 @@ pub fn put(request: &Put<'_>) -> Result<(), Refusal> {
 /// # Errors
 /// [`Refusal::KeyNotProvided`].
 pub fn delete_range(request: &DeleteRange<'_>) -> Result<(), Refusal> {
-    key_given(request.key)
+    require_key(request.key)
 }
 
 /// Checks a transaction. `max_operations` is the server's limit, 128 by default. It applies to the longest of the compare, success
@@ -55,7 +55,7 @@ pub fn txn(request: &Txn<'_>, max_operations: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn key_given(key: &[u8]) -> Result<(), Refusal> {
+fn require_key(key: &[u8]) -> Result<(), Refusal> {
     if key.is_empty() {
         return Err(Refusal::KeyNotProvided);
     }
@@ -72,7 +72,7 @@ fn txn_operations(request: &Txn<'_>, budget: usize) -> Result<(), Refusal> {
         return Err(Refusal::TooManyOperations);
     }
     for Compare { key, .. } in &request.compares {
-        key_given(key)?;
+        require_key(key)?;
     }
     for operation in request.success.iter().chain(&request.failure) {
         match operation {

@@ -30,7 +30,7 @@ const fn slot(field: u16) -> VOffsetT {
 
 type Bytes<'a> = ForwardsUOffset<Vector<'a, u8>>;
 type Tables<'a, T> = ForwardsUOffset<Vector<'a, ForwardsUOffset<T>>>;
-type Verdict = Result<(), InvalidFlatbuffer>;
+type VerifyResult = Result<(), InvalidFlatbuffer>;
 
 /// Fields of `Put`.
 pub(super) mod put {
@@ -224,7 +224,7 @@ struct DowngradeTable;
 struct CommandTable;
 
 impl Verifiable for PutTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("key", put::KEY, true)?
             .visit_field::<Bytes<'_>>("value", put::VALUE, false)?
@@ -236,7 +236,7 @@ impl Verifiable for PutTable {
 }
 
 impl Verifiable for DeleteRangeTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("key", delete_range::KEY, true)?
             .visit_field::<Bytes<'_>>("range_end", delete_range::RANGE_END, false)?
@@ -247,7 +247,7 @@ impl Verifiable for DeleteRangeTable {
 }
 
 impl Verifiable for RangeTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("key", range::KEY, true)?
             .visit_field::<Bytes<'_>>("range_end", range::RANGE_END, false)?
@@ -266,7 +266,7 @@ impl Verifiable for RangeTable {
 }
 
 impl Verifiable for CompareTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("key", compare::KEY, true)?
             .visit_field::<Bytes<'_>>("range_end", compare::RANGE_END, false)?
@@ -280,7 +280,7 @@ impl Verifiable for CompareTable {
 }
 
 impl Verifiable for OperationTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_union::<u8, _>(
                 "body_type",
@@ -296,7 +296,7 @@ impl Verifiable for OperationTable {
 }
 
 /// An unknown union member is not verified. Reading it fails later.
-fn verify_operation_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+fn verify_operation_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
     match member {
         operation::RANGE => v.verify_union_variant::<ForwardsUOffset<RangeTable>>("Range", pos),
         operation::PUT => v.verify_union_variant::<ForwardsUOffset<PutTable>>("Put", pos),
@@ -309,7 +309,7 @@ fn verify_operation_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Ve
 }
 
 impl Verifiable for TxnTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Tables<'_, CompareTable>>("compares", txn::COMPARES, false)?
             .visit_field::<Tables<'_, OperationTable>>("success", txn::SUCCESS, false)?
@@ -320,7 +320,7 @@ impl Verifiable for TxnTable {
 }
 
 impl Verifiable for CompactTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<i64>("revision", compact::REVISION, false)?
             .visit_field::<u8>("flags", compact::FLAGS, false)?
@@ -330,7 +330,7 @@ impl Verifiable for CompactTable {
 }
 
 impl Verifiable for LeaseGrantTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<i64>("id", lease_grant::ID, false)?
             .visit_field::<i64>("ttl", lease_grant::TTL, false)?
@@ -340,7 +340,7 @@ impl Verifiable for LeaseGrantTable {
 }
 
 impl Verifiable for LeaseRevokeTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<i64>("id", lease_revoke::ID, false)?
             .visit_field::<u64>("expired_in_term", lease_revoke::EXPIRED_IN_TERM, false)?
@@ -350,7 +350,7 @@ impl Verifiable for LeaseRevokeTable {
 }
 
 impl Verifiable for MemberAttributesTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<u64>("member", member_attributes::MEMBER, false)?
             .visit_field::<Bytes<'_>>("name", member_attributes::NAME, false)?
@@ -362,7 +362,7 @@ impl Verifiable for MemberAttributesTable {
 }
 
 impl Verifiable for ClusterVersionTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("version", cluster_version::VERSION, false)?
             .visit_field::<u64>("format", cluster_version::FORMAT, false)?
@@ -372,7 +372,7 @@ impl Verifiable for ClusterVersionTable {
 }
 
 impl Verifiable for AlarmTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<i64>("kind", alarm::KIND, false)?
             .visit_field::<u64>("member", alarm::MEMBER, false)?
@@ -383,7 +383,7 @@ impl Verifiable for AlarmTable {
 }
 
 impl Verifiable for AuthTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<u8>("action", auth::ACTION, false)?
             .visit_field::<Bytes<'_>>("user", auth::USER, false)?
@@ -399,7 +399,7 @@ impl Verifiable for AuthTable {
 }
 
 impl Verifiable for DowngradeTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<Bytes<'_>>("target", downgrade::TARGET, false)?
             .finish();
@@ -408,7 +408,7 @@ impl Verifiable for DowngradeTable {
 }
 
 impl Verifiable for CommandTable {
-    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+    fn run_verifier(v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
         v.visit_table(pos)?
             .visit_field::<u64>("must_understand", command::MUST_UNDERSTAND, false)?
             .visit_field::<u64>("member", command::MEMBER, false)?
@@ -429,7 +429,7 @@ impl Verifiable for CommandTable {
 }
 
 /// An unknown union member is not verified. Reading it fails later.
-fn verify_command_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> Verdict {
+fn verify_command_body(member: u8, v: &mut Verifier<'_, '_>, pos: usize) -> VerifyResult {
     match member {
         command::PUT => v.verify_union_variant::<ForwardsUOffset<PutTable>>("Put", pos),
         command::DELETE_RANGE => {

@@ -37,12 +37,12 @@ mod uring;
 use std::path::PathBuf;
 
 #[allow(deprecated)]
-pub use crate::deprecated::disk::LEAST_LINUX;
+pub use crate::deprecated::disk::{LEAST_LINUX, SimulatedMedium};
 pub use buffer::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 pub use error::{Action, DiskError};
 pub use file_disk::{Access, DiskUnavailable, FileDisk};
 pub use optional_fsync::OptionalFsync;
-pub use simulated::{SimulatedDisk, SimulatedMedium};
+pub use simulated::{SimulatedDevice, SimulatedDisk};
 pub use threads::ThreadDisk;
 pub use uring::{MINIMUM_LINUX_VERSION, UringDisk, UringUnavailable};
 

@@ -2,7 +2,7 @@
 
 use super::compact::DeadRowLookup;
 use super::hash::{revision_of, survives_compaction};
-use super::history::{changed_key, decode_revision_row, made_version};
+use super::history::{changed_key, created_version, decode_revision_row};
 use super::key_value::KeyValue;
 use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
@@ -78,7 +78,7 @@ impl EtcdRecordsTask {
             let mut continues = true;
             if is_included {
                 let key = changed_key(revision, record, &change)?;
-                let version = made_version(revision, record, &change);
+                let version = created_version(revision, record, &change);
                 let value;
                 let mut pair = KeyValue {
                     key,

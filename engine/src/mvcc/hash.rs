@@ -11,7 +11,7 @@ use crc32c::{crc32c, crc32c_append};
 use super::compact::DeadRowLookup;
 use super::count::Count;
 use super::history::{
-    ReadPoint, changed_key, common_key_row, decode_key_row, decode_revision_row, made_version,
+    ReadPoint, changed_key, common_key_row, created_version, decode_key_row, decode_revision_row,
 };
 use super::import::load_bump;
 use super::key_value::KeyValue;
@@ -199,7 +199,7 @@ impl HashKvTask {
         change: &RevisionRow<'v>,
     ) -> Outcome<()> {
         let key = changed_key(revision, record, change)?;
-        let version = made_version(revision, record, change);
+        let version = created_version(revision, record, change);
         let value = version.map(|version| version.value(view)).transpose()?;
         let pair = match &version {
             Some(version) => KeyValue {
@@ -354,7 +354,7 @@ fn hashed_form<'v, V: View>(
     if tree == TreeId::Revisions && RevisionRow::is_packed(record.inline()) {
         let revision = revision_of(key)?;
         let change = decode_revision_row(revision, record)?;
-        let version = made_version(revision, record, &change);
+        let version = created_version(revision, record, &change);
         if let Some((version, packed)) = version.zip(change.packed) {
             let mut blob = version.value(view)?;
             if change.key.is_none() {

@@ -307,11 +307,11 @@ pub(crate) fn version_from<V: View>(
         }
         return bad_record(TreeId::Revisions, &revision.key(), "it is missing");
     };
-    Ok(made_version(revision, record, &change))
+    Ok(created_version(revision, record, &change))
 }
 
 /// The version that the change in this record created, or `None` if it deleted the key.
-pub(crate) fn made_version<'v>(
+pub(crate) fn created_version<'v>(
     revision: Revision,
     record: Record<'v>,
     change: &RevisionRow<'v>,

@@ -51,20 +51,20 @@ fn locate(slot: Revision) -> (RowKey, u8) {
 
 /// A row split around one slot.
 #[derive(Debug)]
-struct Found<'a> {
+struct SplitRow<'a> {
     before: &'a [u8],
     metadata: Option<&'a [u8]>,
     after: &'a [u8],
 }
 
 /// Returns `None` if the row is malformed.
-fn find(row: &[u8], wanted: u8) -> Option<Found<'_>> {
+fn find(row: &[u8], wanted: u8) -> Option<SplitRow<'_>> {
     let mut reader = RowReader::new(row);
     loop {
         let from = reader.rest();
         let before = row.get(..row.len() - from.len())?;
         if from.is_empty() || *from.first()? > wanted {
-            return Some(Found {
+            return Some(SplitRow {
                 before,
                 metadata: None,
                 after: from,
@@ -74,7 +74,7 @@ fn find(row: &[u8], wanted: u8) -> Option<Found<'_>> {
         let length = reader.length()?;
         let metadata = reader.take(length)?;
         if index == wanted {
-            return Some(Found {
+            return Some(SplitRow {
                 before,
                 metadata: Some(metadata),
                 after: reader.rest(),
@@ -83,7 +83,7 @@ fn find(row: &[u8], wanted: u8) -> Option<Found<'_>> {
     }
 }
 
-fn lookup<'v>(view: &'v impl View, key: &RowKey, slot: u8) -> Outcome<Found<'v>> {
+fn lookup<'v>(view: &'v impl View, key: &RowKey, slot: u8) -> Outcome<SplitRow<'v>> {
     let record = view.get(TreeId::Facts, key.bytes())?;
     let row = match record {
         Some(record) => record.blob()?.unwrap_or_default(),

@@ -31,7 +31,7 @@ const BATCH: usize = 64;
 /// The progress of the migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Progress {
-    began: i64,
+    start_revision: i64,
     /// The number of the next slot, or 0 once all keys have one.
     next: i64,
     /// The last key processed. Initially empty.
@@ -45,12 +45,12 @@ impl Progress {
             return Ok(None);
         };
         let mut reader = RowReader::new(record.inline());
-        let (Some(began), Some(next)) = (reader.word(), reader.word()) else {
+        let (Some(start_revision), Some(next)) = (reader.word(), reader.word()) else {
             return bad_record(TreeId::Meta, PROGRESS_KEY, "it is cut short");
         };
         let last_key = record.blob()?.unwrap_or_default().to_vec();
         let progress = Progress {
-            began,
+            start_revision,
             next,
             last_key,
         };
@@ -58,7 +58,7 @@ impl Progress {
     }
 
     fn save(&self, store: &mut impl Writer) -> Outcome<()> {
-        let words = [self.began, self.next].map(i64::to_le_bytes);
+        let words = [self.start_revision, self.next].map(i64::to_le_bytes);
         let last_key = Some(&self.last_key[..]);
         store.insert(
             TreeId::Meta,
@@ -134,12 +134,12 @@ impl LayoutMigrationTask {
     /// Records the start and puts a placeholder in the first slot. That makes `facts` non-empty, so every new key now gets a slot.
     fn begin<W: Writer>(&mut self, store: &mut W) -> Outcome<Progress> {
         let progress = Progress {
-            began: State::load(store)?.revision,
+            start_revision: State::load(store)?.revision,
             next: 1,
             last_key: Vec::new(),
         };
         progress.save(store)?;
-        let first = Revision::new(progress.began, progress.next);
+        let first = Revision::new(progress.start_revision, progress.next);
         key_metadata::put(store, first, &[], &mut self.scratch)?;
         self.saved = Some(progress.clone());
         Ok(progress)
@@ -156,7 +156,7 @@ impl LayoutMigrationTask {
                 if !budget.take() {
                     return Ok(Step::Yield);
                 }
-                let slot = Revision::new(progress.began, progress.next);
+                let slot = Revision::new(progress.start_revision, progress.next);
                 let taken = assign_slot(store, key, slot, (&mut self.row, &mut self.scratch))?;
                 if let Some(taken) = taken.filter(|taken| taken.main == slot.main) {
                     progress.next = progress.next.max(taken.sub + 1);
@@ -170,7 +170,7 @@ impl LayoutMigrationTask {
             if !self.gather(store, &progress.last_key)? {
                 // Clear the next slot, which may be occupied although no key owns it. That happens if it still holds the
                 // placeholder, or if a key was deleted after its metadata was written but before its row was.
-                key_metadata::remove(store, Revision::new(progress.began, progress.next))?;
+                key_metadata::remove(store, Revision::new(progress.start_revision, progress.next))?;
                 (progress.next, progress.last_key) = (0, Vec::new());
             }
         }

@@ -77,7 +77,7 @@ pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob};
 pub(crate) use response::ResponseBudget;
-pub(crate) use txn::{Flat, TxnProgress};
+pub(crate) use txn::{FlatOperation, TxnProgress};
 pub(crate) use write::{Change, NewValue, Scratch, validate_put};
 
 /// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the

@@ -88,7 +88,7 @@ impl Iterator for OlderTrees<'_> {
 
 /// The result of pushing a new version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pushed {
+pub(crate) struct PushResult {
     /// The rank of the tree whose root is the new version.
     pub(crate) rank: u8,
     /// The target of the new version's jump pointer. `None` if it would be past the oldest version, or would equal the predecessor
@@ -104,7 +104,7 @@ pub(crate) fn push(
     older: &mut OlderTrees<'_>,
     compacted: i64,
     spine: &mut Vec<u8>,
-) -> Pushed {
+) -> PushResult {
     let mut writer = SpineWriter {
         main: new.main,
         compacted,
@@ -117,7 +117,7 @@ pub(crate) fn push(
         let third = older.next();
         let rest = third.into_iter().chain(older);
         rest.for_each(|tree| writer.write(tree));
-        return Pushed {
+        return PushResult {
             rank: current.rank + 1,
             jump: third
                 .map(|tree| tree.root)
@@ -126,7 +126,7 @@ pub(crate) fn push(
     }
     let trees = [Some(current), second].into_iter().flatten().chain(older);
     trees.for_each(|tree| writer.write(tree));
-    Pushed {
+    PushResult {
         rank: 1,
         jump: None,
     }

@@ -61,7 +61,7 @@ pub enum OperationResult {
 }
 
 /// One element of the chosen branches, flattened into execution order.
-pub(crate) enum Flat<'a> {
+pub(crate) enum FlatOperation<'a> {
     Range(&'a RangeRequest<'a>),
     Put(&'a Put<'a>),
     DeleteRange(&'a DeleteRange<'a>),
@@ -150,7 +150,7 @@ impl TxnProgress {
     }
 
     /// The operations of the chosen branches in execution order, without an entry for the outermost transaction.
-    pub(crate) fn flatten<'a>(&self, txn: &'a Txn<'a>) -> Vec<Flat<'a>> {
+    pub(crate) fn flatten<'a>(&self, txn: &'a Txn<'a>) -> Vec<FlatOperation<'a>> {
         let mut flat = Vec::with_capacity(txn.success.len().max(txn.failure.len()));
         let mut decisions = self.decisions.iter().copied();
         let succeeded = decisions.next().unwrap_or(false);
@@ -191,7 +191,7 @@ impl TxnProgress {
     }
 
     /// Turns the flat list of results into a nested one.
-    pub(crate) fn take_result(&mut self, flat: &[Flat<'_>]) -> TxnResult {
+    pub(crate) fn take_result(&mut self, flat: &[FlatOperation<'_>]) -> TxnResult {
         let mut results = std::mem::take(&mut self.results).into_iter().zip(flat);
         let succeeded = self.decisions.first().copied().unwrap_or(false);
         TxnResult {
@@ -203,7 +203,7 @@ impl TxnProgress {
 
 /// Takes `count` results, each with its nested results.
 fn nest<'f, 'a: 'f>(
-    results: &mut impl Iterator<Item = (OperationResult, &'f Flat<'a>)>,
+    results: &mut impl Iterator<Item = (OperationResult, &'f FlatOperation<'a>)>,
     count: usize,
 ) -> Vec<OperationResult> {
     let mut nested = Vec::new();
@@ -211,7 +211,9 @@ fn nest<'f, 'a: 'f>(
         let Some((mut result, flat)) = results.next() else {
             break;
         };
-        if let (OperationResult::Txn(txn), Flat::Txn { operations, .. }) = (&mut result, flat) {
+        if let (OperationResult::Txn(txn), FlatOperation::Txn { operations, .. }) =
+            (&mut result, flat)
+        {
             txn.results = nest(results, *operations);
         }
         nested.push(result);
@@ -230,18 +232,18 @@ fn branch<'a, 'b>(txn: &'b Txn<'a>, succeeded: bool) -> &'b [Operation<'a>] {
 fn flatten_branch<'a>(
     operations: &'a [Operation<'a>],
     decisions: &mut impl Iterator<Item = bool>,
-    flat: &mut Vec<Flat<'a>>,
+    flat: &mut Vec<FlatOperation<'a>>,
 ) {
     for operation in operations {
         match operation {
-            Operation::Range(range) => flat.push(Flat::Range(range)),
-            Operation::Put(put) => flat.push(Flat::Put(put)),
-            Operation::DeleteRange(delete) => flat.push(Flat::DeleteRange(delete)),
-            Operation::Unset => flat.push(Flat::Unset),
+            Operation::Range(range) => flat.push(FlatOperation::Range(range)),
+            Operation::Put(put) => flat.push(FlatOperation::Put(put)),
+            Operation::DeleteRange(delete) => flat.push(FlatOperation::DeleteRange(delete)),
+            Operation::Unset => flat.push(FlatOperation::Unset),
             Operation::Txn(nested) => {
                 let succeeded = decisions.next().unwrap_or(false);
                 let inner = branch(nested, succeeded);
-                flat.push(Flat::Txn {
+                flat.push(FlatOperation::Txn {
                     succeeded,
                     operations: inner.len(),
                 });
@@ -254,21 +256,27 @@ fn flatten_branch<'a>(
 /// Validates an operation against the state before the transaction, and returns the reason to refuse it, if any.
 fn validate_operation<V: View>(
     view: &V,
-    operation: &Flat<'_>,
+    operation: &FlatOperation<'_>,
     before: ReadPoint,
 ) -> Outcome<Option<Refusal>> {
     let ReadPoint { current, compacted } = before;
     Ok(match operation {
-        Flat::Put(put) => return validate_put(view, put, compacted),
+        FlatOperation::Put(put) => return validate_put(view, put, compacted),
         // Only revision 0 always means the current revision here. Unlike in a standalone range, a negative revision is checked
         // against the compacted revision.
-        Flat::Range(range) if range.revision == 0 => None,
-        Flat::Range(range) if range.revision > current => Some(Refusal::FutureRevision { current }),
-        Flat::Range(range) if range.revision < compacted => Some(Refusal::Compacted { compacted }),
-        Flat::Range(range) if range.key.is_empty() => Some(Refusal::KeyNotProvided),
-        Flat::DeleteRange(delete) if delete.key.is_empty() => Some(Refusal::KeyNotProvided),
-        Flat::Unset => Some(Refusal::KeyNotFound),
-        Flat::Range(_) | Flat::DeleteRange(_) | Flat::Txn { .. } => None,
+        FlatOperation::Range(range) if range.revision == 0 => None,
+        FlatOperation::Range(range) if range.revision > current => {
+            Some(Refusal::FutureRevision { current })
+        }
+        FlatOperation::Range(range) if range.revision < compacted => {
+            Some(Refusal::Compacted { compacted })
+        }
+        FlatOperation::Range(range) if range.key.is_empty() => Some(Refusal::KeyNotProvided),
+        FlatOperation::DeleteRange(delete) if delete.key.is_empty() => {
+            Some(Refusal::KeyNotProvided)
+        }
+        FlatOperation::Unset => Some(Refusal::KeyNotFound),
+        FlatOperation::Range(_) | FlatOperation::DeleteRange(_) | FlatOperation::Txn { .. } => None,
     })
 }
 
@@ -341,7 +349,7 @@ impl<'r> ReadTxnTask<'r> {
         }
         let flat = progress.flatten(self.txn);
         while let Some(operation) = flat.get(progress.next) {
-            let Flat::Range(range) = operation else {
+            let FlatOperation::Range(range) = operation else {
                 unreachable!("the transaction is read-only");
             };
             let step = progress.range(view, range, point, &mut self.response, budget)?;

@@ -1,7 +1,7 @@
 //! Reads historical events from the store, for watchers that start at an old revision or have fallen behind.
 
 use super::events::{Event, encode_event};
-use super::history::{changed_key, decode_revision_row, made_version};
+use super::history::{changed_key, created_version, decode_revision_row};
 use super::key_value::KeyValue;
 use super::pieces::{next_change, seek_change};
 use super::prefetch::with_blobs_ahead;
@@ -47,9 +47,9 @@ pub trait Observer {
 }
 
 /// An observer that wants every event.
-struct Everything<'s>(&'s mut dyn FnMut(&Event<'_>));
+struct AllEventsObserver<'s>(&'s mut dyn FnMut(&Event<'_>));
 
-impl Observer for Everything<'_> {
+impl Observer for AllEventsObserver<'_> {
     fn wants(&mut self, _key: &[u8]) -> bool {
         true
     }
@@ -103,7 +103,7 @@ impl<'r> WatchScan<'r> {
         budget: &mut Budget,
         sink: &mut dyn FnMut(&Event<'_>),
     ) -> Outcome<Step<ScanSummary>> {
-        self.step_for(view, budget, &mut Everything(sink))
+        self.step_for(view, budget, &mut AllEventsObserver(sink))
     }
 
     /// Like [`step`](Self::step), but for an observer that can skip changes and end the scan early.
@@ -185,7 +185,7 @@ impl<'r> WatchScan<'r> {
             return Ok(());
         }
         let value;
-        let pair = match made_version(revision, record, &change) {
+        let pair = match created_version(revision, record, &change) {
             Some(version) => {
                 value = version.value(view)?;
                 KeyValue {

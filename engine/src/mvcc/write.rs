@@ -16,7 +16,7 @@ use super::key_value::{KeyValue, KeyValues};
 use super::pieces::append_packed;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, NewRevisionRow};
-use super::spine::{self, Pushed};
+use super::spine::{self, PushResult};
 use crate::btree::{TreeId, View};
 use crate::command::Put;
 use crate::lease::{lease_key, load_lease};
@@ -67,7 +67,7 @@ pub(crate) struct NewValue<'a> {
 
 /// The key's state before a change.
 #[derive(Clone, Copy, Debug)]
-struct Before {
+struct PreviousKeyState {
     live: bool,
     modified: Revision,
     create: i64,
@@ -75,7 +75,7 @@ struct Before {
     lease: i64,
 }
 
-impl Before {
+impl PreviousKeyState {
     fn new(row: &KeyRow<'_>) -> Self {
         Self {
             live: row.live,
@@ -91,14 +91,14 @@ impl Before {
 #[derive(Clone, Copy, Debug)]
 struct KeyLookup {
     /// The key's previous state, unless it has no row or only a compacted tombstone.
-    before: Option<Before>,
-    pushed: Pushed,
+    before: Option<PreviousKeyState>,
+    pushed: PushResult,
     /// The key's slot in the key metadata tree (`facts`), if it has one.
     slot: Option<Revision>,
 }
 
 impl KeyLookup {
-    fn live(&self) -> Option<Before> {
+    fn live(&self) -> Option<PreviousKeyState> {
         self.before.filter(|before| before.live)
     }
 }
@@ -280,7 +280,7 @@ impl<W: Writer> Change<'_, W> {
         self.scratch.spine.clear();
         self.scratch.value.clear();
         self.scratch.packed.clear();
-        let first = Pushed {
+        let first = PushResult {
             rank: 1,
             jump: None,
         };
@@ -329,7 +329,7 @@ impl<W: Writer> Change<'_, W> {
             return bad_record(TreeId::Keys, key, "its older versions are malformed");
         }
         Ok(KeyLookup {
-            before: Some(Before::new(&row)),
+            before: Some(PreviousKeyState::new(&row)),
             pushed,
             slot,
         })

@@ -139,7 +139,7 @@ impl PageSpace {
         if self.can_query_cache.load(Ordering::Relaxed) {
             self.bring_in_cached(faults).map(drop)
         } else {
-            self.bring_in(faults)
+            self.load_pages(faults)
         }
     }
 

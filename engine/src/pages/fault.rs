@@ -129,8 +129,8 @@ impl Corruption {
 }
 
 impl From<Corruption> for Stop {
-    fn from(damage: Corruption) -> Self {
-        Stop::Damage(Box::new(damage))
+    fn from(corruption: Corruption) -> Self {
+        Stop::Damage(Box::new(corruption))
     }
 }
 

@@ -90,7 +90,7 @@ field!(
 );
 field!(
     /// Stamp of the batch that created the page.
-    born, set_born, u64, 16
+    created_stamp, set_born, u64, 16
 );
 field!(
     /// Offset of the lowest cell.

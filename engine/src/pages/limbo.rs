@@ -1,9 +1,9 @@
 //! Limbo: pages that the writer has freed but that readers may still see.
 //!
 //! Each published state of the store (a *root*) has a sequence number, its *stamp*. A page is visible to the roots with stamps in
-//! `born..freed`. A freed page first waits for a grace period, which ends when all short reads that were running have finished. It
-//! then waits for the long reads (*pins*) of roots in that interval. Dropping a long-lived pin can release any number of pages, so
-//! pages are reclaimed a limited number at a time.
+//! `created_stamp..freed`. A freed page first waits for a grace period, which ends when all short reads that were running have
+//! finished. It then waits for the long reads (*pins*) of roots in that interval. Dropping a long-lived pin can release any number
+//! of pages, so pages are reclaimed a limited number at a time.
 
 use super::identity::{PAGE_BYTES, PageNumber};
 use super::pins::Pins;
@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A freed page or run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Freed {
+pub(crate) struct FreedRun {
     pub(crate) page: PageNumber,
     pub(crate) count: u32,
     /// The first stamp whose root may reach it.
-    pub(crate) born: u64,
+    pub(crate) created_stamp: u64,
     /// The first stamp whose root no longer reaches it.
     pub(crate) freed: u64,
     /// Its position among the successive versions of a page, so that its buffer can be recycled (see `recycle`).
@@ -27,11 +27,11 @@ pub(crate) struct Freed {
 #[derive(Debug, Default)]
 pub(crate) struct Limbo {
     /// Pages waiting for a grace period, with the ticket that identifies that period.
-    epochs: VecDeque<(u64, Vec<Freed>)>,
+    epochs: VecDeque<(u64, Vec<FreedRun>)>,
     /// Pages waiting for a pin, keyed by one of the pinned stamps that see them.
-    pinned: BTreeMap<u64, Vec<Freed>>,
+    pinned: BTreeMap<u64, Vec<FreedRun>>,
     /// Pages whose grace period or pin has ended. Another pin may still hold them.
-    passed: Vec<Vec<Freed>>,
+    passed: Vec<Vec<FreedRun>>,
     pins_version: u64,
     pages: u64,
 }
@@ -44,7 +44,7 @@ impl Limbo {
 
     /// Bytes of freed pages that are waiting for the pin of root `stamp`.
     pub(crate) fn bytes_of_pin(&self, stamp: u64) -> u64 {
-        let pages = |freed: &Vec<Freed>| {
+        let pages = |freed: &Vec<FreedRun>| {
             freed
                 .iter()
                 .map(|freed| u64::from(freed.count))
@@ -54,7 +54,7 @@ impl Limbo {
     }
 
     /// Adds pages that short readers may see until the grace period of `ticket` ends.
-    pub(crate) fn wait_for_epoch(&mut self, ticket: u64, freed: Vec<Freed>) {
+    pub(crate) fn wait_for_epoch(&mut self, ticket: u64, freed: Vec<FreedRun>) {
         self.pages += freed
             .iter()
             .map(|freed| u64::from(freed.count))
@@ -63,7 +63,7 @@ impl Limbo {
     }
 
     /// Adds a page that only pinned roots can see. Returns false, without adding it, if none does.
-    pub(crate) fn wait_for_pin(&mut self, freed: Freed, pins: &Pins) -> bool {
+    pub(crate) fn wait_for_pin(&mut self, freed: FreedRun, pins: &Pins) -> bool {
         let waits = self.hold(freed, pins);
         if waits {
             self.pages += u64::from(freed.count);
@@ -71,8 +71,8 @@ impl Limbo {
         waits
     }
 
-    fn hold(&mut self, freed: Freed, pins: &Pins) -> bool {
-        match pins.newest_in(freed.born..freed.freed) {
+    fn hold(&mut self, freed: FreedRun, pins: &Pins) -> bool {
+        match pins.newest_in(freed.created_stamp..freed.freed) {
             Some(stamp) => {
                 self.pinned.entry(stamp).or_default().push(freed);
                 true
@@ -88,7 +88,7 @@ impl Limbo {
         passed: u64,
         pins: &Pins,
         limit: usize,
-        mut release: impl FnMut(Freed),
+        mut release: impl FnMut(FreedRun),
     ) {
         while self
             .epochs
@@ -122,7 +122,7 @@ impl Limbo {
         }
     }
 
-    fn next_passed(&mut self) -> Option<Freed> {
+    fn next_passed(&mut self) -> Option<FreedRun> {
         while let Some(pages) = self.passed.last_mut() {
             if let Some(freed) = pages.pop() {
                 return Some(freed);
@@ -146,11 +146,11 @@ mod tests {
     fn pages_of_a_dropped_pin_are_released_in_batches() {
         let (mut limbo, mut pins) = (Limbo::default(), Pins::default());
         let (long, short) = (pins.add(5, 0), pins.add(7, 0));
-        let page = |page| Freed {
+        let page = |page| FreedRun {
             chain_version: None,
             page: PageNumber(page),
             count: 1,
-            born: 1,
+            created_stamp: 1,
             // Half of the pages are freed late enough to be visible to the newer pin.
             freed: if page % 2 == 0 { 6 } else { 8 },
         };

@@ -252,13 +252,13 @@ impl Meta {
             applied_term: u64_at(page, AT_APPLIED + 8),
             identity: [u64_at(page, AT_IDENTITY), u64_at(page, AT_IDENTITY + 8)],
         };
-        let numbers = [header::born(page), header::generation_raw(page)];
+        let numbers = [header::created_stamp(page), header::generation_raw(page)];
         if numbers.iter().any(|number| *number >= NUMBER_LIMIT) {
             return Err(MetaError::Malformed("stamp or generation out of range"));
         }
         Ok(Meta {
             summary,
-            stamp: header::born(page),
+            stamp: header::created_stamp(page),
             pages: u64_at(page, AT_PAGES),
             roots: decode_roots(page)?,
             has_key_prefixes: features & KEY_PREFIXES != 0,

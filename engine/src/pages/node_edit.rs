@@ -122,7 +122,7 @@ impl<'a> NodeEdit<'a> {
     }
 
     /// Writes a cell just below the cell area and returns its offset.
-    fn place(&mut self, cell: &[u8]) -> u16 {
+    fn write_cell(&mut self, cell: &[u8]) -> u16 {
         let start = usize::from(header::cells_start(&self.page)) - cell.len();
         self.page
             .bytes(start..start + cell.len())
@@ -136,7 +136,7 @@ impl<'a> NodeEdit<'a> {
         let count = self.count();
         assert!(index <= count, "the insert position is within bounds");
         self.make_gap(cell.len());
-        let offset = self.place(cell);
+        let offset = self.write_cell(cell);
         let (from, to) = (Self::slot_at(index), Self::slot_at(count));
         self.page.shift(from..to, from + SLOT_BYTES);
         header::set_cells(self.page.header(), count as u16 + 1);
@@ -225,12 +225,12 @@ impl<'a> NodeEdit<'a> {
         let slot = self.slot(index);
         let gap = usize::from(header::cells_start(&self.page)) - Self::slot_at(self.count());
         let offset = if slot.length() == cell.len() {
-            let place = slot.offset()..slot.offset() + cell.len();
-            self.page.bytes(place).copy_from_slice(cell);
+            let byte_range = slot.offset()..slot.offset() + cell.len();
+            self.page.bytes(byte_range).copy_from_slice(cell);
             slot.offset() as u16
         } else if cell.len() <= gap {
             self.free_cell(slot);
-            self.place(cell)
+            self.write_cell(cell)
         } else {
             self.remove(index);
             return self.insert(index, key, cell, live);

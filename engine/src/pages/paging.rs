@@ -70,7 +70,7 @@ impl PageSpace {
     ///
     /// # Errors
     /// The first corrupt page. The pages before it are loaded.
-    pub fn bring_in(&self, faults: &[PageFault]) -> Result<(), Corruption> {
+    pub fn load_pages(&self, faults: &[PageFault]) -> Result<(), Corruption> {
         let wanted: Vec<&PageFault> = faults
             .iter()
             .filter(|fault| self.is_wanted(fault))
@@ -105,14 +105,14 @@ impl PageSpace {
     pub fn with_pages<T>(&self, mut read: impl FnMut() -> Outcome<T>) -> Outcome<T> {
         loop {
             match read() {
-                Err(Stop::NeedPages(faults)) => self.bring_in(&faults)?,
+                Err(Stop::NeedPages(faults)) => self.load_pages(&faults)?,
                 outcome => return outcome,
             }
         }
     }
 
-    /// Like [`PageSpace::bring_in`], but loads only pages in the page cache and never waits for the disk. Returns whether all pages
-    /// were loaded.
+    /// Like [`PageSpace::load_pages`], but loads only pages in the page cache and never waits for the disk. Returns whether all
+    /// pages were loaded.
     ///
     /// # Errors
     /// The first corrupt page.

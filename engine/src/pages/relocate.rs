@@ -83,12 +83,12 @@ impl Workspace {
     pub(crate) fn move_run(&mut self, reference: &Reference, bytes: &[u8]) -> Outcome<Reference> {
         let count = (bytes.len() / PAGE_BYTES) as u16;
         self.check_space_with_runs(0, [u32::from(count), 0, 0], false)?;
-        let born = self.born_not_before(reference.page);
+        let created_stamp = self.born_not_before(reference.page);
         let page = self.create_run(count, |target| {
             let Some(first) = target.first_chunk() else {
                 unreachable!("a run has at least one page")
             };
-            let (number, stamp) = (header::number_raw(first), header::born(first));
+            let (number, stamp) = (header::number_raw(first), header::created_stamp(first));
             target.copy_from_slice(bytes);
             if let Some(first) = target.first_chunk_mut::<PAGE_BYTES>() {
                 header::set_number_raw(first, number);
@@ -96,7 +96,7 @@ impl Workspace {
                 header::set_generation_raw(first, Generation::NONE.0);
             }
         });
-        self.free(reference.page, u32::from(count), born);
+        self.free(reference.page, u32::from(count), created_stamp);
         Ok(Reference {
             page,
             amount: reference.amount,

@@ -156,7 +156,7 @@ impl<'a> Pages<'a> {
     pub(crate) fn page(&self, reference: &Reference) -> Outcome<&'a PageBytes> {
         let page = reference.page;
         if let Some(found) = self.space.table.get(page, self.guard) {
-            if found.born() <= self.stamp {
+            if found.created_stamp() <= self.stamp {
                 // SAFETY: born at or before the stamp, see `Pages::new`.
                 return Ok(unsafe { found.page() });
             }
@@ -183,7 +183,7 @@ impl<'a> Pages<'a> {
     pub(crate) fn run(&self, reference: &Reference, count: u16) -> Outcome<&'a [u8]> {
         let page = reference.page;
         if let Some(found) = self.space.table.get(page, self.guard) {
-            if found.born() <= self.stamp && found.pages() == usize::from(count) {
+            if found.created_stamp() <= self.stamp && found.pages() == usize::from(count) {
                 // SAFETY: as in `page`.
                 return Ok(unsafe { found.run() });
             }
@@ -217,7 +217,7 @@ impl<'a> Pages<'a> {
         let page = reference.page;
         if let Some(found) = self.space.table.get(page, self.guard) {
             // SAFETY: as in `page`.
-            return Ok((found.born() <= self.stamp).then(|| unsafe { found.run() }));
+            return Ok((found.created_stamp() <= self.stamp).then(|| unsafe { found.run() }));
         }
         let count = u32::from(count);
         if !self.space.residency.has_run(page, count) {

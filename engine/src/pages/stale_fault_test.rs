@@ -104,7 +104,7 @@ fn overwriting_a_page_during_verification_does_not_panic() {
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), address, PAGE_BYTES) }
     };
     write(&leaf);
-    space.bring_in(&[fault]).unwrap();
+    space.load_pages(&[fault]).unwrap();
     assert!(
         space.resident_bytes() > 0,
         "the intact page should be loaded"
@@ -123,7 +123,7 @@ fn overwriting_a_page_during_verification_does_not_panic() {
         });
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             for _ in 0..100_000 {
-                space.bring_in(&[fault]).unwrap();
+                space.load_pages(&[fault]).unwrap();
             }
         }));
         has_ended.store(true, Ordering::Relaxed);

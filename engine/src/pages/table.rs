@@ -63,7 +63,7 @@ pub(crate) struct Found<'g> {
 impl<'g> Found<'g> {
     /// The stamp of the batch that created the page.
     #[inline]
-    pub(crate) fn born(&self) -> u64 {
+    pub(crate) fn created_stamp(&self) -> u64 {
         self.metadata >> 16
     }
 
@@ -147,8 +147,11 @@ impl PageTable {
     ///
     /// # Safety
     /// The caller must be the only writer.
-    pub(crate) unsafe fn insert(&self, page: PageNumber, born: u64, image: Image) {
-        assert!(born < 1 << 48, "2^48 batches take thousands of years");
+    pub(crate) unsafe fn insert(&self, page: PageNumber, created_stamp: u64, image: Image) {
+        assert!(
+            created_stamp < 1 << 48,
+            "2^48 batches take thousands of years"
+        );
         let (directory_index, slot_index) =
             (page.0 as usize / CHUNK_SLOTS, page.0 as usize % CHUNK_SLOTS);
         assert!(
@@ -170,7 +173,7 @@ impl PageTable {
         );
         let (bytes, pages) = image.into_raw();
         slot.metadata
-            .store(born << 16 | u64::from(pages), Ordering::Relaxed);
+            .store(created_stamp << 16 | u64::from(pages), Ordering::Relaxed);
         slot.bytes.store(bytes.as_ptr(), Ordering::Release);
         chunk.occupied.fetch_add(1, Ordering::Relaxed);
     }

@@ -12,7 +12,7 @@ use super::fault::{NoSpace, Outcome};
 use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::image::{Image, ImagePool};
-use super::limbo::{Freed, Limbo};
+use super::limbo::{FreedRun, Limbo};
 use super::lines::{Lines, TrackedPage};
 use super::pins::Pins;
 use super::recycle::{BufferRecycler, ChainVersion};
@@ -62,7 +62,7 @@ pub(crate) struct Workspace {
     /// The stamp of the last published root.
     published: u64,
     /// Pages freed since the last publication that published roots can still see.
-    freed: Vec<Freed>,
+    freed: Vec<FreedRun>,
     /// Images of written pages, kept until their grace period ends.
     written: VecDeque<(u64, Vec<Image>)>,
     ticket: u64,
@@ -312,17 +312,17 @@ impl Workspace {
     /// have an image or be staged.
     pub(crate) fn writable(&mut self, page: PageNumber) -> PageNumber {
         let found = self.space.table.get(page, self.participant.hold());
-        if found.is_some_and(|found| found.born() == self.stamp) {
+        if found.is_some_and(|found| found.created_stamp() == self.stamp) {
             return page;
         }
         let copy = self.take();
         let (mut image, chain_version) = self.image_for(page, copy);
-        let born = header::born(image.page());
+        let created_stamp = header::created_stamp(image.page());
         header::set_number_raw(image.page_mut(), copy.0);
         header::set_generation_raw(image.page_mut(), Generation::NONE.0);
         header::set_born(image.page_mut(), self.stamp);
         self.install(copy, image);
-        self.retire(page, 1, born, chain_version);
+        self.retire(page, 1, created_stamp, chain_version);
         copy
     }
 
@@ -368,9 +368,13 @@ impl Workspace {
     #[inline]
     fn bytes_and_changes(&mut self, page: PageNumber) -> (&mut PageBytes, Option<&mut Lines>) {
         let guard = self.participant.hold();
-        let born = self.space.table.get(page, guard).map(|found| found.born());
+        let created_stamp = self
+            .space
+            .table
+            .get(page, guard)
+            .map(|found| found.created_stamp());
         assert!(
-            born == Some(self.stamp),
+            created_stamp == Some(self.stamp),
             "page {page} may not be changed in place"
         );
         // SAFETY: this is an exclusive borrow of the only writer. The page's birth stamp is neither published nor sealed, so
@@ -385,26 +389,28 @@ impl Workspace {
     /// A lower bound on the birth stamp of `page`, found without disk I/O.
     pub(crate) fn born_not_before(&self, page: PageNumber) -> u64 {
         if let Some(found) = self.space.table.get(page, self.participant.hold()) {
-            return found.born();
+            return found.created_stamp();
         }
         let reference = Reference {
             page,
             ..Reference::default()
         };
-        self.pages().page(&reference).map_or(0, header::born)
+        self.pages()
+            .page(&reference)
+            .map_or(0, header::created_stamp)
     }
 
-    /// Frees the run of `count` pages at `page`. `born` is a lower bound on its birth stamp.
-    pub(crate) fn free(&mut self, page: PageNumber, count: u32, born: u64) {
+    /// Frees the run of `count` pages at `page`. `created_stamp` is a lower bound on the stamp at which it was created.
+    pub(crate) fn free(&mut self, page: PageNumber, count: u32, created_stamp: u64) {
         self.recycler.end(page, &mut self.pool);
-        self.retire(page, count, born, None);
+        self.retire(page, count, created_stamp, None);
     }
 
     fn retire(
         &mut self,
         page: PageNumber,
         count: u32,
-        born: u64,
+        created_stamp: u64,
         chain_version: Option<ChainVersion>,
     ) {
         self.has_changed = true;
@@ -413,14 +419,14 @@ impl Workspace {
             self.dirty.remove(number);
             self.settled.remove(number);
         }
-        let freed = Freed {
+        let freed = FreedRun {
             page,
             count,
-            born,
+            created_stamp,
             freed: self.stamp,
             chain_version,
         };
-        if born <= self.published {
+        if created_stamp <= self.published {
             self.freed.push(freed);
             return;
         }
@@ -431,7 +437,7 @@ impl Workspace {
     }
 
     /// Reclaims pages that are no longer reachable.
-    fn release(&mut self, freed: Freed) {
+    fn release(&mut self, freed: FreedRun) {
         // SAFETY: this is the only writer. No reader can hold the image: its grace period has ended, or it was never published.
         let image = unsafe { self.space.table.take(freed.page, self.participant.hold()) };
         match image {

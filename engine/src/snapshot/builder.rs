@@ -508,7 +508,7 @@ fn resolve(store: &mut Store, stop: Stop) -> Result<(), Stop> {
         Stop::NeedPages(faults) => {
             store.unpin();
             let space = Arc::clone(store.space());
-            Ok(space.bring_in(&faults)?)
+            Ok(space.load_pages(&faults)?)
         }
         Stop::NoSpace(_) if store.space_wanted().is_some() => Ok(()),
         stop => Err(stop),

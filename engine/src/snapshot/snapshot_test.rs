@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::btree::{Reader, Store, StoreOptions, View};
-use crate::disk::{Disk, DiskError, SimulatedDisk, SimulatedMedium};
+use crate::disk::{Disk, DiskError, SimulatedDevice, SimulatedDisk};
 use crate::mvcc::{Digest, State};
 use crate::pages::{PAGE_BYTES, PageSource, SimulatedSource, Stop};
 use std::path::{Path, PathBuf};
@@ -88,7 +88,7 @@ fn options() -> BuilderOptions {
 
 /// Builds from a stream until the file is durable or the builder fails.
 fn build(
-    medium: &SimulatedMedium,
+    device: &SimulatedDevice,
     disk: &mut SimulatedDisk,
     builder: &mut SnapshotBuilder,
     pieces: &[u8],
@@ -96,7 +96,7 @@ fn build(
 ) -> Result<(), BuildError> {
     let mut pieces = pieces.chunks(777);
     loop {
-        match run_builder(medium, disk, builder)? {
+        match run_builder(device, disk, builder)? {
             Building::Hungry => match pieces.next() {
                 Some(chunk) => builder.feed(chunk),
                 None => builder.finish(summary, (STATE.applied_index, STATE.applied_term)),
@@ -108,13 +108,13 @@ fn build(
 }
 
 fn run_builder(
-    medium: &SimulatedMedium,
+    device: &SimulatedDevice,
     disk: &mut SimulatedDisk,
     builder: &mut SnapshotBuilder,
 ) -> Result<Building, BuildError> {
     let mut source = |path: &Path| -> std::io::Result<Box<dyn PageSource>> {
         Ok(Box::new(SimulatedSource::new(
-            medium,
+            device,
             path.into(),
             64 << 20,
         )?))
@@ -153,7 +153,7 @@ fn rows(view: &impl View, space: &crate::pages::PageSpace) -> Vec<Row> {
                     resume.push(0);
                     rows.push(row);
                 }
-                Err(Stop::NeedPages(faults)) => space.bring_in(&faults).unwrap(),
+                Err(Stop::NeedPages(faults)) => space.load_pages(&faults).unwrap(),
                 Err(stop) => panic!("{stop}"),
             }
         }
@@ -170,10 +170,10 @@ fn a_built_file_matches_its_source_and_survives_power_loss() {
         let (pieces, summary) = stream(&original.reader(), chunk);
         let bytes = pieces.concat();
         assert_eq!(bytes.len() as u64, summary.bytes);
-        let medium = SimulatedMedium::new();
-        let mut disk = medium.attach();
+        let device = SimulatedDevice::new();
+        let mut disk = device.attach();
         let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
-        build(&medium, &mut disk, &mut builder, &bytes, summary).unwrap();
+        build(&device, &mut disk, &mut builder, &bytes, summary).unwrap();
         let (built, _) = builder.into_store().unwrap();
         assert_eq!(
             rows(&built, built.space()),
@@ -181,9 +181,9 @@ fn a_built_file_matches_its_source_and_survives_power_loss() {
         );
         assert_eq!(built.oldest_checkpoint().applied_index, STATE.applied_index);
         drop((built, disk));
-        medium.lose_power(|_| crate::disk::simulated::Fate::Lost);
-        let source = SimulatedSource::new(&medium, path(), 64 << 20).unwrap();
-        let mut disk = medium.attach();
+        device.lose_power(|_| crate::disk::simulated::CrashOutcome::Lost);
+        let source = SimulatedSource::new(&device, path(), 64 << 20).unwrap();
+        let mut disk = device.attach();
         let sizes = options().store;
         let opened = Store::open(&mut disk, &path(), Box::new(source), &sizes, |checkpoint| {
             checkpoint.identity == [1, 2]
@@ -201,14 +201,14 @@ fn a_built_file_matches_its_source_and_survives_power_loss() {
 
 /// The error for an invalid stream or summary.
 fn refusal(bytes: &[u8], summary: StreamSummary) -> BuildError {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
-    let refusal = build(&medium, &mut disk, &mut builder, bytes, summary).unwrap_err();
+    let refusal = build(&device, &mut disk, &mut builder, bytes, summary).unwrap_err();
     builder.abandon();
-    while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
+    while run_builder(&device, &mut disk, &mut builder).unwrap() != Building::Gone {}
     assert_eq!(disk.outstanding(), 0);
-    assert!(medium.files().is_empty(), "the builder left a file behind");
+    assert!(device.files().is_empty(), "the builder left a file behind");
     refusal
 }
 
@@ -265,19 +265,19 @@ fn a_stream_with_the_wrong_applied_index_is_rejected() {
 fn a_full_disk_fails_the_build_and_leaves_no_file() {
     let original = store(2000);
     let (pieces, summary) = stream(&original.reader(), 1000);
-    let medium = SimulatedMedium::new();
-    medium.set_capacity(2 << 20);
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    device.set_capacity(2 << 20);
+    let mut disk = device.attach();
     let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
     let bytes = pieces.concat();
-    let refusal = build(&medium, &mut disk, &mut builder, &bytes, summary).unwrap_err();
+    let refusal = build(&device, &mut disk, &mut builder, &bytes, summary).unwrap_err();
     assert!(matches!(
         refusal,
         BuildError::Disk(DiskError::NoSpace { .. })
     ));
     builder.abandon();
-    while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
-    assert_eq!(medium.used(), 0);
+    while run_builder(&device, &mut disk, &mut builder).unwrap() != Building::Gone {}
+    assert_eq!(device.used(), 0);
 }
 
 #[test]
@@ -286,19 +286,19 @@ fn a_build_can_be_abandoned_at_any_step() {
     let (pieces, _) = stream(&original.reader(), 1000);
     let bytes = pieces.concat();
     for steps in 0..60 {
-        let medium = SimulatedMedium::new();
-        let mut disk = medium.attach();
+        let device = SimulatedDevice::new();
+        let mut disk = device.attach();
         let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
         let mut pieces = bytes.chunks(2000);
         for _ in 0..steps {
-            if run_builder(&medium, &mut disk, &mut builder).unwrap() == Building::Hungry {
+            if run_builder(&device, &mut disk, &mut builder).unwrap() == Building::Hungry {
                 builder.feed(pieces.next().unwrap_or_default());
             }
         }
         builder.abandon();
-        while run_builder(&medium, &mut disk, &mut builder).unwrap() != Building::Gone {}
+        while run_builder(&device, &mut disk, &mut builder).unwrap() != Building::Gone {}
         assert!(
-            medium.files().is_empty(),
+            device.files().is_empty(),
             "a file was left after {steps} steps"
         );
     }

@@ -22,9 +22,9 @@ pub(super) struct LastGroup {
     pub(super) bytes: u64,
     /// The previous group's checksum.
     pub(super) previous: u64,
-    /// The head for a segment that starts with this group. `None` if it already starts a segment, because its records then include
-    /// the head.
-    pub(super) before: Option<Head>,
+    /// The head record to prepend when this group is copied to the start of a new segment. `None` if the group already starts a
+    /// segment, because its records then include the head.
+    pub(super) segment_head: Option<Head>,
     pub(super) records: Bytes,
     /// For a copy, the original's offset in the previous segment.
     pub(super) copy_of: Option<u64>,
@@ -38,7 +38,10 @@ impl LastGroup {
 
     /// Encodes the copy, for the start of the next segment.
     pub(super) fn copy(&self, segment: u64, seed: u64) -> AlignedBuffer {
-        let head = self.before.as_ref().map_or_else(Vec::new, Head::encode);
+        let head = self
+            .segment_head
+            .as_ref()
+            .map_or_else(Vec::new, Head::encode);
         self.blocks(&head, &self.records, Some(self.offset), (segment, seed))
     }
 

@@ -93,7 +93,7 @@ impl From<ReplayError> for WalError {
         match error {
             ReplayError::Wal(error) => error,
             ReplayError::Read(ReadError::Disk(error)) => Self::Disk(error),
-            ReplayError::Read(ReadError::Damaged(damage)) => Self::Damaged(damage),
+            ReplayError::Read(ReadError::Damaged(corruption)) => Self::Damaged(corruption),
             ReplayError::Read(ReadError::Truncated { from, first }) => {
                 Self::Truncated { from, first }
             }

@@ -288,7 +288,7 @@ impl Scan {
             self.segments
                 .push(Segment::new(found.id, path, file, found.bytes));
         }
-        let before = self.log.as_ref().filter(|_| !begins).map(Log::head);
+        let segment_head = self.log.as_ref().filter(|_| !begins).map(Log::head);
         let (mut min, mut max) = (0, 0);
         let mut copy_of = None;
         self.sealed = false;
@@ -347,7 +347,7 @@ impl Scan {
             offset,
             bytes,
             previous: group.previous,
-            before,
+            segment_head,
             records: group.records,
             copy_of,
         });

@@ -18,9 +18,9 @@ pub fn try_blocking_read<T>(
             Ok(found) => return Ok(found),
             Err(Stop::NeedPages(faults)) => {
                 super::rig::check_known(&faults);
-                space.bring_in(&faults[..1])?;
+                space.load_pages(&faults[..1])?;
             }
-            Err(Stop::Damage(damage)) => return Err(*damage),
+            Err(Stop::Damage(corruption)) => return Err(*corruption),
             Err(stop) => panic!("{stop}"),
         }
     }

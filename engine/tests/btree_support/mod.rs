@@ -199,7 +199,7 @@ pub fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>)
         match read() {
             Err(Stop::NeedPages(faults)) => {
                 rig::check_known(&faults);
-                space.bring_in(&faults).unwrap();
+                space.load_pages(&faults).unwrap();
             }
             outcome => return outcome.unwrap(),
         }

@@ -1,7 +1,7 @@
 //! A store on a simulated disk, with helpers that load pages and allocate file space when the store asks for them.
 
 use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId};
-use reeve_engine::disk::{FileHandle, Operation, SimulatedDisk, SimulatedMedium};
+use reeve_engine::disk::{FileHandle, Operation, SimulatedDevice, SimulatedDisk};
 use reeve_engine::pages::{
     CheckpointJob, CheckpointSummary, Generation, OpenError, Outcome, PageFault, PageSource,
     PageSpace, SimulatedSource, Stop, WritePlan, blocking, create_page_file,
@@ -33,7 +33,7 @@ pub fn check_known(faults: &[PageFault]) {
 
 /// A store with its simulated disk and page file.
 pub struct Rig {
-    pub medium: SimulatedMedium,
+    pub device: SimulatedDevice,
     pub disk: SimulatedDisk,
     pub store: Store,
     pub reader: Reader,
@@ -55,44 +55,44 @@ pub fn options(cache_bytes: u64) -> StoreOptions {
     }
 }
 
-/// A simulated storage medium with an empty page file.
-pub fn new_medium() -> SimulatedMedium {
-    let medium = SimulatedMedium::new();
-    medium.make_directory(Path::new("/data"));
-    create_page_file(&mut medium.attach(), &path(), [7, 8]).unwrap();
-    medium
+/// A simulated storage device with an empty page file.
+pub fn new_device() -> SimulatedDevice {
+    let device = SimulatedDevice::new();
+    device.make_directory(Path::new("/data"));
+    create_page_file(&mut device.attach(), &path(), [7, 8]).unwrap();
+    device
 }
 
 impl Rig {
-    /// Opens the page file on `medium`, at the newest checkpoint whose applied index `usable` accepts.
+    /// Opens the page file on `device`, at the newest checkpoint whose applied index `usable` accepts.
     pub fn open(
-        medium: &SimulatedMedium,
+        device: &SimulatedDevice,
         cache_bytes: u64,
         mut usable: impl FnMut(u64) -> bool,
     ) -> Result<Rig, OpenError> {
-        Rig::open_where(medium, cache_bytes, |summary| {
+        Rig::open_where(device, cache_bytes, |summary| {
             assert_eq!(summary.identity, [7, 8]);
             usable(summary.applied_index)
         })
     }
 
     /// Opens the page file without checking which member it belongs to.
-    pub fn open_any(medium: &SimulatedMedium) -> Result<Rig, OpenError> {
-        Rig::open_where(medium, u64::MAX, |_| true)
+    pub fn open_any(device: &SimulatedDevice) -> Result<Rig, OpenError> {
+        Rig::open_where(device, u64::MAX, |_| true)
     }
 
     fn open_where(
-        medium: &SimulatedMedium,
+        device: &SimulatedDevice,
         cache_bytes: u64,
         usable: impl FnMut(&CheckpointSummary) -> bool,
     ) -> Result<Rig, OpenError> {
-        let mut disk = medium.attach();
-        let source = SimulatedSource::new(medium, path(), RANGE_BYTES).unwrap();
+        let mut disk = device.attach();
+        let source = SimulatedSource::new(device, path(), RANGE_BYTES).unwrap();
         let memory = source.base();
         let options = options(cache_bytes);
         let opened = Store::open(&mut disk, &path(), Box::new(source), &options, usable)?;
         Ok(Rig {
-            medium: medium.clone(),
+            device: device.clone(),
             disk,
             reader: opened.store.reader(),
             space: Arc::clone(opened.store.space()),
@@ -106,7 +106,7 @@ impl Rig {
 
     /// A store in a new file.
     pub fn new(cache_bytes: u64) -> Rig {
-        Rig::open(&new_medium(), cache_bytes, |_| true).unwrap()
+        Rig::open(&new_device(), cache_bytes, |_| true).unwrap()
     }
 
     /// Retries a write, loading pages and allocating space as it requests them.
@@ -118,7 +118,7 @@ impl Rig {
                     check_known(&faults);
                     self.store.unpin();
                     self.page_ins += 1;
-                    self.space.bring_in(&faults)?;
+                    self.space.load_pages(&faults)?;
                 }
                 Err(Stop::NoSpace(no_space)) => {
                     if !self.allocate() {
@@ -157,7 +157,7 @@ impl Rig {
                 Err(Stop::NeedPages(faults)) => {
                     check_known(&faults);
                     self.page_ins += 1;
-                    self.space.bring_in(&faults)?;
+                    self.space.load_pages(&faults)?;
                 }
                 outcome => return outcome,
             }
@@ -213,7 +213,7 @@ impl Rig {
 
     /// Flips a bit in the file's mapping, as if the operating system had evicted the page and reread it from a disk with bit rot.
     #[allow(unsafe_code)]
-    pub fn rot(&mut self, offset: usize) {
+    pub fn flip_mapped_bit(&mut self, offset: usize) {
         assert!((offset as u64) < RANGE_BYTES);
         // SAFETY: the offset is within the source's range, which lives as long as the store, and no view is alive.
         unsafe { *self.memory.as_ptr().add(offset) ^= 1 }

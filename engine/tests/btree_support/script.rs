@@ -5,7 +5,7 @@ use super::contents::{try_blocking_read, walk_keys};
 use super::rig::Rig;
 use super::{Model, Random, Shape, key, value};
 use reeve_engine::btree::TreeId;
-use reeve_engine::disk::{Disk, Operation, SimulatedMedium};
+use reeve_engine::disk::{Disk, Operation, SimulatedDevice};
 use reeve_engine::pages::{
     CheckpointJob, Corruption, OpenError, Outcome, Progress, Stop, WriteOutSummary, WritePlan,
 };
@@ -122,10 +122,10 @@ impl Script {
                 Ok(done) => return Ok(done),
                 Err(Stop::NeedPages(faults)) => {
                     self.rig.store.unpin();
-                    self.rig.space.bring_in(&faults).map_err(End::Damage)?;
+                    self.rig.space.load_pages(&faults).map_err(End::Damage)?;
                 }
                 Err(Stop::NoSpace(_)) => self.allocate()?,
-                Err(Stop::Damage(damage)) => return Err(End::Damage(*damage)),
+                Err(Stop::Damage(corruption)) => return Err(End::Damage(*corruption)),
                 Err(stop) => panic!("{stop}"),
             }
         }
@@ -191,8 +191,8 @@ impl Script {
         if progress == Progress::Finished {
             return self.finish();
         }
-        if let Some(due) = self.rig.medium.next_due() {
-            self.rig.medium.advance_to(due);
+        if let Some(due) = self.rig.device.next_due() {
+            self.rig.device.advance_to(due);
             inspect(self);
         }
         let mut completions = Vec::new();
@@ -227,11 +227,11 @@ impl Script {
         compare(&self.rig, &self.model)
     }
 
-    /// Opens the file on `medium` and returns the applied index of its checkpoint. That checkpoint must be the script's newest
+    /// Opens the file on `device` and returns the applied index of its checkpoint. That checkpoint must be the script's newest
     /// complete one or the one in flight, and must have the expected contents. The previous checkpoint must also be usable.
-    pub fn check_image(&self, medium: &SimulatedMedium) -> u64 {
+    pub fn check_image(&self, device: &SimulatedDevice) -> u64 {
         let in_flight = self.in_flight();
-        let (index, copy) = (self.open_as_it_was(medium, u64::MAX), medium.copy());
+        let (index, copy) = (self.open_as_it_was(device, u64::MAX), device.copy());
         let index = index.expect("the newest checkpoint should open");
         assert!(
             index == self.newest || Some(index) == in_flight,
@@ -252,8 +252,8 @@ impl Script {
     }
 
     /// Opens the file at the newest checkpoint with an applied index of at most `limit`, if there is one, and checks its contents.
-    pub fn open_as_it_was(&self, medium: &SimulatedMedium, limit: u64) -> Option<u64> {
-        let rig = match Rig::open(medium, u64::MAX, |applied| applied <= limit) {
+    pub fn open_as_it_was(&self, device: &SimulatedDevice, limit: u64) -> Option<u64> {
+        let rig = match Rig::open(device, u64::MAX, |applied| applied <= limit) {
             Ok(rig) => rig,
             Err(OpenError::NotContinued { .. }) => return None,
             Err(error) => panic!("{error}"),

@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, unreachable_pub)]
 
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::pages::{PAGE_BYTES, create_page_file};
 use std::path::Path;
 use std::sync::LazyLock;
@@ -24,9 +24,9 @@ const LOCATIONS: usize = 1024;
 
 /// An empty page file.
 static EMPTY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let (medium, path) = (SimulatedMedium::new(), Path::new("/pages"));
-    create_page_file(&mut medium.attach(), path, [7, 8]).unwrap();
-    medium.read_file(path).unwrap()
+    let (device, path) = (SimulatedDevice::new(), Path::new("/pages"));
+    create_page_file(&mut device.attach(), path, [7, 8]).unwrap();
+    device.read_file(path).unwrap()
 });
 
 fn page(file: &mut [u8], number: usize) -> &mut [u8] {

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use reeve_engine::disk::simulated::{Delay, FailNth, Fault, Request, Verdict};
-use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedMedium};
+use reeve_engine::disk::simulated::{Delay, FailNth, Fault, IoOutcome, Request};
+use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedDevice};
 use reeve_engine::wal::{
     AppendError, Event, HardState, Identity, Lookup, Notice, Position, ReadError, Record, Wal,
     WalError, WalOptions,
@@ -12,8 +12,8 @@ use reeve_engine::wal::{
 
 use super::harness::*;
 
-fn reopen(medium: &SimulatedMedium, segment: u64, expected: &State) -> Vec<Notice> {
-    let (mut disk, recovered) = open(medium, options(segment));
+fn reopen(device: &SimulatedDevice, segment: u64, expected: &State) -> Vec<Notice> {
+    let (mut disk, recovered) = open(device, options(segment));
     let mut recovered = recovered.unwrap();
     compare(&mut recovered.wal, &mut disk, expected).unwrap();
     recovered.notices
@@ -21,9 +21,9 @@ fn reopen(medium: &SimulatedMedium, segment: u64, expected: &State) -> Vec<Notic
 
 #[test]
 fn a_new_wal_is_still_empty_after_reopening() {
-    let medium = medium();
+    let device = new_device();
     for created in [true, true] {
-        let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));
+        let (_disk, recovered) = open(&device, options(SMALL_SEGMENT));
         let recovered = recovered.unwrap();
         assert_eq!(recovered.created, created);
         assert_eq!(recovered.notices, []);
@@ -58,27 +58,27 @@ fn durable_records_survive_reopening() {
         }
     );
     assert_eq!(rig.wal.durable_position(), Position(1));
-    let notices = reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
+    let notices = reopen(&rig.device, SMALL_SEGMENT, &rig.state);
     assert_eq!(
         notices,
         [Notice::NotSealed { group: 1 }],
         "the unclean shutdown must be reported"
     );
-    let (medium, state) = rig.stop();
-    assert_eq!(reopen(&medium, SMALL_SEGMENT, &state), []);
+    let (device, state) = rig.stop();
+    assert_eq!(reopen(&device, SMALL_SEGMENT, &state), []);
 }
 
 #[test]
 fn records_appended_during_an_fsync_form_the_next_group() {
     let mut rig = Rig::new(SMALL_SEGMENT);
-    rig.medium.set_host(|request: &Request<'_>| {
+    rig.device.set_fault_injector(|request: &Request<'_>| {
         if request.durable {
-            Verdict {
+            IoOutcome {
                 delay: Delay::Held,
                 fault: None,
             }
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
     rig.extend(1, 10);
@@ -97,14 +97,14 @@ fn records_appended_during_an_fsync_form_the_next_group() {
         (rig.wal.durable_position(), rig.wal.durable_index()),
         (Position(0), 0)
     );
-    rig.medium.release();
+    rig.device.release();
     rig.turn().unwrap();
     assert_eq!(
         (rig.wal.durable_position(), rig.wal.durable_index()),
         (Position(1), 1)
     );
     assert_eq!(rig.wal.durable_hard_state().term, 0);
-    rig.medium.release();
+    rig.device.release();
     rig.turn().unwrap();
     assert_eq!(
         (rig.wal.durable_position(), rig.wal.durable_index()),
@@ -124,10 +124,10 @@ fn many_segments_are_written_and_recovered() {
         rig.settle().unwrap();
     }
     assert!(rig.wal.statistics().segments > 5);
-    let (medium, state) = rig.stop();
-    assert_eq!(reopen(&medium, SMALL_SEGMENT, &state), []);
+    let (device, state) = rig.stop();
+    assert_eq!(reopen(&device, SMALL_SEGMENT, &state), []);
     assert_eq!(
-        reopen(&medium, 2 * SMALL_SEGMENT, &state),
+        reopen(&device, 2 * SMALL_SEGMENT, &state),
         [],
         "reopening with another segment size must work"
     );
@@ -153,7 +153,7 @@ fn records_up_to_the_size_limit_are_accepted_and_recovered() {
     ));
     rig.settle().unwrap();
     assert_eq!(rig.wal.durable_index(), 8);
-    reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
+    reopen(&rig.device, SMALL_SEGMENT, &rig.state);
 }
 
 /// Earlier releases used larger segments and allowed entries of up to half a segment. Members that run them can still send such
@@ -174,7 +174,7 @@ fn the_largest_entry_of_any_release_fits_after_the_largest_head_record() {
     rig.append(entry(2, 1, &vec![2; rig.wal.largest_entry()]));
     rig.settle().unwrap();
     assert_eq!(rig.wal.statistics().segments, 2);
-    reopen(&rig.medium, bytes, &rig.state);
+    reopen(&rig.device, bytes, &rig.state);
 }
 
 #[test]
@@ -192,34 +192,34 @@ fn entries_in_earlier_segments_can_be_superseded() {
     rig.extend(30, 700);
     rig.settle().unwrap();
     assert_eq!(rig.wal.durable_index(), 35);
-    reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
+    reopen(&rig.device, SMALL_SEGMENT, &rig.state);
 }
 
 #[test]
 fn a_superseding_entry_lowers_the_durable_index() {
     let mut rig = Rig::new(SMALL_SEGMENT);
-    rig.medium.set_host(|request: &Request<'_>| {
+    rig.device.set_fault_injector(|request: &Request<'_>| {
         if request.durable {
-            Verdict {
+            IoOutcome {
                 delay: Delay::Held,
                 fault: None,
             }
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
     rig.extend(5, 10);
     rig.turn().unwrap();
     rig.extend(5, 10);
     rig.append(entry(3, 2, b"newer"));
-    rig.medium.release();
+    rig.device.release();
     rig.turn().unwrap();
     assert_eq!(
         rig.wal.durable_index(),
         2,
         "entries 3 to 5 were fsynced but have been superseded"
     );
-    rig.medium.release();
+    rig.device.release();
     rig.turn().unwrap();
     assert_eq!(rig.wal.durable_index(), 3);
 }
@@ -235,7 +235,7 @@ fn a_snapshot_that_replaces_the_log_survives_reopening() {
     assert_eq!((rig.wal.first_index(), rig.wal.durable_index()), (101, 101));
     assert_eq!(rig.wal.term_of(100), Some(7));
     assert_eq!(rig.wal.entries(5, 6, 100), Lookup::Truncated);
-    reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
+    reopen(&rig.device, SMALL_SEGMENT, &rig.state);
 }
 
 #[test]
@@ -253,15 +253,15 @@ fn recycling_segments_preserves_hard_state_and_configuration() {
             rig.settle().unwrap();
             rig.truncate_before(last - 3);
             rig.settle().unwrap();
-            files_seen = files_seen.max(rig.medium.files().len());
+            files_seen = files_seen.max(rig.device.files().len());
         }
     }
     let statistics = rig.wal.statistics();
     assert!(statistics.recycled > 20, "{statistics:?}");
     assert!(files_seen < 10, "{files_seen} files");
-    let (medium, state) = rig.stop();
+    let (device, state) = rig.stop();
     assert_eq!(state.hard_state.term, 9);
-    assert_eq!(reopen(&medium, SMALL_SEGMENT, &state), []);
+    assert_eq!(reopen(&device, SMALL_SEGMENT, &state), []);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn evicted_entries_are_read_from_disk() {
         cache_bytes: 3000,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(medium(), options);
+    let mut rig = Rig::on(new_device(), options);
     rig.extend(40, 800);
     rig.settle().unwrap();
     rig.append(entry(30, 2, b"superseded from here"));
@@ -339,16 +339,16 @@ fn a_segment_is_not_recycled_while_it_is_being_read() {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(medium(), options);
+    let mut rig = Rig::on(new_device(), options);
     rig.extend(30, 800);
     rig.settle().unwrap();
-    rig.medium
-        .set_host(|request: &Request<'_>| match request.action {
-            reeve_engine::disk::Action::Read => Verdict {
+    rig.device
+        .set_fault_injector(|request: &Request<'_>| match request.action {
+            reeve_engine::disk::Action::Read => IoOutcome {
                 delay: Delay::Held,
                 fault: None,
             },
-            _ => Verdict::PROMPT,
+            _ => IoOutcome::IMMEDIATE_SUCCESS,
         });
     let segments = rig.wal.statistics().segments;
     let ticket = rig.wal.read(&mut rig.disk, 2, 20, usize::MAX).unwrap();
@@ -357,7 +357,7 @@ fn a_segment_is_not_recycled_while_it_is_being_read() {
         rig.turn().unwrap();
     }
     assert_eq!(rig.wal.statistics().segments, segments);
-    rig.medium.release();
+    rig.device.release();
     rig.settle().unwrap();
     let truncated = Err(ReadError::Truncated { from: 2, first: 25 });
     assert!(
@@ -377,21 +377,21 @@ fn a_read_omits_entries_superseded_while_it_was_in_flight() {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(medium(), options);
+    let mut rig = Rig::on(new_device(), options);
     rig.extend(10, 800);
     rig.settle().unwrap();
-    rig.medium
-        .set_host(|request: &Request<'_>| match request.action {
-            reeve_engine::disk::Action::Read => Verdict {
+    rig.device
+        .set_fault_injector(|request: &Request<'_>| match request.action {
+            reeve_engine::disk::Action::Read => IoOutcome {
                 delay: Delay::Held,
                 fault: None,
             },
-            _ => Verdict::after(1_000_000_000),
+            _ => IoOutcome::after(1_000_000_000),
         });
     let ticket = rig.wal.read(&mut rig.disk, 2, 10, usize::MAX).unwrap();
     rig.append(entry(5, 2, b"superseded from here"));
     rig.extend(8, 300);
-    rig.medium.release();
+    rig.device.release();
     rig.settle().unwrap();
     let is_own_read =
         |event: &&Event| matches!(event, Event::Read { ticket: ended, .. } if *ended == ticket);
@@ -412,21 +412,24 @@ fn corruption_during_a_read_fails_only_that_read() {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(medium(), options);
+    let mut rig = Rig::on(new_device(), options);
     rig.extend(6, 800);
     rig.settle().unwrap();
-    let file = rig.medium.files()[0].clone();
-    assert!(rig.medium.flip_bit(&file, (4096 + 2000) * 8));
+    let file = rig.device.files()[0].clone();
+    assert!(rig.device.flip_bit(&file, (4096 + 2000) * 8));
     let ticket = rig.wal.read(&mut rig.disk, 1, 3, 100_000).unwrap();
     rig.settle().unwrap();
     let Some(Event::Read {
         ticket: ended,
-        entries: Err(ReadError::Damaged(damage)),
+        entries: Err(ReadError::Damaged(corruption)),
     }) = rig.events.last()
     else {
         panic!("{:?}", rig.events)
     };
-    assert_eq!((*ended, &damage.path, damage.offset), (ticket, &file, 4096));
+    assert_eq!(
+        (*ended, &corruption.path, corruption.offset),
+        (ticket, &file, 4096)
+    );
     rig.extend(1, 10);
     rig.settle().unwrap();
     assert_eq!(rig.wal.durable_index(), 7, "appends must still work");
@@ -438,8 +441,8 @@ fn a_failed_fsync_poisons_the_wal() {
     rig.extend(1, 10);
     rig.settle().unwrap();
     rig.extend(1, 10);
-    let number = rig.medium.operations();
-    rig.medium.set_host(FailNth {
+    let number = rig.device.operations();
+    rig.device.set_fault_injector(FailNth {
         number,
         fault: Fault::Error(libc::EIO),
     });
@@ -481,7 +484,7 @@ fn a_seal_is_written_only_after_new_records() {
     assert!(!rig.wal.is_sealed());
     rig.settle().unwrap();
     assert!(!rig.wal.is_sealed());
-    let notices = reopen(&rig.medium, SMALL_SEGMENT, &rig.state);
+    let notices = reopen(&rig.device, SMALL_SEGMENT, &rig.state);
     assert_eq!(notices, [Notice::NotSealed { group: 3 }]);
 }
 
@@ -489,8 +492,8 @@ fn a_seal_is_written_only_after_new_records() {
 fn the_identity_is_stored_and_checked() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(1, 10);
-    let (medium, _) = rig.stop();
-    let mut disk = medium.attach();
+    let (device, _) = rig.stop();
+    let mut disk = device.attach();
     assert_eq!(Wal::peek(&mut disk, &directory()), Ok(Some(IDENTITY)));
     assert_eq!(Wal::peek(&mut disk, Path::new("/data")), Ok(None));
     assert_eq!(Wal::peek(&mut disk, Path::new("/nowhere")), Ok(None));
@@ -513,22 +516,22 @@ fn the_identity_is_stored_and_checked() {
 #[test]
 fn foreign_files_and_bad_options_are_refused() {
     let etcd = directory().join("0000000000000000-0000000000000000.wal");
-    let foreign = medium();
+    let foreign = new_device();
     foreign.write_file(&etcd, b"not ours");
     let error = open(&foreign, options(SMALL_SEGMENT)).1.unwrap_err();
     assert_eq!(error, WalError::Foreign { path: etcd.clone() });
     assert_eq!(foreign.files(), [etcd]);
     for bytes in [0, 4096, 12288, SMALL_SEGMENT + 1, 1 << 40] {
-        let error = open(&medium(), options(bytes)).1.unwrap_err();
+        let error = open(&new_device(), options(bytes)).1.unwrap_err();
         assert!(matches!(error, WalError::BadOption(_)), "{bytes}: {error}");
     }
 }
 
 #[test]
 fn missing_direct_io_is_reported() {
-    let medium = medium();
-    medium.refuse_direct();
-    let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));
+    let device = new_device();
+    device.refuse_direct();
+    let (_disk, recovered) = open(&device, options(SMALL_SEGMENT));
     let notices = recovered.unwrap().notices;
     assert!(
         matches!(&notices[..], [Notice::Buffered { .. }]),
@@ -545,7 +548,7 @@ fn every_block_is_written_once() {
     rig.settle().unwrap();
     let written = Rc::new(RefCell::new(BTreeSet::new()));
     let recorded = Rc::clone(&written);
-    rig.medium.set_host(move |request: &Request<'_>| {
+    rig.device.set_fault_injector(move |request: &Request<'_>| {
         if request.durable {
             for at in 0..request.length / BLOCK_BYTES as u64 {
                 let block = request.offset + at * BLOCK_BYTES as u64;
@@ -556,7 +559,7 @@ fn every_block_is_written_once() {
                 );
             }
         }
-        Verdict::PROMPT
+        IoOutcome::IMMEDIATE_SUCCESS
     });
     for round in 0..12 {
         rig.extend(1, round * 100);

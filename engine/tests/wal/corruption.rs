@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use reeve_engine::disk::simulated::{Request, Verdict};
-use reeve_engine::disk::{BLOCK_BYTES, SimulatedMedium};
+use reeve_engine::disk::simulated::{IoOutcome, Request};
+use reeve_engine::disk::{BLOCK_BYTES, SimulatedDevice};
 use reeve_engine::wal::{Corruption, Notice, WalError};
 
 use super::harness::*;
@@ -18,7 +18,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 
 /// A closed WAL and the positions of its groups. A group is the set of records that are written and fsynced together.
 struct Store {
-    medium: SimulatedMedium,
+    device: SimulatedDevice,
     history: BTreeMap<u64, State>,
     /// The file, start offset and end offset of each group, in order.
     groups: Vec<(PathBuf, u64, u64)>,
@@ -30,14 +30,14 @@ fn store(sealed: bool) -> Store {
     let mut rig = Rig::new(SMALL_SEGMENT);
     let groups = Rc::new(RefCell::new(Vec::new()));
     let recorded = Rc::clone(&groups);
-    rig.medium.set_host(move |request: &Request<'_>| {
+    rig.device.set_fault_injector(move |request: &Request<'_>| {
         if request.durable && request.offset > 0 {
             let path = request.path.to_path_buf();
             recorded
                 .borrow_mut()
                 .push((path, request.offset, request.offset + request.length));
         }
-        Verdict::PROMPT
+        IoOutcome::IMMEDIATE_SUCCESS
     });
     for round in 0..14 {
         rig.extend(1, 700 + 450 * (round % 5));
@@ -67,12 +67,12 @@ fn store(sealed: bool) -> Store {
         "{:?}",
         rig.wal.statistics()
     );
-    let (medium, history) = (rig.medium.copy(), rig.history.clone());
+    let (device, history) = (rig.device.copy(), rig.history.clone());
     let groups = groups.borrow().clone();
-    let live = |(path, ..): &&(PathBuf, u64, u64)| medium.read_file(path).is_some();
+    let live = |(path, ..): &&(PathBuf, u64, u64)| device.read_file(path).is_some();
     let groups = groups.iter().filter(live).cloned().collect();
     Store {
-        medium,
+        device,
         history,
         groups,
         sealed,
@@ -93,7 +93,7 @@ enum Recovery {
 impl Store {
     fn segments(&self) -> Vec<PathBuf> {
         let is_segment = |path: &PathBuf| path.extension().is_some_and(|suffix| suffix == "wal");
-        self.medium.files().into_iter().filter(is_segment).collect()
+        self.device.files().into_iter().filter(is_segment).collect()
     }
 
     fn last_group(&self) -> u64 {
@@ -114,7 +114,7 @@ impl Store {
     }
 
     /// Opens a corrupt copy and checks the result against the model.
-    fn recover(&self, corrupt: &SimulatedMedium, what: &str) -> Recovery {
+    fn recover(&self, corrupt: &SimulatedDevice, what: &str) -> Recovery {
         let (mut disk, recovered) = open(corrupt, options(SMALL_SEGMENT));
         let mut recovered = match recovered {
             Ok(recovered) => recovered,
@@ -153,9 +153,9 @@ impl Store {
         }
     }
 
-    fn corruption_of(&self, corrupt: &SimulatedMedium) -> Corruption {
+    fn corruption_of(&self, corrupt: &SimulatedDevice) -> Corruption {
         match open(corrupt, options(SMALL_SEGMENT)).1.unwrap_err() {
-            WalError::Damaged(damage) => damage,
+            WalError::Damaged(corruption) => corruption,
             other => panic!("{other}"),
         }
     }
@@ -166,23 +166,23 @@ fn every_flipped_bit_is_harmless_or_reported() {
     for sealed in [false, true] {
         let store = store(sealed);
         let mut counts = BTreeMap::new();
-        for path in store.medium.files() {
+        for path in store.device.files() {
             for offset in (0..SMALL_SEGMENT).step_by(stride()) {
-                let copy = store.medium.copy();
+                let copy = store.device.copy();
                 assert!(copy.flip_bit(&path, offset * 8 + offset % 8));
                 let what = format!("{} byte {offset}", path.display());
                 let recover = store.recover(&copy, &what);
                 assert_eq!(recover, store.expected(&path, offset), "{what}");
                 if recover == Recovery::Refused {
-                    let damage = store.corruption_of(&copy);
+                    let corruption = store.corruption_of(&copy);
                     assert_eq!(
-                        (&damage.path, damage.offset),
+                        (&corruption.path, corruption.offset),
                         (&path, offset / BLOCK * BLOCK)
                     );
                     let untouched = copy.files().iter().all(|file| {
-                        *file == path || copy.read_file(file) == store.medium.read_file(file)
+                        *file == path || copy.read_file(file) == store.device.read_file(file)
                     });
-                    assert!(untouched && copy.files() == store.medium.files());
+                    assert!(untouched && copy.files() == store.device.files());
                 }
                 *counts.entry(recover).or_insert(0) += 1;
             }
@@ -204,12 +204,16 @@ fn every_truncation_is_reported() {
     let store = store(false);
     for path in store.segments() {
         for length in (0..SMALL_SEGMENT).step_by(stride()) {
-            let copy = store.medium.copy();
+            let copy = store.device.copy();
             assert!(copy.set_length(&path, length));
-            let damage = store.corruption_of(&copy);
-            assert_eq!((&damage.path, damage.offset), (&path, length), "{damage}");
+            let corruption = store.corruption_of(&copy);
+            assert_eq!(
+                (&corruption.path, corruption.offset),
+                (&path, length),
+                "{corruption}"
+            );
         }
-        let copy = store.medium.copy();
+        let copy = store.device.copy();
         copy.set_length(&path, SMALL_SEGMENT + 1);
         assert_eq!(
             store.corruption_of(&copy).path,
@@ -223,7 +227,7 @@ fn every_truncation_is_reported() {
 fn a_spare_file_of_any_length_is_harmless() {
     let store = store(true);
     let spares: Vec<_> = store
-        .medium
+        .device
         .files()
         .into_iter()
         .filter(|path| !store.segments().contains(path))
@@ -231,7 +235,7 @@ fn a_spare_file_of_any_length_is_harmless() {
     assert!(!spares.is_empty());
     for path in spares {
         for length in (0..SMALL_SEGMENT).step_by(101).chain([SMALL_SEGMENT + 7]) {
-            let copy = store.medium.copy();
+            let copy = store.device.copy();
             copy.set_length(&path, length);
             assert_eq!(store.recover(&copy, "spare"), Recovery::Intact);
         }
@@ -243,16 +247,16 @@ fn a_missing_segment_is_reported() {
     let store = store(false);
     let segments = store.segments();
     for path in &segments[1..segments.len() - 1] {
-        let copy = store.medium.copy();
+        let copy = store.device.copy();
         assert!(copy.remove_file(path));
-        let damage = store.corruption_of(&copy);
-        assert_eq!(damage.path, *path);
+        let corruption = store.corruption_of(&copy);
+        assert_eq!(corruption.path, *path);
     }
     // A missing oldest segment cannot be distinguished from log truncation. The WAL opens with a higher first index.
-    let copy = store.medium.copy();
+    let copy = store.device.copy();
     copy.remove_file(&segments[0]);
     let (_disk, recovered) = open(&copy, options(SMALL_SEGMENT));
-    let intact = open(&store.medium.copy(), options(SMALL_SEGMENT))
+    let intact = open(&store.device.copy(), options(SMALL_SEGMENT))
         .1
         .unwrap()
         .wal;
@@ -263,21 +267,21 @@ fn a_missing_segment_is_reported() {
 fn a_misplaced_block_is_detected() {
     for sealed in [false, true] {
         let store = store(sealed);
-        let files = store.medium.files();
+        let files = store.device.files();
         let blocks: Vec<(&PathBuf, u64)> = files
             .iter()
             .flat_map(|path| (0..SMALL_SEGMENT / BLOCK).map(move |block| (path, block * BLOCK)))
             .collect();
         let bytes: BTreeMap<&PathBuf, Vec<u8>> = files
             .iter()
-            .map(|path| (path, store.medium.read_file(path).unwrap()))
+            .map(|path| (path, store.device.read_file(path).unwrap()))
             .collect();
         let (mut refused, mut intact) = (0, 0);
         for (from, start) in &blocks {
             for (to, at) in &blocks {
                 let source = &bytes[from][*start as usize..(*start + BLOCK) as usize];
                 let target = &bytes[to][*at as usize..(*at + BLOCK) as usize];
-                let copy = store.medium.copy();
+                let copy = store.device.copy();
                 let mut image = bytes[to].clone();
                 image[*at as usize..(*at + BLOCK) as usize].copy_from_slice(source);
                 copy.write_file(to, &image);
@@ -299,21 +303,21 @@ fn a_misplaced_block_is_detected() {
 fn a_group_lost_before_a_seal_is_corruption() {
     let store = store(true);
     let (path, start, end) = &store.groups[store.groups.len() - 2];
-    let copy = store.medium.copy();
+    let copy = store.device.copy();
     for offset in *start..*end {
-        copy.damage(path, offset, |byte| byte.fill(0));
+        copy.corrupt(path, offset, |byte| byte.fill(0));
     }
-    let damage = store.corruption_of(&copy);
-    assert_eq!((&damage.path, damage.offset), (path, *start));
-    assert!(damage.what.contains("later group"), "{damage}");
+    let corruption = store.corruption_of(&copy);
+    assert_eq!((&corruption.path, corruption.offset), (path, *start));
+    assert!(corruption.what.contains("later group"), "{corruption}");
 }
 
 #[test]
 fn a_torn_tail_is_truncated_permanently() {
     let store = store(false);
     let (path, start, end) = store.groups.last().unwrap();
-    let copy = store.medium.copy();
-    copy.damage(path, end - 1, |byte| byte[0] ^= 1);
+    let copy = store.device.copy();
+    copy.corrupt(path, end - 1, |byte| byte[0] ^= 1);
     let (_disk, recovered) = open(&copy, options(SMALL_SEGMENT));
     let mut notices = recovered.unwrap().notices;
     notices.retain(|notice| matches!(notice, Notice::TornTail { .. }));

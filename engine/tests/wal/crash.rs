@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use reeve_engine::disk::simulated::{FailNth, Fate, Fault, Request, SECTOR_BYTES, Verdict};
-use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedMedium};
+use reeve_engine::disk::simulated::{
+    CrashOutcome, FailNth, Fault, IoOutcome, Request, SECTOR_BYTES,
+};
+use reeve_engine::disk::{BLOCK_BYTES, Disk, SimulatedDevice};
 use reeve_engine::wal::{Event, Notice, Record, Space, WalError, WalOptions};
 
 use super::harness::*;
@@ -55,8 +57,8 @@ fn advance(rig: &mut Rig, steps: u64, inspect: &mut dyn FnMut(&Rig)) -> Result<(
         if rig.disk.outstanding() == 0 {
             return Ok(());
         }
-        if let Some(due) = rig.medium.next_due() {
-            rig.medium.advance_to(due);
+        if let Some(due) = rig.device.next_due() {
+            rig.device.advance_to(due);
         }
         inspect(rig);
         let mut completions = Vec::new();
@@ -74,14 +76,14 @@ fn advance(rig: &mut Rig, steps: u64, inspect: &mut dyn FnMut(&Rig)) -> Result<(
 }
 
 /// Operations take 1 to 50 nanoseconds, so that they complete out of order.
-fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> Verdict {
+fn jitter(seed: u64) -> impl FnMut(&Request<'_>) -> IoOutcome {
     let mut rng = Rng::new(seed);
-    move |_: &Request<'_>| Verdict::after(1 + rng.below(50))
+    move |_: &Request<'_>| IoOutcome::after(1 + rng.below(50))
 }
 
 /// Recovers a crash image, and returns the number of its last group (the records of one fsync). The image must hold every
 /// acknowledged group, and may also hold the group that was in flight.
-fn check_image(rig: &Rig, image: &SimulatedMedium) -> u64 {
+fn check_image(rig: &Rig, image: &SimulatedDevice) -> u64 {
     let acknowledged = rig.wal.durable_position().0;
     let (mut disk, recovered) = open(image, options(SMALL_SEGMENT));
     let mut recovered = recovered.unwrap_or_else(|error| panic!("open failed: {error}"));
@@ -99,7 +101,7 @@ fn check_image(rig: &Rig, image: &SimulatedMedium) -> u64 {
     last
 }
 
-fn with_stock(stock: usize) -> WalOptions {
+fn with_spare_segments(stock: usize) -> WalOptions {
     WalOptions {
         stock,
         ..options(SMALL_SEGMENT)
@@ -115,17 +117,17 @@ fn acknowledged_records_survive_every_crash() {
     let seeds = seeds(0, 2, 8);
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
-        let mut rig = Rig::on(medium(), with_stock(seed as usize % 2 * 6));
-        rig.medium.set_host(jitter(seed));
+        let mut rig = Rig::on(new_device(), with_spare_segments(seed as usize % 2 * 6));
+        rig.device.set_fault_injector(jitter(seed));
         let mut seen = (0, 0);
-        while rig.medium.operations() < 700 {
+        while rig.device.operations() < 700 {
             act(&mut rig, &mut rng);
             let steps = rng.below(4);
             advance(&mut rig, steps, &mut |rig| {
-                let now = (rig.medium.operations(), rig.medium.at_risk());
+                let now = (rig.device.operations(), rig.device.at_risk());
                 if now != seen {
                     seen = now;
-                    for image in rig.medium.crash_images(IMAGES) {
+                    for image in rig.device.crash_images(IMAGES) {
                         images += 1;
                         check_image(rig, &image);
                     }
@@ -133,7 +135,7 @@ fn acknowledged_records_survive_every_crash() {
             })
             .unwrap();
         }
-        operations += rig.medium.operations();
+        operations += rig.device.operations();
     }
     println!("{operations} operations, {images} crash images recovered");
     assert!(
@@ -143,18 +145,18 @@ fn acknowledged_records_survive_every_crash() {
 }
 
 /// All crash images in which one block of an in-flight write is unreadable.
-fn unreadable_images(medium: &SimulatedMedium) -> Vec<SimulatedMedium> {
-    unreadable_among(medium, &Fate::Kept)
+fn unreadable_images(device: &SimulatedDevice) -> Vec<SimulatedDevice> {
+    unreadable_among(device, &CrashOutcome::Kept)
 }
 
 /// Like `unreadable_images`, but `others` says whether the other unsynced writes are kept or lost.
-fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMedium> {
+fn unreadable_among(device: &SimulatedDevice, others: &CrashOutcome) -> Vec<SimulatedDevice> {
     let mut writes = Vec::new();
-    let _ = medium.crash_image(|unit| {
+    let _ = device.crash_image(|unit| {
         if !unit.is_name {
             writes.push((unit.number, unit.sectors));
         }
-        Fate::Kept
+        CrashOutcome::Kept
     });
     let sectors = BLOCK_BYTES / SECTOR_BYTES;
     let blocks = writes.into_iter().flat_map(|(number, count)| {
@@ -162,11 +164,11 @@ fn unreadable_among(medium: &SimulatedMedium, others: &Fate) -> Vec<SimulatedMed
         (3..count).step_by(step).map(move |sector| (number, sector))
     });
     let image = |(number, sector)| {
-        medium.crash_image(|unit| {
+        device.crash_image(|unit| {
             if unit.number == number {
-                Fate::Unreadable(sector)
+                CrashOutcome::Unreadable(sector)
             } else if unit.is_name {
-                Fate::Kept
+                CrashOutcome::Kept
             } else {
                 others.clone()
             }
@@ -182,11 +184,11 @@ fn an_unreadable_block_after_a_crash_loses_nothing() {
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
-        rig.medium.set_host(jitter(seed));
-        while rig.medium.operations() < 500 {
+        rig.device.set_fault_injector(jitter(seed));
+        while rig.device.operations() < 500 {
             act(&mut rig, &mut rng);
             advance(&mut rig, rng.below(4), &mut |rig| {
-                for image in unreadable_images(&rig.medium) {
+                for image in unreadable_images(&rig.device) {
                     images += 1;
                     let found = check_image(rig, &image);
                     truncated += u32::from(found == rig.wal.durable_position().0);
@@ -206,18 +208,18 @@ fn an_unreadable_block_after_a_crash_loses_nothing() {
 
 /// Cuts the power at each operation of a recovery in turn, so that a block that the recovery was writing becomes unreadable.
 /// Repeats this for `depth` consecutive recoveries. All acknowledged records must survive each time.
-fn crash_startups(rig: &Rig, image: &SimulatedMedium, depth: u32) -> u32 {
+fn crash_startups(rig: &Rig, image: &SimulatedDevice, depth: u32) -> u32 {
     crash_startups_on(rig, image, depth, u64::MAX)
 }
 
 /// Like `crash_startups`, on a disk of `capacity` bytes.
-fn crash_startups_on(rig: &Rig, image: &SimulatedMedium, depth: u32, capacity: u64) -> u32 {
+fn crash_startups_on(rig: &Rig, image: &SimulatedDevice, depth: u32, capacity: u64) -> u32 {
     let mut images = 0;
     for number in 0.. {
         let trial = image.copy();
         trial.set_capacity(capacity);
         let fault = Fault::PowerLoss;
-        trial.set_host(FailNth { number, fault });
+        trial.set_fault_injector(FailNth { number, fault });
         match open(&trial, options(SMALL_SEGMENT)).1 {
             Ok(_) => break,
             Err(error) => assert!(trial.operations() > number, "open failed: {error}"),
@@ -240,13 +242,13 @@ fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
-        rig.medium.set_host(jitter(seed));
+        rig.device.set_fault_injector(jitter(seed));
         for round in 0..48 {
             act(&mut rig, &mut rng);
             advance(&mut rig, 3, &mut |_| {}).unwrap();
             if round % 8 == 7 {
-                let after_crash = unreadable_images(&rig.medium).into_iter().take(1);
-                for image in after_crash.chain([rig.medium.copy()]) {
+                let after_crash = unreadable_images(&rig.device).into_iter().take(1);
+                for image in after_crash.chain([rig.device.copy()]) {
                     images += crash_startups(&rig, &image, 2);
                 }
             }
@@ -258,28 +260,28 @@ fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
 
 /// Kills a recovery between a write and its fsync, so that the write is visible but not durable. The next recovery then loses power
 /// at each operation in turn.
-fn kill_startups(rig: &Rig, image: &SimulatedMedium) -> u32 {
+fn kill_startups(rig: &Rig, image: &SimulatedDevice) -> u32 {
     let mut images = 0;
     for (killed, number) in (0..).flat_map(|killed| (0..60).map(move |number| (killed, number))) {
         let trial = image.copy();
         let mut writes = 0;
-        trial.set_host(move |request: &Request<'_>| {
+        trial.set_fault_injector(move |request: &Request<'_>| {
             writes += u32::from(request.durable);
             if request.durable && writes == killed + 1 {
-                Verdict::fault(Fault::Killed)
+                IoOutcome::fault(Fault::Killed)
             } else {
-                Verdict::PROMPT
+                IoOutcome::IMMEDIATE_SUCCESS
             }
         });
         if open(&trial, options(SMALL_SEGMENT)).1.is_ok() {
             break;
         }
         let (number, fault) = (trial.operations() + number, Fault::PowerLoss);
-        trial.set_host(FailNth { number, fault });
+        trial.set_fault_injector(FailNth { number, fault });
         if open(&trial, options(SMALL_SEGMENT)).1.is_ok() {
             continue;
         }
-        for after_crash in unreadable_among(&trial, &Fate::Lost) {
+        for after_crash in unreadable_among(&trial, &CrashOutcome::Lost) {
             images += 1;
             check_image(rig, &after_crash);
         }
@@ -293,11 +295,11 @@ fn a_recovery_killed_between_crashes_loses_nothing() {
     let mut rig = Rig::new(SMALL_SEGMENT);
     rig.extend(2, 3000);
     rig.settle().unwrap();
-    let mut images = kill_startups(&rig, &rig.medium.copy());
+    let mut images = kill_startups(&rig, &rig.device.copy());
     for number in 0.. {
-        let trial = rig.medium.copy();
+        let trial = rig.device.copy();
         let fault = Fault::PowerLoss;
-        trial.set_host(FailNth { number, fault });
+        trial.set_fault_injector(FailNth { number, fault });
         if open(&trial, options(SMALL_SEGMENT)).1.is_ok() {
             break;
         }
@@ -314,13 +316,13 @@ fn a_recovery_killed_between_crashes_loses_nothing() {
 #[test]
 fn recovery_on_a_full_disk_copies_the_last_group_to_a_spare_file() {
     let mut rig = Rig::new(SMALL_SEGMENT);
-    rig.medium.set_host(jitter(7));
+    rig.device.set_fault_injector(jitter(7));
     let mut images = 0;
     for round in 0..60 {
         rig.extend(1, 3000);
         let mut seen = 0;
         advance(&mut rig, 1000, &mut |rig| {
-            let image = rig.medium.copy();
+            let image = rig.device.copy();
             let is_spare = |path: &std::path::PathBuf| {
                 let name = path.to_string_lossy();
                 name.ends_with(".spare") && !name.ends_with("next.spare")
@@ -356,7 +358,7 @@ fn an_interrupted_recovery_keeps_the_only_group() {
     rig.truncate_before(rig.state.last);
     rig.settle().unwrap();
     assert_eq!(rig.wal.statistics().segments, 1);
-    assert!(crash_startups(&rig, &rig.medium.copy(), 2) > 10);
+    assert!(crash_startups(&rig, &rig.device.copy(), 2) > 10);
 }
 
 #[test]
@@ -365,13 +367,13 @@ fn a_recovered_wal_survives_further_crashes() {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
         for restart in 0..12 {
-            rig.medium.set_host(jitter(seed * 100 + restart));
+            rig.device.set_fault_injector(jitter(seed * 100 + restart));
             for _ in 0..rng.below(40) {
                 act(&mut rig, &mut rng);
                 let steps = rng.below(5);
                 advance(&mut rig, steps, &mut |_| {}).unwrap();
             }
-            let mut images = rig.medium.crash_images(1000);
+            let mut images = rig.device.crash_images(1000);
             let image = images.swap_remove(rng.below(images.len() as u64) as usize);
             let last = check_image(&rig, &image.copy());
             let (disk, recovered) = open(&image, options(SMALL_SEGMENT));
@@ -380,8 +382,8 @@ fn a_recovered_wal_survives_further_crashes() {
             let state = rig.state_at(last).clone();
             rig = Rig::found(image, disk, wal, state, &rig.history, rig.appended);
         }
-        let (medium, state) = rig.stop();
-        let (mut disk, recovered) = open(&medium, options(SMALL_SEGMENT));
+        let (device, state) = rig.stop();
+        let (mut disk, recovered) = open(&device, options(SMALL_SEGMENT));
         compare(&mut recovered.unwrap().wal, &mut disk, &state).unwrap();
     }
 }
@@ -390,14 +392,14 @@ fn a_recovered_wal_survives_further_crashes() {
 /// false if the recovery finished before that operation.
 fn crash_recovery(
     rig: &Rig,
-    image: &SimulatedMedium,
+    image: &SimulatedDevice,
     number: u64,
     depth: u32,
     rng: &mut Rng,
     count: &mut u64,
 ) -> bool {
     let trial = image.copy();
-    trial.set_host(FailNth {
+    trial.set_fault_injector(FailNth {
         number,
         fault: Fault::PowerLoss,
     });
@@ -429,12 +431,12 @@ fn acknowledged_records_survive_a_crash_at_any_point_of_recovery() {
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
         let mut rig = Rig::new(SMALL_SEGMENT);
-        rig.medium.set_host(jitter(seed));
+        rig.device.set_fault_injector(jitter(seed));
         for round in 0..60 {
             act(&mut rig, &mut rng);
             advance(&mut rig, 2, &mut |_| {}).unwrap();
             if round % 6 == 5 {
-                for image in rig.medium.crash_images(5) {
+                for image in rig.device.crash_images(5) {
                     let mut crash =
                         |number| crash_recovery(&rig, &image, number, 3, &mut rng, &mut count);
                     assert!((0..).take_while(|number| crash(*number)).count() > 5);
@@ -448,14 +450,14 @@ fn acknowledged_records_survive_a_crash_at_any_point_of_recovery() {
 
 /// Runs a script in which operation `number` fails, and checks the result. Returns false if the script has fewer operations.
 fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
-    let medium = medium();
-    medium.set_host(FailNth { number, fault });
-    let mut disk = medium.attach();
-    let opened = reeve_engine::wal::Wal::open(&mut disk, &directory(), with_stock(stock));
+    let device = new_device();
+    device.set_fault_injector(FailNth { number, fault });
+    let mut disk = device.attach();
+    let opened = reeve_engine::wal::Wal::open(&mut disk, &directory(), with_spare_segments(stock));
     let state = State::new();
     let Ok(recovered) = opened else {
         drop(disk);
-        for image in medium.crash_images(50).into_iter().chain([medium.copy()]) {
+        for image in device.crash_images(50).into_iter().chain([device.copy()]) {
             let (mut disk, recovered) = open(&image, options(SMALL_SEGMENT));
             let mut recovered = recovered.unwrap_or_else(|error| panic!("{number}: {error}"));
             compare(&mut recovered.wal, &mut disk, &state).unwrap();
@@ -464,7 +466,7 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
     };
     let history = BTreeMap::from([(0, state.clone())]);
     let mut rig = Rig {
-        medium,
+        device,
         disk,
         wal: recovered.wal,
         state,
@@ -496,11 +498,11 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
             "a WAL that has failed must refuse appends"
         );
     }
-    for image in rig.medium.crash_images(20) {
+    for image in rig.device.crash_images(20) {
         check_image(&rig, &image);
     }
-    check_image(&rig, &rig.medium.copy());
-    let has_failed = rig.medium.operations() > number;
+    check_image(&rig, &rig.device.copy());
+    let has_failed = rig.device.operations() > number;
     if matches!(fault, Fault::Error(_)) {
         check_next_start(&rig);
     }
@@ -510,12 +512,13 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
 /// Restarts the process without a power loss, and then cuts the power. Every group that recovery returned must survive, even one
 /// whose fsync had failed before the restart.
 fn check_next_start(rig: &Rig) {
-    rig.medium.set_host(|_: &Request<'_>| Verdict::PROMPT);
-    let (disk, recovered) = open(&rig.medium, options(SMALL_SEGMENT));
+    rig.device
+        .set_fault_injector(|_: &Request<'_>| IoOutcome::IMMEDIATE_SUCCESS);
+    let (disk, recovered) = open(&rig.device, options(SMALL_SEGMENT));
     let recovered = recovered.unwrap_or_else(|error| panic!("open failed: {error}"));
     let reported = recovered.wal.durable_position().0;
     drop((recovered, disk));
-    for image in rig.medium.crash_images(20) {
+    for image in rig.device.crash_images(20) {
         assert_eq!(check_image(rig, &image), reported);
     }
 }
@@ -545,14 +548,14 @@ fn recovery_fsyncs_a_group_that_was_only_in_the_page_cache() {
     rig.extend(2, 10);
     rig.settle().unwrap();
     // Interrupt the WAL after it has written the next group but before the fsync. The group is then present in some crash images.
-    let number = rig.medium.operations();
-    rig.medium.set_host(FailNth {
+    let number = rig.device.operations();
+    rig.device.set_fault_injector(FailNth {
         number,
         fault: Fault::PowerLoss,
     });
     rig.extend(1, 10);
     assert!(rig.settle().is_err());
-    let kept = rig.medium.crash_images(1000);
+    let kept = rig.device.crash_images(1000);
     let with_last_group: Vec<_> = kept
         .iter()
         .filter(|image| check_image(&rig, &image.copy()) == 2)
@@ -573,7 +576,7 @@ fn recovery_fsyncs_a_group_that_was_only_in_the_page_cache() {
 }
 
 /// A copy of the disk on which the last group is visible but not durable.
-fn with_unsynced_last_group(image: &SimulatedMedium) -> SimulatedMedium {
+fn with_unsynced_last_group(image: &SimulatedDevice) -> SimulatedDevice {
     use reeve_engine::disk::{AlignedBuffer, OpenOptions, Operation, Outcome};
     let copy = image.copy();
     let path = copy.files()[0].clone();
@@ -581,7 +584,7 @@ fn with_unsynced_last_group(image: &SimulatedMedium) -> SimulatedMedium {
     // Durably erase the last group, then write it back without an fsync.
     let (offset, block) = (2 * 4096, AlignedBuffer::copy_of(&bytes[2 * 4096..3 * 4096]));
     for at in 0..4096 {
-        copy.damage(&path, offset + at, |byte| byte.fill(0));
+        copy.corrupt(&path, offset + at, |byte| byte.fill(0));
     }
     let mut disk = copy.attach();
     let mut completions = Vec::new();

@@ -1,7 +1,7 @@
 //! Tests with segments that this code did not write: built by hand from the format documentation, written by a newer release, or
 //! fuzzed.
 
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::wal::{WalError, WalOptions};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -92,11 +92,11 @@ fn empty_head() -> Vec<u8> {
     record(6, 0, &[0, 0, 0, 0, 0, 0, 0], &[0; 8])
 }
 
-fn disk_with(mut segment: Vec<u8>) -> SimulatedMedium {
+fn disk_with(mut segment: Vec<u8>) -> SimulatedDevice {
     segment.resize(SMALL_SEGMENT as usize, 0);
-    let medium = medium();
-    medium.write_file(&directory().join("0000000000000001.wal"), &segment);
-    medium
+    let device = new_device();
+    device.write_file(&directory().join("0000000000000001.wal"), &segment);
+    device
 }
 
 /// A segment with two groups. The first spans several blocks. The second holds a few small records, followed by `more`.
@@ -123,8 +123,8 @@ fn handmade_segment(more: &[Vec<u8>]) -> Vec<u8> {
 
 #[test]
 fn a_segment_built_from_the_documentation_is_readable() {
-    let medium = disk_with(handmade_segment(&[]));
-    let (_disk, recovered) = open(&medium, options(SMALL_SEGMENT));
+    let device = disk_with(handmade_segment(&[]));
+    let (_disk, recovered) = open(&device, options(SMALL_SEGMENT));
     let wal = recovered.unwrap().wal;
     assert_eq!(
         (
@@ -170,9 +170,9 @@ fn unknown_formats_are_rejected_unless_optional() {
         matches!(&error, WalError::Newer { what, .. } if what.contains("kind 77")),
         "{error}"
     );
-    let medium = disk_with(handmade_segment(&[record(200, 0, &[], b"optional")]));
+    let device = disk_with(handmade_segment(&[record(200, 0, &[], b"optional")]));
     assert_eq!(
-        open(&medium, options(SMALL_SEGMENT))
+        open(&device, options(SMALL_SEGMENT))
             .1
             .unwrap()
             .wal
@@ -198,8 +198,8 @@ fn intact_blocks_with_invalid_records_are_corruption() {
         vec![1, 0, 0],
     ];
     for record in invalid {
-        let medium = disk_with(handmade_segment(std::slice::from_ref(&record)));
-        let error = open(&medium, options(SMALL_SEGMENT)).1.unwrap_err();
+        let device = disk_with(handmade_segment(std::slice::from_ref(&record)));
+        let error = open(&device, options(SMALL_SEGMENT)).1.unwrap_err();
         assert!(
             matches!(&error, WalError::Damaged(_)),
             "{record:?}: {error}"
@@ -228,12 +228,12 @@ fn fuzz_wal(bytes: &[u8]) -> u64 {
             at = end;
         }
     }
-    let medium = disk_with(segment);
+    let device = disk_with(segment);
     let options = WalOptions {
         cache_bytes: 100,
         ..options(SMALL_SEGMENT)
     };
-    let (mut disk, recovered) = open(&medium, options);
+    let (mut disk, recovered) = open(&device, options);
     match recovered {
         Err(error) => {
             let text: String = error
@@ -260,7 +260,7 @@ fn fuzz_wal(bytes: &[u8]) -> u64 {
                     }
                 }
                 drop((wal, disk));
-                assert_eq!(open(&medium, options).1.unwrap().wal.last_index(), next);
+                assert_eq!(open(&device, options).1.unwrap().wal.last_index(), next);
             }
             xxh3_64_with_seed(&next.to_le_bytes(), 2) % 64
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use reeve_engine::disk::{Completion, Disk, SimulatedDisk, SimulatedMedium};
+use reeve_engine::disk::{Completion, Disk, SimulatedDevice, SimulatedDisk};
 use reeve_engine::wal::{
     Entry, Event, HardState, Identity, Position, Record, Recovered, Replay, SnapshotPoint, Wal,
     WalError, WalOptions,
@@ -28,17 +28,17 @@ pub fn options(segment_bytes: u64) -> WalOptions {
 }
 
 /// A simulated disk that contains only the parent of the WAL directory.
-pub fn medium() -> SimulatedMedium {
-    let medium = SimulatedMedium::new();
-    medium.make_directory(Path::new("/data"));
-    medium
+pub fn new_device() -> SimulatedDevice {
+    let device = SimulatedDevice::new();
+    device.make_directory(Path::new("/data"));
+    device
 }
 
 pub fn open(
-    medium: &SimulatedMedium,
+    device: &SimulatedDevice,
     options: WalOptions,
 ) -> (SimulatedDisk, Result<Recovered, WalError>) {
-    let mut disk = medium.attach();
+    let mut disk = device.attach();
     let result = Wal::open(&mut disk, &directory(), options);
     (disk, result)
 }
@@ -175,7 +175,7 @@ pub fn compare(wal: &mut Wal, disk: &mut dyn Disk, expected: &State) -> Result<(
 
 /// A WAL under test, its model, and the model's state after each group (the records of one fsync).
 pub struct Rig {
-    pub medium: SimulatedMedium,
+    pub device: SimulatedDevice,
     pub disk: SimulatedDisk,
     pub wal: Wal,
     pub state: State,
@@ -188,17 +188,17 @@ pub struct Rig {
 
 impl Rig {
     pub fn new(segment_bytes: u64) -> Self {
-        Self::on(medium(), options(segment_bytes))
+        Self::on(new_device(), options(segment_bytes))
     }
 
-    /// Creates a new WAL on `medium`.
-    pub fn on(medium: SimulatedMedium, options: WalOptions) -> Self {
-        let (disk, recovered) = open(&medium, options);
+    /// Creates a new WAL on `device`.
+    pub fn on(device: SimulatedDevice, options: WalOptions) -> Self {
+        let (disk, recovered) = open(&device, options);
         let wal = recovered.unwrap().wal;
         let state = State::new();
         let history = BTreeMap::from([(0, state.clone())]);
         Self {
-            medium,
+            device,
             disk,
             wal,
             state,
@@ -268,18 +268,18 @@ impl Rig {
     }
 
     /// Waits for all writes and closes the WAL cleanly.
-    pub fn stop(mut self) -> (SimulatedMedium, State) {
+    pub fn stop(mut self) -> (SimulatedDevice, State) {
         self.wal.seal();
         self.settle().unwrap();
         assert!(self.wal.is_sealed());
         self.wal.close(&mut self.disk);
-        (self.medium, self.state)
+        (self.device, self.state)
     }
 
     /// Kills the process and reopens the WAL, which must match the model.
     pub fn restarted(self, options: WalOptions) -> Self {
         let Self {
-            medium,
+            device,
             disk,
             wal,
             state,
@@ -288,16 +288,16 @@ impl Rig {
             ..
         } = self;
         drop((disk, wal));
-        let (mut disk, recovered) = open(&medium, options);
+        let (mut disk, recovered) = open(&device, options);
         let mut wal = recovered.unwrap().wal;
         compare(&mut wal, &mut disk, &state).unwrap();
-        Self::found(medium, disk, wal, state, &history, appended)
+        Self::found(device, disk, wal, state, &history, appended)
     }
 
     /// Wraps a recovered WAL that holds `state`. Log truncation is not persisted, so truncated entries may reappear at the start of
     /// the log.
     pub fn found(
-        medium: SimulatedMedium,
+        device: SimulatedDevice,
         disk: SimulatedDisk,
         wal: Wal,
         mut state: State,
@@ -318,7 +318,7 @@ impl Rig {
             .chain([(wal.durable_position().0, state.clone())])
             .collect();
         Self {
-            medium,
+            device,
             disk,
             wal,
             state,

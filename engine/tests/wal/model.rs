@@ -164,7 +164,7 @@ proptest! {
         cache_bytes in prop_oneof![Just(0usize), Just(5000), Just(1 << 20)],
     ) {
         let mut options = WalOptions { cache_bytes, ..options(SMALL_SEGMENT) };
-        let mut rig = Rig::on(medium(), options);
+        let mut rig = Rig::on(new_device(), options);
         for step in steps {
             rig = apply_step(rig, step, &mut options);
             prop_assert_eq!(rig.wal.last_index(), rig.state.last);

@@ -114,10 +114,10 @@ fn corruption_on_a_real_disk_is_reported_and_nothing_is_changed() {
     bytes[2 * 4096 + 50] ^= 4;
     fs::write(&segment, &bytes).unwrap();
     let error = Wal::open(&mut disk, &directory, WalOptions::new(IDENTITY)).unwrap_err();
-    let WalError::Damaged(damage) = &error else {
+    let WalError::Damaged(corruption) = &error else {
         panic!("{error}")
     };
-    assert_eq!((&damage.path, damage.offset), (&segment, 8192));
+    assert_eq!((&corruption.path, corruption.offset), (&segment, 8192));
     assert!(
         error.to_string().ends_with("nothing was changed"),
         "{error}"

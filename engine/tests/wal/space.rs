@@ -1,6 +1,6 @@
 //! Tests of the WAL on a full disk.
 
-use reeve_engine::disk::simulated::{Fault, Request, Verdict};
+use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
 use reeve_engine::wal::{Event, Space, WalError, WalOptions};
 
 use super::harness::*;
@@ -12,7 +12,7 @@ fn nearly_full() -> Rig {
     let mut rig = Rig::new(SEGMENT);
     rig.settle().unwrap();
     assert_eq!(rig.wal.space(), Space::Ready);
-    rig.medium.set_capacity(rig.medium.used() + SEGMENT / 2);
+    rig.device.set_capacity(rig.device.used() + SEGMENT / 2);
     while rig.wal.statistics().segments < 2 {
         rig.extend(1, 3000);
         rig.settle().unwrap();
@@ -25,7 +25,7 @@ fn a_full_disk_is_reported_one_segment_in_advance() {
     let mut rig = nearly_full();
     assert!(rig.events.contains(&Event::Space(Space::Full)));
     assert_eq!(rig.wal.space(), Space::Full);
-    let files = rig.medium.files();
+    let files = rig.device.files();
     assert_eq!(files.len(), 2, "an incomplete file was left: {files:?}");
     let before = rig.wal.durable_index();
     rig.extend(10, 3000);
@@ -49,7 +49,7 @@ fn groups_wait_for_space_and_then_continue() {
     rig.wal.retry_space();
     rig.settle().unwrap();
     assert_eq!(rig.wal.space(), Space::Full, "the disk is still full");
-    rig.medium.set_capacity(u64::MAX);
+    rig.device.set_capacity(u64::MAX);
     rig.settle().unwrap();
     assert!(rig.wal.is_pending(), "the WAL must not retry on its own");
     rig.wal.retry_space();
@@ -58,8 +58,8 @@ fn groups_wait_for_space_and_then_continue() {
         (rig.wal.durable_index(), rig.wal.space()),
         (last, Space::Ready)
     );
-    let (medium, state) = rig.stop();
-    let (mut disk, recovered) = open(&medium, options(SEGMENT));
+    let (device, state) = rig.stop();
+    let (mut disk, recovered) = open(&device, options(SEGMENT));
     compare(&mut recovered.unwrap().wal, &mut disk, &state).unwrap();
 }
 
@@ -87,27 +87,27 @@ fn truncation_frees_space_automatically() {
 #[test]
 fn a_new_log_on_a_full_disk_is_refused_and_leaves_nothing_behind() {
     for capacity in [0, 4096, SEGMENT - 4096] {
-        let medium = medium();
-        medium.set_capacity(capacity);
-        let error = open(&medium, options(SEGMENT)).1.unwrap_err();
+        let device = new_device();
+        device.set_capacity(capacity);
+        let error = open(&device, options(SEGMENT)).1.unwrap_err();
         assert!(
             matches!(&error, WalError::Disk(error) if error.is_no_space()),
             "{error}"
         );
-        assert_eq!(medium.files(), Vec::<std::path::PathBuf>::new());
-        medium.set_capacity(u64::MAX);
-        assert!(open(&medium, options(SEGMENT)).1.unwrap().created);
+        assert_eq!(device.files(), Vec::<std::path::PathBuf>::new());
+        device.set_capacity(u64::MAX);
+        assert!(open(&device, options(SEGMENT)).1.unwrap().created);
     }
 }
 
 #[test]
 fn without_fallocate_writing_zeros_detects_a_full_disk() {
-    let medium = medium();
-    medium.refuse_reservations();
-    let mut rig = Rig::on(medium, options(SEGMENT));
+    let device = new_device();
+    device.refuse_reservations();
+    let mut rig = Rig::on(device, options(SEGMENT));
     rig.extend(40, 3000);
     rig.settle().unwrap();
-    rig.medium.set_capacity(rig.medium.used() + SEGMENT / 2);
+    rig.device.set_capacity(rig.device.used() + SEGMENT / 2);
     for _ in 0..40 {
         rig.extend(1, 3000);
         rig.settle().unwrap();
@@ -118,7 +118,7 @@ fn without_fallocate_writing_zeros_detects_a_full_disk() {
         "writing zeros should have detected the full disk"
     );
     assert!(
-        rig.medium
+        rig.device
             .files()
             .iter()
             .all(|path| !path.ends_with("next.spare"))
@@ -127,9 +127,9 @@ fn without_fallocate_writing_zeros_detects_a_full_disk() {
 
 /// A WAL with a spare file (an old segment kept for reuse), on a copy-on-write file system that has just become full.
 fn full_copy_on_write() -> Rig {
-    let medium = medium();
-    medium.copy_on_write();
-    let mut rig = Rig::on(medium, options(SEGMENT));
+    let device = new_device();
+    device.copy_on_write();
+    let mut rig = Rig::on(device, options(SEGMENT));
     while rig.wal.statistics().segments < 4 {
         rig.extend(1, 3000);
         rig.settle().unwrap();
@@ -138,14 +138,14 @@ fn full_copy_on_write() -> Rig {
     rig.settle().unwrap();
     rig.truncate_before(rig.state.last + 1);
     rig.settle().unwrap();
-    rig.medium.set_capacity(rig.medium.used());
+    rig.device.set_capacity(rig.device.used());
     rig
 }
 
 #[test]
 fn a_group_waits_for_space_on_a_full_copy_on_write_disk() {
     let mut rig = full_copy_on_write();
-    let spares = |rig: &Rig| rig.medium.files().len() - rig.wal.statistics().segments as usize;
+    let spares = |rig: &Rig| rig.device.files().len() - rig.wal.statistics().segments as usize;
     assert!(spares(&rig) > 1);
     rig.extend(1, 3000);
     rig.settle().unwrap();
@@ -156,7 +156,7 @@ fn a_group_waits_for_space_on_a_full_copy_on_write_disk() {
     );
     // Simulate another process that uses up all space that the WAL frees.
     loop {
-        rig.medium.set_capacity(0);
+        rig.device.set_capacity(0);
         rig.extend(1, 3000);
         rig.settle().unwrap();
         if spares(&rig) == 1 {
@@ -169,7 +169,7 @@ fn a_group_waits_for_space_on_a_full_copy_on_write_disk() {
     rig.settle().unwrap();
     assert_eq!(rig.wal.space(), Space::Full, "the disk is still full");
     // Every acknowledged record must survive a crash. Unacknowledged records may be lost.
-    for image in rig.medium.crash_images(100) {
+    for image in rig.device.crash_images(100) {
         let (mut disk, recovered) = open(&image, options(SEGMENT));
         let mut wal = recovered.unwrap().wal;
         compare(
@@ -179,12 +179,12 @@ fn a_group_waits_for_space_on_a_full_copy_on_write_disk() {
         )
         .unwrap();
     }
-    rig.medium.set_capacity(u64::MAX);
+    rig.device.set_capacity(u64::MAX);
     rig.wal.retry_space();
     rig.settle().unwrap();
     assert_eq!(rig.wal.durable_index(), rig.state.last);
-    let (medium, state) = rig.stop();
-    let (mut disk, recovered) = open(&medium, options(SEGMENT));
+    let (device, state) = rig.stop();
+    let (mut disk, recovered) = open(&device, options(SEGMENT));
     compare(&mut recovered.unwrap().wal, &mut disk, &state).unwrap();
 }
 
@@ -194,10 +194,10 @@ fn a_wal_opens_on_a_full_copy_on_write_disk() {
     rig.extend(3, 100);
     rig.settle().unwrap();
     let state = rig.state.clone();
-    let medium = rig.medium.clone();
+    let device = rig.device.clone();
     drop(rig);
-    medium.set_capacity(medium.used());
-    let (mut disk, recovered) = open(&medium, options(SEGMENT));
+    device.set_capacity(device.used());
+    let (mut disk, recovered) = open(&device, options(SEGMENT));
     compare(&mut recovered.unwrap().wal, &mut disk, &state).unwrap();
 }
 
@@ -207,7 +207,7 @@ fn holes_in_a_sparse_copy_are_allocated() {
     rig.extend(3, 3000);
     rig.settle().unwrap();
     let (original, state) = rig.stop();
-    let copy = medium();
+    let copy = new_device();
     for path in original.files() {
         let bytes = original.read_file(&path).unwrap();
         let used = bytes
@@ -224,7 +224,7 @@ fn holes_in_a_sparse_copy_are_allocated() {
     compare(&mut wal, &mut disk, &state).unwrap();
 }
 
-fn with_stock() -> WalOptions {
+fn with_spare_segments() -> WalOptions {
     WalOptions {
         stock: 5,
         ..options(SEGMENT)
@@ -233,55 +233,55 @@ fn with_stock() -> WalOptions {
 
 #[test]
 fn preallocated_spares_avoid_file_creation_under_the_first_writes() {
-    let mut rig = Rig::on(medium(), with_stock());
+    let mut rig = Rig::on(new_device(), with_spare_segments());
     // Kill the process repeatedly while the WAL creates its initial stock of spare files.
     for turns in 0..30 {
         (0..turns).for_each(|_| rig.turn().unwrap());
-        rig = rig.restarted(with_stock());
+        rig = rig.restarted(with_spare_segments());
     }
     rig.settle().unwrap();
-    assert_eq!(rig.medium.files().len(), 5);
+    assert_eq!(rig.device.files().len(), 5);
     let made = rig.wal.statistics().made;
     while rig.wal.statistics().segments < 4 {
         rig.extend(1, 3000);
         rig.settle().unwrap();
     }
     assert_eq!(rig.wal.statistics().made, made);
-    assert_eq!(rig.medium.files().len(), 5);
-    rig.restarted(with_stock());
+    assert_eq!(rig.device.files().len(), 5);
+    rig.restarted(with_spare_segments());
 }
 
 #[test]
 fn a_failed_spare_preallocation_is_neither_reported_nor_retried() {
-    let medium = medium();
-    medium.set_capacity(SEGMENT * 7 / 2);
-    let mut rig = Rig::on(medium, with_stock());
+    let device = new_device();
+    device.set_capacity(SEGMENT * 7 / 2);
+    let mut rig = Rig::on(device, with_spare_segments());
     rig.settle().unwrap();
     assert_eq!(rig.wal.space(), Space::Ready);
-    assert_eq!(rig.medium.files().len(), 3);
-    rig.medium.set_capacity(u64::MAX);
+    assert_eq!(rig.device.files().len(), 3);
+    rig.device.set_capacity(u64::MAX);
     rig.wal.retry_space();
     rig.extend(1, 3000);
     rig.settle().unwrap();
-    assert_eq!(rig.medium.files().len(), 3);
+    assert_eq!(rig.device.files().len(), 3);
 }
 
 #[test]
 fn preallocated_spares_are_deleted_when_a_group_needs_space() {
     for turns in 0..30 {
-        let mut rig = Rig::on(medium(), with_stock());
+        let mut rig = Rig::on(new_device(), with_spare_segments());
         (0..turns).for_each(|_| rig.turn().unwrap());
-        rig.medium.set_host(|request: &Request<'_>| {
+        rig.device.set_fault_injector(|request: &Request<'_>| {
             if request.durable && request.offset > 0 {
-                Verdict::fault(Fault::NoSpace)
+                IoOutcome::fault(Fault::NoSpace)
             } else {
-                Verdict::PROMPT
+                IoOutcome::IMMEDIATE_SUCCESS
             }
         });
         rig.extend(1, 3000);
         rig.settle().unwrap();
         assert!(rig.wal.is_pending());
-        let files = rig.medium.files();
+        let files = rig.device.files();
         let has_spare = files
             .iter()
             .any(|path| path.extension().unwrap() == "spare");

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Request, Verdict};
+use reeve_engine::disk::simulated::{IoOutcome, Request};
 
 use super::harness::Rig;
 
@@ -17,11 +17,11 @@ fn zero_write_sizes(groups: usize, group_bytes: usize) -> Vec<u64> {
     rig.settle().unwrap();
     let writes = Rc::new(RefCell::new(Vec::new()));
     let seen = Rc::clone(&writes);
-    rig.medium.set_host(move |request: &Request<'_>| {
+    rig.device.set_fault_injector(move |request: &Request<'_>| {
         if request.action == Action::Write && !request.durable {
             seen.borrow_mut().push((request.offset, request.length));
         }
-        Verdict::PROMPT
+        IoOutcome::IMMEDIATE_SUCCESS
     });
     while rig.wal.statistics().segments < 2 {
         rig.extend(1, 1 << 20);

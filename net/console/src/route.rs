@@ -92,7 +92,11 @@ impl Route {
     ///
     /// # Errors
     /// The request is invalid, or the cluster rejects it.
-    pub async fn answer(self, backend: &impl Backend, request: Bytes) -> Result<Vec<u8>, ApiError> {
+    pub async fn respond(
+        self,
+        backend: &impl Backend,
+        request: Bytes,
+    ) -> Result<Vec<u8>, ApiError> {
         let range = |request: Bytes| {
             RangeRequest::decode(request).map_err(|error| ApiError::Invalid(error.to_string()))
         };

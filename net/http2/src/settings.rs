@@ -66,7 +66,11 @@ pub(crate) fn parse_entry(entry: [u8; 6]) -> Result<Change, ConnectionError> {
 }
 
 /// Writes the server's own SETTINGS.
-pub(crate) fn announce(max_concurrent_streams: u32, stream_window: u32, into: &mut Vec<u8>) {
+pub(crate) fn write_server_preface(
+    max_concurrent_streams: u32,
+    stream_window: u32,
+    into: &mut Vec<u8>,
+) {
     let entries = [
         (MAX_CONCURRENT_STREAMS, max_concurrent_streams),
         (INITIAL_WINDOW_SIZE, stream_window),

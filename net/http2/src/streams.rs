@@ -50,7 +50,7 @@ pub(crate) struct Stream {
     /// Bytes that the client may still send.
     pub(crate) receive_window: i64,
     /// Consumed bytes for which no WINDOW_UPDATE has been sent yet.
-    pub(crate) receive_owed: u32,
+    pub(crate) pending_window_update: u32,
     /// The bytes of connection window and output space that the scheduler has reserved for this stream.
     pub(crate) grant: usize,
     /// The body bytes still expected according to `content-length`.
@@ -67,7 +67,7 @@ const VACANT: Stream = Stream {
     starved: false,
     send_window: 0,
     receive_window: 0,
-    receive_owed: 0,
+    pending_window_update: 0,
     grant: 0,
     content_left: None,
     head_bytes: 0,

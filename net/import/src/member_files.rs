@@ -108,7 +108,7 @@ pub fn state(store: &Store, path: &Path) -> Result<State, Failure> {
         match State::load(store) {
             Ok(state) => return Ok(state),
             Err(Stop::NeedPages(faults)) => {
-                let loaded = store.space().bring_in(&faults);
+                let loaded = store.space().load_pages(&faults);
                 loaded.map_err(|corruption| Failure::at(path, corruption))?;
             }
             Err(stop) => return Err(Failure::at(path, stop)),

@@ -188,7 +188,7 @@ impl<'a> NewStore<'a> {
         match stop {
             Stop::NeedPages(faults) => {
                 let space = Arc::clone(self.store.space());
-                let loaded = space.bring_in(&faults);
+                let loaded = space.load_pages(&faults);
                 loaded.map_err(|corruption| self.failed(&corruption))
             }
             Stop::NoSpace(_) if self.store.space_wanted().is_some() => self.grow_file(),

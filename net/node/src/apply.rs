@@ -208,10 +208,10 @@ impl Pipeline {
     }
 
     /// Moves the counters into `measured`, or discards them if the host does not measure.
-    pub(crate) fn report_counts(&mut self, begun: Option<Instant>, measured: &mut Measured) {
+    pub(crate) fn report_counts(&mut self, started_at: Option<Instant>, measured: &mut Measured) {
         let put_bytes = self.applier.take_put_bytes();
-        match begun {
-            Some(begun) => measured.note_applied(begun, &mut self.applied, put_bytes),
+        match started_at {
+            Some(started_at) => measured.note_applied(started_at, &mut self.applied, put_bytes),
             None => self.applied.clear(),
         }
     }
@@ -329,12 +329,12 @@ impl Pipeline {
     }
 
     /// Marks the next entry, which is not a command, as applied with the given result.
-    pub(crate) fn finish_next(&mut self, answered: CommandResult) {
+    pub(crate) fn finish_next(&mut self, result: CommandResult) {
         if let Some(entry) = self.entries.pop_front() {
             self.skip(&entry);
         }
-        if answered.request.member == self.nonce {
-            self.unpublished.push(answered);
+        if result.request.member == self.nonce {
+            self.unpublished.push(result);
         }
     }
 
@@ -442,7 +442,7 @@ impl Pipeline {
     }
 
     /// Takes the results that may be sent to clients. Empty until the root is published.
-    pub(crate) fn take_answers(&mut self) -> std::vec::Drain<'_, CommandResult> {
+    pub(crate) fn take_results(&mut self) -> std::vec::Drain<'_, CommandResult> {
         let all = if self.dirty {
             0
         } else {

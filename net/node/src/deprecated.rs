@@ -2,8 +2,13 @@
 
 #![allow(deprecated)]
 
-use crate::{CommandResult, LeaseRequest, LeaseResponse, Node, TooManyLeaseRequests};
+use crate::{
+    CommandResult, LeaseRequest, LeaseResponse, Node, NodeMessage, NodeMessageError, StepRefusal,
+    TooManyLeaseRequests,
+};
+use bytes::Bytes;
 use reeve_engine::disk::Disk;
+use reeve_raft::MemberId;
 
 /// The former name of [`CommandResult`].
 #[deprecated(note = "renamed to `CommandResult`")]
@@ -26,7 +31,31 @@ pub type TooManyQuestions = TooManyLeaseRequests;
 #[allow(non_upper_case_globals)]
 pub const TooManyQuestions: TooManyLeaseRequests = TooManyLeaseRequests;
 
+/// The former name of [`NodeMessage`].
+#[deprecated(note = "renamed to `NodeMessage`")]
+pub type Parcel = NodeMessage;
+
+/// The former name of [`NodeMessageError`].
+#[deprecated(note = "renamed to `NodeMessageError`")]
+pub type ParcelError = NodeMessageError;
+
 impl<D: Disk> Node<D> {
+    /// The former name of [`step_node_message`](Self::step_node_message).
+    ///
+    /// # Errors
+    /// The message was rejected and had no effect.
+    #[deprecated(note = "renamed to `step_node_message`")]
+    pub fn take_parcel(&mut self, from: MemberId, bytes: &Bytes) -> Result<(), StepRefusal> {
+        self.step_node_message(from, bytes)
+    }
+
+    /// The former name of [`reclaimed_revision`](Self::reclaimed_revision).
+    #[deprecated(note = "renamed to `reclaimed_revision`")]
+    #[must_use]
+    pub fn compaction_finished(&self) -> i64 {
+        self.reclaimed_revision()
+    }
+
     /// The former name of [`submit_lease_request`](Self::submit_lease_request).
     ///
     /// # Errors

@@ -114,7 +114,7 @@ impl NodeError {
     #[must_use]
     pub fn from_stop(stop: Stop) -> Self {
         match stop {
-            Stop::Damage(damage) => NodeError::Damage(*damage),
+            Stop::Damage(corruption) => NodeError::Damage(*corruption),
             Stop::BadRecord(record) => NodeError::BadRecord(record.to_string()),
             Stop::NoSpace(_) => NodeError::NoSpace,
             Stop::NeedPages(_) => NodeError::Stuck,

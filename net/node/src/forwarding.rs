@@ -209,11 +209,11 @@ pub(crate) struct DedupTable {
 }
 
 /// The processes of each sender, oldest first, identified by the upper half of the proposal ID.
-type Senders = BTreeMap<MemberId, VecDeque<(u64, Seen)>>;
+type Senders = BTreeMap<MemberId, VecDeque<(u64, SeenProposals)>>;
 
 /// The proposal IDs received from one process.
 #[derive(Debug, Default)]
-struct Seen {
+struct SeenProposals {
     /// All IDs up to this one count as seen.
     floor: ProposalId,
     /// Contiguous ranges above `floor`, as first and last ID.
@@ -235,15 +235,15 @@ impl DedupTable {
             unreachable!("a term was just inserted")
         };
         let processes = senders.entry(from).or_default();
-        let place = processes.iter().position(|(name, _)| *name == id >> 32);
-        let place = place.unwrap_or_else(|| {
+        let position = processes.iter().position(|(name, _)| *name == id >> 32);
+        let position = position.unwrap_or_else(|| {
             if processes.len() == PROCESSES {
                 processes.pop_front();
             }
-            processes.push_back((id >> 32, Seen::default()));
+            processes.push_back((id >> 32, SeenProposals::default()));
             processes.len() - 1
         });
-        processes[place].1.insert(id)
+        processes[position].1.insert(id)
     }
 
     /// Whether a group may have been accepted in a term that this member does not currently lead. If so, it must not be rejected.
@@ -263,7 +263,7 @@ impl DedupTable {
     }
 }
 
-impl Seen {
+impl SeenProposals {
     fn contains(&self, id: ProposalId) -> bool {
         let range = self.ranges.range(..=id).next_back();
         id <= self.floor || range.is_some_and(|(_, last)| id <= *last)

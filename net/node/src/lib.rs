@@ -21,7 +21,7 @@ pub mod identity;
 mod measured;
 mod membership;
 mod node;
-mod parcel;
+mod node_message;
 pub mod phrases;
 mod planted;
 mod prefetch;
@@ -33,7 +33,7 @@ mod writes;
 pub use apply::{CommandResult, LongEntry};
 pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
-pub use deprecated::{Answered, LeaseAnswer, LeaseQuestion, TooManyQuestions};
+pub use deprecated::{Answered, LeaseAnswer, LeaseQuestion, Parcel, ParcelError, TooManyQuestions};
 pub use error::NodeError;
 pub use measured::{AppliedCommands, Measured, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
@@ -42,7 +42,7 @@ pub use node::{
     PageFiles, ProposalRefusal, PublishedRoot, SimulatedPageFiles, SnapshotOptions, Started,
     Status, StepRefusal, TooManyLeaseRequests, Turn, recover_page_files,
 };
-pub use parcel::{Parcel, ParcelError};
+pub use node_message::{NodeMessage, NodeMessageError};
 pub use planted::Planted;
 pub use reeve_engine::members::{AgreedVersion, MemberRecord, MemberTable};
 pub use restored::RestoredMembers;

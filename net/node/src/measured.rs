@@ -31,26 +31,26 @@ impl Measured {
         self.clock.map(|now| now())
     }
 
-    fn since(&self, begun: Instant) -> Duration {
-        let now = self.begin().unwrap_or(begun);
-        now.saturating_duration_since(begun)
+    fn since(&self, started_at: Instant) -> Duration {
+        let now = self.begin().unwrap_or(started_at);
+        now.saturating_duration_since(started_at)
     }
 
-    /// Records the commands applied since `begun`.
+    /// Records the commands applied since `started_at`.
     pub(crate) fn note_applied(
         &mut self,
-        begun: Instant,
+        started_at: Instant,
         applied: &mut Vec<AppliedCommands>,
         put_bytes: u64,
     ) {
-        self.applying += self.since(begun);
+        self.applying += self.since(started_at);
         self.applied.append(applied);
         self.put_bytes += put_bytes;
     }
 
-    /// Records a compaction slice that started at `begun`.
-    pub(crate) fn note_compacted(&mut self, begun: Instant, changes: u64) {
-        self.compaction_slices.push(self.since(begun));
+    /// Records a compaction slice that started at `started_at`.
+    pub(crate) fn note_compacted(&mut self, started_at: Instant, changes: u64) {
+        self.compaction_slices.push(self.since(started_at));
         self.compacted_changes += changes;
     }
 

@@ -37,8 +37,8 @@ impl RecentDigests {
     /// The digest at `index`, if that entry was applied recently.
     pub(crate) fn at(&self, index: u64) -> Option<Digest> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
-        let place = self.values.len().checked_sub(back + 1)?;
-        let value = *self.values.get(place)?;
+        let position = self.values.len().checked_sub(back + 1)?;
+        let value = *self.values.get(position)?;
         let since = self.since;
         Some(Digest { since, value })
     }

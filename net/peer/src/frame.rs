@@ -29,7 +29,7 @@ pub enum FrameKind {
     Refusal,
     /// A Raft message.
     Message,
-    /// A parcel: a message between members that is not part of Raft, and is opaque to the transport.
+    /// A node message: a message between members that is not part of Raft, and is opaque to the transport.
     Parcel,
     /// A liveness probe from the dialer. Its content is echoed.
     Ping,

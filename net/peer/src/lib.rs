@@ -3,7 +3,7 @@
 //! A member (the dialer) opens one connection per [`Lane`] to every other member (the acceptor) and sends its messages on it. The
 //! acceptor sends only handshake and ping responses on that connection. A connection starts with [`MAGIC`] and a [`Hello`]. The
 //! response is [`MAGIC`] and either a [`Welcome`] or a [`Refusal`] with the reason. After that, [frames](FrameReader) carry Raft
-//! messages, parcels (messages outside Raft) and pings. Pings are echoed, so that each side knows that the other is alive.
+//! messages, node messages (messages outside Raft) and pings. Pings are echoed, so that each side knows that the other is alive.
 //!
 //! Every frame has a version, must-understand bits, a length and a checksum. Handshakes and Raft messages are FlatBuffers tables
 //! (`peer.fbs`). Entry payloads are sent exactly as the Raft log stores them.

@@ -33,7 +33,7 @@ enum Item {
     Welcome(Welcome),
     Refusal(Refusal),
     Message(Message),
-    /// Pings, pongs and parcels, whose content is opaque here.
+    /// Pings, pongs and node messages, whose content is opaque here.
     Plain(FrameKind, Bytes),
 }
 

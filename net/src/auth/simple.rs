@@ -22,11 +22,11 @@ pub(crate) struct SimpleTokens {
     lifetime: Duration,
     /// The origin of the millisecond timestamps.
     start: Instant,
-    known: RwLock<Known>,
+    known: RwLock<TokenTable>,
 }
 
 #[derive(Default)]
-struct Known {
+struct TokenTable {
     by_token: HashMap<String, Token>,
     /// The number of tokens that survived the last sweep.
     size_after_sweep: usize,

@@ -64,16 +64,16 @@ fn router(cancelled: &Arc<AtomicUsize>, unsent: &Arc<AtomicUsize>) -> Router {
             Ok(Bytes::new())
         }
     });
-    let most = Arc::clone(unsent);
+    let peak_unsent = Arc::clone(unsent);
     router.streaming("/t.T/Flood", move |_, requests, responses| {
-        let most = Arc::clone(&most);
+        let peak_unsent = Arc::clone(&peak_unsent);
         async move {
             let count = requests.single().await?.len();
             for _ in 0..count {
                 if responses.send(Bytes::from(vec![1; 10_000])).await.is_err() {
                     break;
                 }
-                most.fetch_max(responses.unsent(), Ordering::SeqCst);
+                peak_unsent.fetch_max(responses.unsent(), Ordering::SeqCst);
             }
             Ok(())
         }
@@ -114,9 +114,9 @@ fn serve(listener: Listener, limits: Limits, descriptors: u64) -> Running {
                 credentials: None,
             };
             let server: Rc<Server> = Server::new(options);
-            let receiving = listener_set.take(index).unwrap().start(&server);
+            let accept_tasks = listener_set.take(index).unwrap().start(&server);
             stop.raised(index).await;
-            receiving.close().await;
+            accept_tasks.close().await;
             server.stop(Duration::from_secs(2)).await;
         }
     });
@@ -351,7 +351,7 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     idle.until(4);
     let plain = TcpStream::connect(server.at).unwrap();
     sleep(Duration::from_millis(50));
-    let began = Instant::now();
+    let started_at = Instant::now();
     server.stop.raise(1);
     let goaway = idle.until(7);
     assert_eq!(goaway.payload[4..8], [0; 4]);
@@ -368,9 +368,9 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     assert_eq!(message_of(&last.payload), b"last");
     server.reactors.take().unwrap().join().unwrap();
     assert!(
-        began.elapsed() < Duration::from_millis(1500),
+        started_at.elapsed() < Duration::from_millis(1500),
         "{:?}",
-        began.elapsed()
+        started_at.elapsed()
     );
     assert!(TcpStream::connect(server.at).is_err());
     drop(plain);

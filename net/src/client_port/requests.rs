@@ -39,7 +39,7 @@ impl Requests {
             is_encrypted: self.is_encrypted,
             certificate_name: self.info.certificate_name.as_deref(),
         };
-        self.server.endpoints.answer(request, client_info).await
+        self.server.endpoints.respond(request, client_info).await
     }
 }
 

@@ -5,7 +5,7 @@ use super::{
     file,
     flags::{Flag, parse_switch},
     help,
-    parse::{self, CommandLine, Given},
+    parse::{self, CommandLine, ParsedFlag},
     table::SECTIONS,
     validate,
 };
@@ -211,7 +211,7 @@ pub(super) fn variable(flag: &str) -> String {
 /// Applies the environment to flags that are not on the command line.
 fn apply_environment(
     config: &mut Config,
-    line: &[Given],
+    line: &[ParsedFlag],
     environment: &BTreeMap<String, String>,
     notices: &mut Vec<Notice>,
 ) -> Result<(), ConfigError> {

@@ -4,7 +4,7 @@ use super::flags::{self, Flag, Kind};
 
 /// A flag and its value.
 #[derive(Clone)]
-pub(super) struct Given {
+pub(super) struct ParsedFlag {
     pub(super) flag: &'static Flag,
     pub(super) value: String,
 }
@@ -12,7 +12,7 @@ pub(super) struct Given {
 /// The parsed command line.
 #[derive(Default)]
 pub(super) struct CommandLine {
-    pub(super) given: Vec<Given>,
+    pub(super) given: Vec<ParsedFlag>,
     pub(super) help: bool,
     /// The first argument that is not a flag.
     pub(super) positional: Option<String>,
@@ -55,13 +55,13 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
                 next.ok_or_else(|| format!("flag needs an argument: -{name}"))?
             }
         };
-        line.given.push(Given { flag, value });
+        line.given.push(ParsedFlag { flag, value });
     }
     Ok(line)
 }
 
 /// Formats the error for an invalid flag value.
-pub(super) fn refused(given: &Given, reason: &str) -> String {
+pub(super) fn refused(given: &ParsedFlag, reason: &str) -> String {
     let (name, value) = (given.flag.name, &given.value);
     if let Kind::Switch(_) = given.flag.kind {
         return format!("invalid boolean value {value:?} for -{name}: {reason}");

@@ -294,7 +294,7 @@ const REEVE: &[Flag] = &[
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),
     Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Values that are already compressed stay readable if this is disabled."),
-    Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of the memory limit, but between 16 MiB and 1 GiB."),
+    Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of RAM or of the cgroup memory limit, whichever is lower, but at least 16 MiB and at most 1 GiB."),
 ];
 
 const fn ignored(name: &'static str) -> Flag {

@@ -9,10 +9,10 @@ fn request(target: &str) -> Request {
     Request::parse(text.as_bytes()).unwrap().0
 }
 
-fn answer(endpoints: &Endpoints, target: &str) -> Response {
+fn respond(endpoints: &Endpoints, target: &str) -> Response {
     let client_info = ClientInfo::default();
-    let answer = futures_lite::future::block_on(endpoints.answer(&request(target), client_info));
-    answer.expect("the request must be handled here, not passed to the gateway")
+    let response = futures_lite::future::block_on(endpoints.respond(&request(target), client_info));
+    response.expect("the request must be handled here, not passed to the gateway")
 }
 
 fn endpoints(source: FixedSource) -> (Endpoints, Rc<FixedSource>) {
@@ -23,10 +23,10 @@ fn endpoints(source: FixedSource) -> (Endpoints, Rc<FixedSource>) {
 #[test]
 fn endpoints_respond_as_in_etcd() {
     let (healthy, _) = endpoints(FixedSource::default());
-    let health = answer(&healthy, "GET /health");
+    let health = respond(&healthy, "GET /health");
     assert_eq!(health.status, 200);
     assert_eq!(health.body, br#"{"health":"true","reason":""}"#);
-    let version = answer(&healthy, "GET /version");
+    let version = respond(&healthy, "GET /version");
     let text = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}"#;
     assert_eq!(version.body, text.as_bytes());
     assert_eq!(version.content_type, Some("application/json"));
@@ -34,7 +34,7 @@ fn endpoints_respond_as_in_etcd() {
         reason: "ALARM NOSPACE",
         ..FixedSource::default()
     });
-    let unhealthy = answer(&unhealthy, "GET /health?serializable=true&exclude=X");
+    let unhealthy = respond(&unhealthy, "GET /health?serializable=true&exclude=X");
     assert_eq!(unhealthy.status, 503);
     assert_eq!(
         unhealthy.body,
@@ -45,9 +45,9 @@ fn endpoints_respond_as_in_etcd() {
         serializable: true,
     };
     assert_eq!(source.seen.borrow()[0], expected_request);
-    assert_eq!(answer(&healthy, "POST /health").status, 405);
-    assert_eq!(answer(&healthy, "PUT /version").status, 405);
-    let missing = answer(&healthy, "GET /v2/keys");
+    assert_eq!(respond(&healthy, "POST /health").status, 405);
+    assert_eq!(respond(&healthy, "PUT /version").status, 405);
+    let missing = respond(&healthy, "GET /v2/keys");
     assert_eq!(
         (missing.status, &*missing.body),
         (404, &b"404 page not found\n"[..])
@@ -66,8 +66,8 @@ fn the_gateway_rejects_clients_that_rely_on_a_certificate_name() {
             is_encrypted: true,
             certificate_name,
         };
-        let answer = futures_lite::future::block_on(endpoints.answer(&request, client_info));
-        answer.map(|answer| answer.status)
+        let response = futures_lite::future::block_on(endpoints.respond(&request, client_info));
+        response.map(|response| response.status)
     };
     assert_eq!(status(true, Some("alice")), Some(400));
     for (auth_enabled, name) in [(true, None), (true, Some("")), (false, Some("alice"))] {
@@ -79,7 +79,7 @@ fn the_gateway_rejects_clients_that_rely_on_a_certificate_name() {
 fn probes_report_the_failing_check() {
     let (healthy, _) = endpoints(FixedSource::default());
     let text = |endpoints: &Endpoints, target: &str| {
-        let response = answer(endpoints, target);
+        let response = respond(endpoints, target);
         (response.status, String::from_utf8(response.body).unwrap())
     };
     assert_eq!(text(&healthy, "GET /livez"), (200, "ok\n".to_owned()));

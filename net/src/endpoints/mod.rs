@@ -181,7 +181,7 @@ impl Endpoints {
     }
 
     /// Responds to a request, or returns `None` if it is for the JSON gateway or the v2 API.
-    pub(crate) async fn answer(
+    pub(crate) async fn respond(
         &self,
         request: &Request,
         client_info: ClientInfo<'_>,
@@ -200,7 +200,7 @@ impl Endpoints {
             return Some(refusal);
         }
         if let Some(console) = self.console_for(request) {
-            return console.answer(request, client_info.certificate_name);
+            return console.respond(request, client_info.certificate_name);
         }
         let is_for_gateway = options.gateway && request.is_for_gateway();
         if is_for_gateway
@@ -232,10 +232,10 @@ impl Endpoints {
 
     async fn route(&self, request: &Request) -> Response {
         if let Some(probe) = probes::find(&request.path) {
-            return probe.answer(&*self.source, request).await;
+            return probe.respond(&*self.source, request).await;
         }
         if self.options.profiles
-            && let Some(profile) = profiles::answer(request).await
+            && let Some(profile) = profiles::respond(request).await
         {
             return profile;
         }
@@ -300,7 +300,7 @@ impl Endpoints {
         if request.method != "GET" {
             return Response::method_not_allowed("GET");
         }
-        self.source.versions().answer()
+        self.source.versions().respond()
     }
 }
 
@@ -315,7 +315,7 @@ fn accepts_gzip(accepted: &str) -> bool {
 
 impl Versions {
     /// The response of `/version`, on both the client and the peer port.
-    pub(crate) fn answer(&self) -> Response {
+    pub(crate) fn respond(&self) -> Response {
         let Versions {
             server,
             cluster,

@@ -50,7 +50,7 @@ pub(super) fn find(path: &str) -> Option<Probe> {
 }
 
 impl Probe {
-    pub(super) async fn answer(&self, source: &dyn Source, request: &Request) -> Response {
+    pub(super) async fn respond(&self, source: &dyn Source, request: &Request) -> Response {
         if request.method != "GET" {
             return Response::method_not_allowed("GET");
         }

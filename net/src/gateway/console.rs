@@ -59,7 +59,7 @@ impl Caller<'_> {
             let responses = self.start(method.path, Requests::Known(Some(message)))?;
             return Ok(response::unary(responses, method.response).await);
         }
-        let json = route.answer(self, message).await?;
+        let json = route.respond(self, message).await?;
         Ok(Response::new(200, "application/json", json))
     }
 

@@ -267,9 +267,9 @@ fn decode(text: &str, plus: bool) -> String {
     let mut out = Vec::with_capacity(bytes.len());
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
-        let digit = |place: usize| {
+        let digit = |position: usize| {
             bytes
-                .get(place)
+                .get(position)
                 .and_then(|byte| (*byte as char).to_digit(16))
         };
         match (byte, digit(at + 1), digit(at + 2)) {

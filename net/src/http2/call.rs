@@ -90,11 +90,11 @@ pub(super) struct Outgoing {
     /// The first of those messages is partly sent.
     is_mid_message: bool,
     /// The bytes of the last message that the handler has not supplied yet.
-    pub(super) missing: usize,
+    pub(super) unsupplied_bytes: usize,
     /// The amount that this call currently contributes to the connection's total of unsent data.
     pub(super) counted: Unsent,
     /// The call is waiting for a `WindowOpened` event.
-    pub(super) is_queued: bool,
+    pub(super) waits_for_window: bool,
     /// How the call ends once `queue` is empty.
     pub(super) end: Option<End>,
 }
@@ -112,13 +112,14 @@ impl Outgoing {
     /// Queues bytes of the body, after the prefix of a new message if one is given.
     pub(super) fn push(&mut self, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
         if let Some(prefix @ [_, length @ ..]) = prefix {
-            self.missing = u32::from_be_bytes(length) as usize;
-            self.messages.push_back(PREFIX_BYTES + self.missing);
+            self.unsupplied_bytes = u32::from_be_bytes(length) as usize;
+            self.messages
+                .push_back(PREFIX_BYTES + self.unsupplied_bytes);
             self.unsent += PREFIX_BYTES;
             self.queue.push_back(Bytes::copy_from_slice(&prefix));
         }
         if !body.is_empty() {
-            self.missing = self.missing.saturating_sub(body.len());
+            self.unsupplied_bytes = self.unsupplied_bytes.saturating_sub(body.len());
             self.unsent += body.len();
             self.queue.push_back(body);
         }
@@ -156,7 +157,7 @@ impl Outgoing {
             self.unsent -= piece.len();
         }
         self.messages.truncate(usize::from(rest > 0));
-        self.missing = 0;
+        self.unsupplied_bytes = 0;
     }
 }
 

@@ -44,7 +44,7 @@ impl Calls {
                 call.outgoing.end = Some(End::Success);
                 self.enqueue_message(id, message);
             }
-            Err(status) if call.outgoing.missing > 0 => return self.abort(id, status),
+            Err(status) if call.outgoing.unsupplied_bytes > 0 => return self.abort(id, status),
             Err(status) => call.outgoing.end = Some(End::Failure(status)),
         }
         self.pump(id);
@@ -124,15 +124,15 @@ impl Calls {
     pub(super) fn send(
         &mut self,
         id: CallId,
-        before: Option<[u8; PREFIX_BYTES]>,
+        length_prefix: Option<[u8; PREFIX_BYTES]>,
         body: Bytes,
     ) -> Result<(), Disconnected> {
         let call = self.table.get(id).ok_or(Disconnected)?;
         if call.outgoing.end.is_some() {
             return Err(Disconnected);
         }
-        // If the prefix announces another length, the rest of the message follows in later pieces.
-        let whole = before.is_some_and(|before| before == prefix(body.len() as u32));
+        // If the length in the gRPC prefix exceeds that of `body`, the rest of the message follows in later calls to `send`.
+        let whole = length_prefix.is_some_and(|bytes| bytes == prefix(body.len() as u32));
         if whole && call.outgoing.unsent == 0 && !call.outgoing.compresses {
             call.outgoing.begun = true;
             match self.connection.send_message(id, &[&body[..]]) {
@@ -144,7 +144,7 @@ impl Calls {
         if whole {
             self.enqueue_message(id, body);
         } else {
-            self.enqueue(id, before, body);
+            self.enqueue(id, length_prefix, body);
         }
         self.pump(id);
         Ok(())
@@ -188,7 +188,7 @@ impl Calls {
     /// Resumes a call that was waiting for its turn to send.
     pub(super) fn continue_sending(&mut self, id: CallId) {
         if let Some(call) = self.table.get(id) {
-            call.outgoing.is_queued = false;
+            call.outgoing.waits_for_window = false;
             call.wake_space();
             self.pump(id);
         }
@@ -199,7 +199,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        if call.outgoing.unsent > 0 && !call.outgoing.is_queued {
+        if call.outgoing.unsent > 0 && !call.outgoing.waits_for_window {
             if send_queued(&mut self.connection, call).is_err() {
                 return self.remove(id);
             }
@@ -292,6 +292,6 @@ fn send_queued(
     let plain = matches!(outgoing.end, Some(End::Plain));
     let sent = connection.send_pieces(call.id, &mut outgoing.queue, plain)?;
     outgoing.record_sent(sent);
-    outgoing.is_queued = outgoing.unsent > 0;
+    outgoing.waits_for_window = outgoing.unsent > 0;
     Ok(())
 }

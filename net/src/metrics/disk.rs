@@ -30,9 +30,9 @@ impl TimedDisk {
             let Some(at) = self.fsyncs.iter().position(known) else {
                 continue;
             };
-            let (_, what, begun) = self.fsyncs.remove(at);
+            let (_, what, started_at) = self.fsyncs.remove(at);
             if completion.result.is_ok() {
-                let took = begun.elapsed();
+                let took = started_at.elapsed();
                 observe(what, took);
                 if what == Time::LogFsync {
                     observe(Time::LogWrite, took);

@@ -68,7 +68,7 @@ pub(crate) struct MethodCounts {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CallCounts {
     method: MethodCounts,
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
 }
 
 impl MethodCounts {
@@ -86,7 +86,7 @@ impl MethodCounts {
         let is_timed = IS_TIMED.load(Ordering::Relaxed);
         CallCounts {
             method: self,
-            begun: is_timed.then(Instant::now),
+            started_at: is_timed.then(Instant::now),
         }
     }
 
@@ -121,8 +121,8 @@ impl CallCounts {
     pub(crate) fn end(self, code: Code) {
         let start = self.method.start;
         count_grpc(start + HANDLED + code as usize, 1);
-        if let Some(begun) = self.begun {
-            let took = begun.elapsed();
+        if let Some(started_at) = self.started_at {
+            let took = started_at.elapsed();
             let seconds = took.as_secs_f64();
             let bucket = BUCKETS.iter().position(|bound| seconds <= *bound);
             count_grpc(start + LATENCY + bucket.unwrap_or(BUCKETS.len()), 1);

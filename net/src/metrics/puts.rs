@@ -57,13 +57,13 @@ static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
 static IS_ALONE: AtomicBool = AtomicBool::new(false);
 
 static SAMPLES: Mutex<Samples> = Mutex::new(Samples {
-    begun: None,
+    started_at: None,
     stages: [const { Vec::new() }; MARKS],
 });
 
 /// How long each stage took, in nanoseconds.
 struct Samples {
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
     stages: [Vec<u64>; MARKS],
 }
 
@@ -133,15 +133,15 @@ fn stages(reached: [u64; MARKS]) -> Option<[u64; MARKS]> {
 impl Samples {
     /// Adds a sample. When a summary is due, returns the number of puts and a line per stage, and resets.
     fn add(&mut self, stages: [u64; MARKS], now: Instant) -> Option<(usize, Vec<String>)> {
-        let begun = *self.begun.get_or_insert(now);
+        let started_at = *self.started_at.get_or_insert(now);
         for (all, stage) in self.stages.iter_mut().zip(stages) {
             all.push(stage);
         }
         let count = self.stages[0].len();
-        if count < REPORT_PUTS && now.duration_since(begun) < REPORT_INTERVAL {
+        if count < REPORT_PUTS && now.duration_since(started_at) < REPORT_INTERVAL {
             return None;
         }
-        self.begun = None;
+        self.started_at = None;
         let steps = STAGES.iter().zip(&mut self.stages);
         Some((
             count,
@@ -184,7 +184,7 @@ mod tests {
     fn samples_are_summarized_in_batches() {
         let now = Instant::now();
         let mut samples = Samples {
-            begun: None,
+            started_at: None,
             stages: [const { Vec::new() }; MARKS],
         };
         for number in 1..REPORT_PUTS as u64 {

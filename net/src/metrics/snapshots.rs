@@ -20,7 +20,7 @@ const BOUNDS: Bounds = Bounds {
 #[derive(Clone, Debug, Default)]
 struct Counts {
     /// The start of the transfer in progress, if any.
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
     successes: u64,
     failures: u64,
     /// One per bucket, plus `+Inf`.
@@ -34,7 +34,7 @@ static ALL: Mutex<BTreeMap<(bool, u64), Counts>> = Mutex::new(BTreeMap::new());
 /// Records the start of a transfer.
 pub(crate) fn begin_transfer(peer: u64, is_sent: bool) {
     let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
-    all.entry((is_sent, peer)).or_default().begun = Some(Instant::now());
+    all.entry((is_sent, peer)).or_default().started_at = Some(Instant::now());
 }
 
 /// Records the end of a transfer, and returns its duration.
@@ -42,9 +42,9 @@ pub(crate) fn end_transfer(peer: u64, is_sent: bool, is_success: bool) -> Durati
     let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
     let counts = all.entry((is_sent, peer)).or_default();
     let took = counts
-        .begun
+        .started_at
         .take()
-        .map_or(Duration::ZERO, |begun| begun.elapsed());
+        .map_or(Duration::ZERO, |started_at| started_at.elapsed());
     if is_success {
         counts.successes += 1;
         counts.took += took;
@@ -80,7 +80,7 @@ pub(super) fn write(to: &mut Exposition) {
                 Kind::Gauge,
                 "inflights_total",
                 "currently being",
-                |counts| u64::from(counts.begun.is_some()),
+                |counts| u64::from(counts.started_at.is_some()),
             ),
         ];
         for (kind, ending, state, value) in single {

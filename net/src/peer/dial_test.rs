@@ -5,7 +5,7 @@ use super::links::PeerAddress;
 use super::peer_test::{MemberBuilder, local, on_reactor, secured, start_member, until};
 use crate::config::Url;
 use crate::reactor::{self, NameResolver};
-use crate::tls::test_certificates::Authority;
+use crate::tls::test_certificates::CertificateAuthority;
 use crate::transport::BlackHole;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -48,14 +48,14 @@ fn the_next_address_is_tried_if_one_drops_packets() {
 fn a_hung_resolver_does_not_delay_other_peers() {
     on_reactor(|| async {
         let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::new("ours");
-        let trusted_ca = authority.write(folder.path());
+        let ca = CertificateAuthority::new("ours");
+        let trusted_ca = ca.write(folder.path());
         let lookups = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&lookups);
         // Nothing is ever sent on this channel, so the resolver blocks until the end of the test.
         let (end, ends) = mpsc::channel::<()>();
         let ends = Mutex::new(ends);
-        let mut builder = secured(folder.path(), 1, &authority, &trusted_ca);
+        let mut builder = secured(folder.path(), 1, &ca, &trusted_ca);
         builder.names = NameResolver::with(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
             let _ = ends.lock().map(|ends| ends.recv());
@@ -68,7 +68,7 @@ fn a_hung_resolver_does_not_delay_other_peers() {
         // Wait until both lanes to each peer have timed out once and been dialed again.
         reactor::sleep(Duration::from_secs(8)).await;
         assert_eq!(lookups.load(Ordering::SeqCst), peers.len());
-        let two = secured(folder.path(), 2, &authority, &trusted_ca).start();
+        let two = secured(folder.path(), 2, &ca, &trusted_ca).start();
         two.links.set_peers(vec![one.address.clone()]);
         peers.push(two.address.clone());
         one.links.set_peers(peers);

@@ -17,15 +17,15 @@ const MESSAGE_BYTES: usize = 128;
 
 /// A received message or a link event.
 #[derive(Debug)]
-pub(crate) enum Arrived {
+pub(crate) enum PeerEvent {
     /// A Raft message.
     Message {
         /// The peer whose link delivered it.
         from: MemberId,
         message: Message,
     },
-    /// A message for the node that is not part of Raft.
-    Parcel {
+    /// A non-Raft peer message, which the node handles.
+    NodeMessage {
         /// The peer whose link delivered it.
         from: MemberId,
         bytes: Bytes,
@@ -41,10 +41,10 @@ pub(crate) enum Arrived {
     },
 }
 
-impl Arrived {
+impl PeerEvent {
     fn bytes(&self) -> usize {
         let data = match self {
-            Arrived::Message { message, .. } => match &message.body {
+            PeerEvent::Message { message, .. } => match &message.body {
                 Body::Append { entries, .. } => entries
                     .iter()
                     .map(|entry| entry.data.len() + MESSAGE_BYTES)
@@ -54,8 +54,8 @@ impl Arrived {
                 }
                 _ => 0,
             },
-            Arrived::Parcel { bytes, .. } => bytes.len(),
-            Arrived::Unreachable(_) | Arrived::Down(_) | Arrived::Removed { .. } => 0,
+            PeerEvent::NodeMessage { bytes, .. } => bytes.len(),
+            PeerEvent::Unreachable(_) | PeerEvent::Down(_) | PeerEvent::Removed { .. } => 0,
         };
         data + MESSAGE_BYTES
     }
@@ -63,7 +63,7 @@ impl Arrived {
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {
-    queue: RefCell<VecDeque<(Lane, Arrived)>>,
+    queue: RefCell<VecDeque<(Lane, PeerEvent)>>,
     bytes: [Cell<usize>; 2],
     arrival: Signal,
     /// Reader tasks that wait for the queue to drain.
@@ -71,19 +71,19 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    fn count(&self, lane: Lane) -> &Cell<usize> {
+    fn queued_bytes(&self, lane: Lane) -> &Cell<usize> {
         &self.bytes[usize::from(lane.to_byte())]
     }
 
-    /// Queues an item from a lane. Call [`announce`](Self::announce) to wake the sequencer.
-    pub(super) fn put(&self, lane: Lane, arrived: Arrived) {
-        let count = self.count(lane);
-        count.set(count.get() + arrived.bytes());
-        self.queue.borrow_mut().push_back((lane, arrived));
+    /// Queues an item from a lane. Call [`wake_sequencer`](Self::wake_sequencer) afterwards.
+    pub(super) fn put(&self, lane: Lane, event: PeerEvent) {
+        let queued_bytes = self.queued_bytes(lane);
+        queued_bytes.set(queued_bytes.get() + event.bytes());
+        self.queue.borrow_mut().push_back((lane, event));
     }
 
     /// Wakes the sequencer if the queue is not empty.
-    pub(super) fn announce(&self) {
+    pub(super) fn wake_sequencer(&self) {
         if !self.queue.borrow().is_empty() {
             self.arrival.raise();
         }
@@ -92,7 +92,7 @@ impl Inbox {
     /// Waits until the lane is below its queue limit.
     pub(super) async fn wait_for_capacity(&self, lane: Lane) {
         poll_fn(|context| {
-            if self.count(lane).get() < MAX_QUEUED_BYTES {
+            if self.queued_bytes(lane).get() < MAX_QUEUED_BYTES {
                 return Poll::Ready(());
             }
             self.readers.borrow_mut().push(context.waker().clone());
@@ -102,11 +102,11 @@ impl Inbox {
     }
 
     /// Removes the oldest item.
-    pub(super) fn take(&self) -> Option<Arrived> {
-        let (lane, arrived) = self.queue.borrow_mut().pop_front()?;
-        let count = self.count(lane);
-        count.set(count.get() - arrived.bytes());
-        Some(arrived)
+    pub(super) fn take(&self) -> Option<PeerEvent> {
+        let (lane, event) = self.queue.borrow_mut().pop_front()?;
+        let queued_bytes = self.queued_bytes(lane);
+        queued_bytes.set(queued_bytes.get() - event.bytes());
+        Some(event)
     }
 
     /// Wakes the readers that wait for capacity. Call this after a series of [`take`](Self::take) calls.

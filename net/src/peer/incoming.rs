@@ -1,7 +1,7 @@
 //! Inbound links: the connections that other members have opened to this one.
 
 use super::dial::{HANDSHAKE_TIMEOUT, with_timeout};
-use super::inbox::Arrived;
+use super::inbox::PeerEvent;
 use super::links::Links;
 use super::outgoing::READ_TIMEOUT;
 use crate::metrics::{self, PeerCounts};
@@ -257,7 +257,7 @@ impl Links {
 async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
     let rest = std::mem::take(&mut link.rest);
     process_frames(links, link, &rest)?;
-    links.inbox.announce();
+    links.inbox.wake_sequencer();
     let mut buffer = vec![0; READ_BYTES];
     loop {
         links.inbox.wait_for_capacity(link.inbound.lane).await;
@@ -276,7 +276,7 @@ async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
                 Err(_) => return Ok(()),
             }
         }
-        links.inbox.announce();
+        links.inbox.wake_sequencer();
         if taken >= BYTES_PER_TURN {
             reactor::yield_now().await;
         } else if link.inbound.stream.readable().await.is_err() {
@@ -304,9 +304,9 @@ fn process_frames(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Resul
         let arrived = match frame.kind {
             FrameKind::Message => {
                 let message = decode_message(&frame.content).map_err(|error| error.to_string())?;
-                Arrived::Message { from, message }
+                PeerEvent::Message { from, message }
             }
-            FrameKind::Parcel => Arrived::Parcel {
+            FrameKind::Parcel => PeerEvent::NodeMessage {
                 from,
                 bytes: frame.content,
             },

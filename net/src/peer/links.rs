@@ -1,7 +1,7 @@
 //! All connections (links) between this member and its peers: the set of peers, and the messages to and from them.
 
 use super::activity::Activity;
-use super::inbox::{Arrived, Inbox};
+use super::inbox::{Inbox, PeerEvent};
 use super::incoming::Inbound;
 use super::no_inbound::NoInboundWarning;
 use super::outgoing::Outgoing;
@@ -9,7 +9,7 @@ use crate::config::Url;
 use crate::reactor::{self, NameResolver, Requester};
 use crate::tls::Credentials;
 use crate::transport::Rejections;
-use reeve_node::Parcel;
+use reeve_node::NodeMessage;
 use reeve_peer::{Encoder, Hello, Lane, Local, Welcome, refused_proposal};
 use reeve_raft::{MemberId, Message};
 use std::cell::{Cell, RefCell};
@@ -290,18 +290,18 @@ impl Links {
         }
     }
 
-    /// Queues parcels (messages outside Raft) for the next [`flush`](Self::flush). Parcels to peers that are disconnected or too
-    /// slow are dropped.
-    pub(crate) fn send_parcels(&self, parcels: impl Iterator<Item = Parcel>) {
+    /// Queues node messages (messages outside Raft) for the next [`flush`](Self::flush). Node messages to peers that are
+    /// disconnected or too slow are dropped.
+    pub(crate) fn send_node_messages(&self, node_messages: impl Iterator<Item = NodeMessage>) {
         let (peers, remotes) = (self.peers.borrow(), self.remotes.borrow());
-        for parcel in parcels {
-            let lane = if parcel.bulk {
+        for node_message in node_messages {
+            let lane = if node_message.bulk {
                 Lane::Bulk
             } else {
                 Lane::Prompt
             };
-            if let Some(peer) = find(&peers, &remotes, parcel.to) {
-                peer.lane(lane).push_parcel(&parcel.bytes);
+            if let Some(peer) = find(&peers, &remotes, node_message.to) {
+                peer.lane(lane).push_node_message(&node_message.bytes);
             }
         }
     }
@@ -314,14 +314,14 @@ impl Links {
         for (id, remote) in self.remotes.borrow().iter() {
             self.flush_peer(*id, &remote.peer);
         }
-        self.inbox.announce();
+        self.inbox.wake_sequencer();
     }
 
     fn flush_peer(&self, id: MemberId, peer: &Peer) {
         for lane in &peer.lanes {
             lane.flush();
             if lane.take_dropped() {
-                self.inbox.put(lane.lane, Arrived::Unreachable(id));
+                self.inbox.put(lane.lane, PeerEvent::Unreachable(id));
             }
         }
     }
@@ -332,7 +332,7 @@ impl Links {
     }
 
     /// Takes up to `budget` items from the inbox. Returns whether there may be more.
-    pub(crate) fn take_arrived(&self, budget: usize, mut take: impl FnMut(Arrived)) -> bool {
+    pub(crate) fn take_events(&self, budget: usize, mut take: impl FnMut(PeerEvent)) -> bool {
         let mut left = budget;
         while left > 0 {
             let Some(arrived) = self.inbox.take() else {
@@ -407,8 +407,8 @@ impl Links {
         let inbound = self.inbound.borrow();
         let mut connections = inbound.get(&member).into_iter().flatten();
         if is_refused && connections.all(|connection| connection.has_ended()) {
-            self.inbox.put(Lane::Prompt, Arrived::Down(member));
-            self.inbox.announce();
+            self.inbox.put(Lane::Prompt, PeerEvent::Down(member));
+            self.inbox.wake_sequencer();
         }
     }
 
@@ -442,8 +442,8 @@ impl Links {
             );
             self.activity.became_inactive(peer);
         }
-        self.inbox.put(lane, Arrived::Unreachable(peer));
-        self.inbox.announce();
+        self.inbox.put(lane, PeerEvent::Unreachable(peer));
+        self.inbox.wake_sequencer();
     }
 }
 

@@ -22,7 +22,7 @@ mod pending;
 mod port;
 
 pub(crate) use activity::Activity;
-pub(crate) use inbox::Arrived;
+pub(crate) use inbox::PeerEvent;
 pub(crate) use links::{LinkOptions, Links, PeerAddress};
 pub(crate) use port::{HttpHandler, PeerPort};
 

@@ -2,7 +2,7 @@
 
 use super::backoff::Backoff;
 use super::dial::{DialError, dial};
-use super::inbox::Arrived;
+use super::inbox::PeerEvent;
 use super::links::{Links, PeerAddress};
 use crate::log::{RepeatedLines, Shown};
 use crate::metrics::{self, Count, PeerCounts, count};
@@ -130,8 +130,8 @@ impl Outgoing {
         is_queued
     }
 
-    /// Queues a parcel (a message outside Raft), or drops it if the lane is disconnected or full.
-    pub(super) fn push_parcel(&self, bytes: &Bytes) {
+    /// Queues a node message (a message outside Raft), or drops it if the lane is disconnected or full.
+    pub(super) fn push_node_message(&self, bytes: &Bytes) {
         if self.can_queue(bytes.len()) {
             let mut state = self.state.borrow_mut();
             state.output.push_frame(FrameKind::Parcel, bytes);
@@ -182,7 +182,7 @@ impl Outgoing {
         let mut backoff = Backoff::new(seed);
         let mut attempt = 0_usize;
         loop {
-            let began = Instant::now();
+            let started_at = Instant::now();
             let outcome = self.connect(&links, attempt).await;
             let Some(links) = links.upgrade() else {
                 return;
@@ -190,7 +190,7 @@ impl Outgoing {
             match outcome {
                 Ok(reason) => {
                     self.lost(&links, &reason);
-                    if began.elapsed() > STABLE_AFTER {
+                    if started_at.elapsed() > STABLE_AFTER {
                         backoff.reset();
                         // Reconnect without a delay: the result shows whether the peer has crashed or only the connection was
                         // reset.
@@ -320,8 +320,8 @@ impl Outgoing {
         {
             links
                 .inbox
-                .put(self.lane, Arrived::Removed { by: self.peer });
-            links.inbox.announce();
+                .put(self.lane, PeerEvent::Removed { by: self.peer });
+            links.inbox.wake_sequencer();
         }
         let text = error.to_string();
         // Only the prompt lane (for urgent messages) logs the failure, so that the two lanes do not produce duplicate lines.

@@ -2,14 +2,14 @@
 
 use super::links::{LinkOptions, Links, PeerAddress};
 use super::port::{HttpHandler, PeerPort};
-use super::{Activity, Arrived};
+use super::{Activity, PeerEvent};
 use crate::config::{Config, TransportSecurity, Url};
 use crate::reactor::{self, NameResolver};
 use crate::tls::Credentials;
-use crate::tls::test_certificates::{Authority, Subject};
+use crate::tls::test_certificates::{CertificateAuthority, Subject};
 use crate::transport::{ListenAddress, Listener, Traffic, UrlListener};
 use bytes::Bytes;
-use reeve_node::Parcel;
+use reeve_node::NodeMessage;
 use reeve_peer::{
     FrameKind, FrameReader, HANDSHAKE_BYTES, Hello, Lane, Local, MAGIC, Output, Refusal, Welcome,
 };
@@ -137,7 +137,7 @@ pub(super) async fn until(condition: impl Fn() -> bool) {
 }
 
 /// The next inbox item, skipping events about lost connections.
-async fn next(member: &TestMember) -> Arrived {
+async fn next(member: &TestMember) -> PeerEvent {
     loop {
         poll_fn(|context| {
             if member.links.poll_arrived(context) {
@@ -148,9 +148,9 @@ async fn next(member: &TestMember) -> Arrived {
         })
         .await;
         let mut arrived = None;
-        member.links.take_arrived(1, |one| arrived = Some(one));
+        member.links.take_events(1, |one| arrived = Some(one));
         match arrived {
-            Some(Arrived::Unreachable(_) | Arrived::Down(_)) | None => {}
+            Some(PeerEvent::Unreachable(_) | PeerEvent::Down(_)) | None => {}
             Some(arrived) => return arrived,
         }
     }
@@ -197,7 +197,7 @@ async fn assert_messages_arrive(one: &TestMember, two: &TestMember) {
         let message = append(1, 2, bytes);
         assert!(send(one, message.clone()).is_empty());
         match next(two).await {
-            Arrived::Message {
+            PeerEvent::Message {
                 from: 1,
                 message: arrived,
             } => assert_eq!(arrived, message),
@@ -205,11 +205,14 @@ async fn assert_messages_arrive(one: &TestMember, two: &TestMember) {
         }
     }
     send(two, heartbeat(2, 1));
-    assert!(matches!(next(one).await, Arrived::Message { from: 2, .. }));
+    assert!(matches!(
+        next(one).await,
+        PeerEvent::Message { from: 2, .. }
+    ));
 }
 
 #[test]
-fn messages_and_parcels_arrive_whole_in_both_directions() {
+fn raft_and_node_messages_arrive_whole_in_both_directions() {
     on_reactor(|| async {
         let (one, two) = (start_member(local(1)), start_member(local(2)));
         one.links
@@ -220,17 +223,17 @@ fn messages_and_parcels_arrive_whole_in_both_directions() {
             .await;
         reactor::sleep(Duration::from_millis(50)).await;
         assert_messages_arrive(&one, &two).await;
-        let parcel = Bytes::from_static(b"something of the node");
-        let bytes = parcel.clone();
-        let sent = Parcel {
+        let node_message = Bytes::from_static(b"something of the node");
+        let bytes = node_message.clone();
+        let sent = NodeMessage {
             to: 2,
             bulk: true,
             bytes,
         };
-        one.links.send_parcels([sent].into_iter());
+        one.links.send_node_messages([sent].into_iter());
         one.links.flush();
         match next(&two).await {
-            Arrived::Parcel { from: 1, bytes } => assert_eq!(bytes, parcel),
+            PeerEvent::NodeMessage { from: 1, bytes } => assert_eq!(bytes, node_message),
             other => panic!("{other:?}"),
         }
     });
@@ -250,8 +253,8 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
         for _ in 0..200 {
             send(&one, message.clone());
             reactor::sleep(Duration::from_millis(1)).await;
-            one.links.take_arrived(100, |arrived| {
-                unreachable |= matches!(arrived, Arrived::Unreachable(2));
+            one.links.take_events(100, |arrived| {
+                unreachable |= matches!(arrived, PeerEvent::Unreachable(2));
             });
         }
         assert!(unreachable, "Raft must be told that messages were dropped");
@@ -273,8 +276,8 @@ fn messages_to_a_peer_that_does_not_read_are_dropped() {
         let mut found = false;
         while !found {
             reactor::sleep(Duration::from_millis(1)).await;
-            two.links.take_arrived(1000, |arrived| {
-                let Arrived::Message { message, .. } = arrived else {
+            two.links.take_events(1000, |arrived| {
+                let PeerEvent::Message { message, .. } = arrived else {
                     return;
                 };
                 found |= matches!(message.body, Body::Heartbeat { .. });
@@ -355,7 +358,7 @@ fn invalid_hellos_are_rejected_with_a_reason() {
         assert!(send_hello(&here, valid).await.is_ok());
         let removed = start_member(local(3));
         removed.links.set_peers(vec![here.address.clone()]);
-        assert!(matches!(next(&removed).await, Arrived::Removed { by: 1 }));
+        assert!(matches!(next(&removed).await, PeerEvent::Removed { by: 1 }));
     });
 }
 
@@ -376,7 +379,7 @@ fn a_member_without_a_leader_accepts_an_unknown_peer() {
         send(&newcomer, append(4, 1, 100_000));
         assert!(matches!(
             next(&here).await,
-            Arrived::Message { from: 4, .. }
+            PeerEvent::Message { from: 4, .. }
         ));
         // Responses go to the URL in the newcomer's hello.
         let send_heartbeats = async {
@@ -388,7 +391,7 @@ fn a_member_without_a_leader_accepts_an_unknown_peer() {
         let receive_one = async {
             assert!(matches!(
                 next(&newcomer).await,
-                Arrived::Message { from: 1, .. }
+                PeerEvent::Message { from: 1, .. }
             ));
         };
         futures_lite::future::or(receive_one, send_heartbeats).await;
@@ -412,7 +415,7 @@ fn a_member_without_a_leader_accepts_an_unknown_peer() {
         here.links.set_peers(vec![here.address.clone()]);
         here.links.set_removed([4]);
         here.links.set_has_leader(false);
-        while !matches!(next(&newcomer).await, Arrived::Removed { by: 1 }) {}
+        while !matches!(next(&newcomer).await, PeerEvent::Removed { by: 1 }) {}
     });
 }
 
@@ -448,7 +451,7 @@ fn an_unknown_peer_is_dialed_at_its_latest_address() {
         let receive_one = async {
             assert!(matches!(
                 next(&again).await,
-                Arrived::Message { from: 1, .. }
+                PeerEvent::Message { from: 1, .. }
             ));
         };
         futures_lite::future::or(receive_one, send_heartbeats).await;
@@ -469,14 +472,14 @@ fn a_removal_notice_from_an_unknown_peer_is_ignored() {
         until(|| unknown_peer.activity.active_since(1).is_some()).await;
         for _ in 0..50 {
             reactor::sleep(Duration::from_millis(10)).await;
-            here.links.take_arrived(100, |arrived| {
-                assert!(!matches!(arrived, Arrived::Removed { .. }), "{arrived:?}");
+            here.links.take_events(100, |arrived| {
+                assert!(!matches!(arrived, PeerEvent::Removed { .. }), "{arrived:?}");
             });
         }
         // The same report from a member is trusted.
         here.links
             .set_peers(vec![here.address.clone(), unknown_peer.address.clone()]);
-        while !matches!(next(&here).await, Arrived::Removed { by: 4 }) {}
+        while !matches!(next(&here).await, PeerEvent::Removed { by: 4 }) {}
     });
 }
 
@@ -494,14 +497,14 @@ fn the_number_of_unknown_peers_is_limited() {
     });
 }
 
-/// A member with a certificate from `authority` that trusts the CA file `trusted_ca`.
+/// A member with a certificate from `ca` that trusts the CA file `trusted_ca`.
 pub(super) fn secured(
     folder: &Path,
     id: u64,
-    authority: &Authority,
+    ca: &CertificateAuthority,
     trusted_ca: &Path,
 ) -> MemberBuilder {
-    let files = authority.certify(folder, &format!("m{id}"), Subject::LOCAL);
+    let files = ca.issue(folder, &format!("m{id}"), Subject::LOCAL);
     let config = Config {
         listen_peer_urls: vec![Url::parse("https://127.0.0.1:1").unwrap()],
         peer_transport_security: TransportSecurity {
@@ -523,11 +526,11 @@ pub(super) fn secured(
 fn tls_links_carry_messages_and_reject_an_untrusted_ca() {
     on_reactor(|| async {
         let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::new("ours");
-        let trusted_ca = authority.write(folder.path());
-        let one = secured(folder.path(), 1, &authority, &trusted_ca).start();
-        let two = secured(folder.path(), 2, &authority, &trusted_ca).start();
-        let untrusted_ca = Authority::new("theirs");
+        let ca = CertificateAuthority::new("ours");
+        let trusted_ca = ca.write(folder.path());
+        let one = secured(folder.path(), 1, &ca, &trusted_ca).start();
+        let two = secured(folder.path(), 2, &ca, &trusted_ca).start();
+        let untrusted_ca = CertificateAuthority::new("theirs");
         let three = secured(folder.path(), 3, &untrusted_ca, &trusted_ca).start();
         let all: Vec<PeerAddress> = [&one, &two, &three]
             .map(|member| member.address.clone())

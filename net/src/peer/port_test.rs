@@ -123,8 +123,8 @@ fn garbage_closes_only_the_connection_that_sent_it() {
         let other = start_member(local(2));
         here.links.set_peers(vec![other.address.clone()]);
         other.links.set_peers(vec![here.address.clone()]);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         until(|| other.activity.active_since(1).is_some()).await;
-        assert!(begun.elapsed() < Duration::from_secs(30));
+        assert!(started_at.elapsed() < Duration::from_secs(30));
     });
 }

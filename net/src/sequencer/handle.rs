@@ -243,7 +243,7 @@ impl SequencerHandle {
 
     /// Waits until the compaction at `revision` has freed its space.
     pub(crate) async fn await_compaction(&self, revision: i64) -> Result<(), Failure> {
-        while self.published.compaction_finished() < revision {
+        while self.published.reclaimed_revision() < revision {
             self.published.check_serving()?;
             reactor::sleep(Duration::from_millis(2)).await;
         }

@@ -81,7 +81,7 @@ impl Compactions {
     /// Checks the progress of compaction after a turn that started at `turn_begun`.
     pub(super) fn update(&mut self, node: &Node<TimedDisk>, turn_begun: Instant) {
         let compacted = node.state().compacted;
-        let is_done = node.compaction_finished() >= compacted;
+        let is_done = node.reclaimed_revision() >= compacted;
         let before = self.compacted.replace(compacted);
         // Do not time a compaction that had already finished before startup.
         if before.map_or(!is_done, |before| before != compacted) {

@@ -38,7 +38,7 @@ pub(crate) use handle::{RequestSettings, SequencerHandle, ServerIdentity};
 pub(crate) use member_log::report_own_removal;
 pub(crate) use oneshot::oneshot;
 pub(crate) use pager::Pager;
-pub(crate) use published::{Progress, Published};
+pub(crate) use published::{NodeStatus, Published};
 pub(crate) use store_reader::{Replacements, StoreReader};
 pub(crate) use task::{Sequencer, Wiring};
 

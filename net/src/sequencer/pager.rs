@@ -24,7 +24,7 @@ struct Request {
 impl Request {
     /// Loads the pages. A panic is reported as an error, so that the requester does not wait forever.
     fn serve(&self) {
-        let load = || self.space.bring_in(&self.faults);
+        let load = || self.space.load_pages(&self.faults);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(load));
         self.reply.give(match outcome {
             Ok(outcome) => outcome.map_err(PagerError::from),

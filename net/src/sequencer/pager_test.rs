@@ -6,7 +6,7 @@ use super::store_reader::StoreReader;
 use crate::reactor;
 use futures_lite::future::{block_on, poll_once};
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
 use std::cell::Cell;
 use std::path::Path;
@@ -19,10 +19,10 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn a_loader_panic_fails_the_request() {
-    let (medium, path) = (SimulatedMedium::new(), Path::new("/pages"));
-    let mut disk = medium.attach();
+    let (device, path) = (SimulatedDevice::new(), Path::new("/pages"));
+    let mut disk = device.attach();
     create_page_file(&mut disk, path, [1, 2]).unwrap();
-    let source = SimulatedSource::new(&medium, path.to_path_buf(), 64 << 20).unwrap();
+    let source = SimulatedSource::new(&device, path.to_path_buf(), 64 << 20).unwrap();
     let options = StoreOptions::default();
     let opened = Store::open(&mut disk, path, Box::new(source), &options, |_| true).unwrap();
     let mut store = opened.store;

@@ -2,7 +2,7 @@
 
 use super::task::Sequencer;
 use crate::log::RepeatedLines;
-use crate::peer::Arrived;
+use crate::peer::PeerEvent;
 use reeve_node::StepRefusal;
 use reeve_raft::{Leadership, MemberId, Message, Role};
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl PeerWarnings {
 
 impl Sequencer {
     /// Passes received peer messages to the node. Returns whether more are waiting.
-    pub(super) fn take_arrived(&mut self) -> bool {
+    pub(super) fn take_events(&mut self) -> bool {
         let Sequencer {
             links,
             node,
@@ -48,20 +48,20 @@ impl Sequencer {
             ..
         } = self;
         let mut is_removed = false;
-        let more = links.take_arrived(ARRIVALS_PER_TURN, |arrived| match arrived {
-            Arrived::Message { from, message } => {
+        let more = links.take_events(ARRIVALS_PER_TURN, |arrived| match arrived {
+            PeerEvent::Message { from, message } => {
                 if let Err(refusal) = node.step(from, message) {
                     peer_warnings.refused(from, &refusal);
                 }
             }
-            Arrived::Unreachable(peer) => node.peer_unreachable(peer),
-            Arrived::Down(peer) => node.peer_down(peer),
-            Arrived::Parcel { from, bytes } => {
-                if let Err(refusal) = node.take_parcel(from, &bytes) {
+            PeerEvent::Unreachable(peer) => node.peer_unreachable(peer),
+            PeerEvent::Down(peer) => node.peer_down(peer),
+            PeerEvent::NodeMessage { from, bytes } => {
+                if let Err(refusal) = node.step_node_message(from, &bytes) {
                     peer_warnings.refused(from, &refusal);
                 }
             }
-            Arrived::Removed { by } => {
+            PeerEvent::Removed { by } => {
                 peer_warnings.removed(by);
                 is_removed = true;
             }
@@ -79,7 +79,7 @@ impl Sequencer {
         self.links.set_has_leader(has_leader);
         let mut refused: Vec<Message> = Vec::new();
         self.links.send(self.turn.messages.drain(..), &mut refused);
-        self.links.send_parcels(self.turn.parcels.drain(..));
+        self.links.send_node_messages(self.turn.parcels.drain(..));
         self.links.flush();
         for message in refused {
             // The proposal was never sent, so treat it as rejected by the leader.

@@ -19,7 +19,7 @@ pub(crate) struct Published {
     pub(crate) activity: Activity,
     /// The origin of the millisecond timestamps.
     start: Instant,
-    /// When the leader last changed: the time at which the current leader became known or, if there is none, the last one was lost.
+    /// The time of the last leader change. If there is no leader, this is when the previous leader was lost.
     leader_changed_ms: AtomicU64,
     /// When the most recent leader became known; 0 if there has been none.
     elected_ms: AtomicU64,
@@ -28,7 +28,7 @@ pub(crate) struct Published {
     committed: AtomicU64,
     applied: AtomicU64,
     linearizable: AtomicBool,
-    compaction_finished: AtomicI64,
+    reclaimed_revision: AtomicI64,
     stopping: AtomicBool,
     /// The size of the page file, the bytes in use, and the quota for the bytes in use (0 for none).
     file_bytes: AtomicU64,
@@ -68,13 +68,13 @@ const EMPTY_STORE_BYTES: u64 = 96 << 10;
 
 /// The node's status after a turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct NodeStatus {
     pub(crate) term: u64,
     pub(crate) leader: u64,
     pub(crate) committed: u64,
     pub(crate) applied: u64,
     pub(crate) linearizable: bool,
-    pub(crate) compaction_finished: i64,
+    pub(crate) reclaimed_revision: i64,
     pub(crate) file_bytes: u64,
     pub(crate) used_bytes: u64,
     pub(crate) no_space: bool,
@@ -101,7 +101,7 @@ impl Published {
             committed: AtomicU64::default(),
             applied: AtomicU64::default(),
             linearizable: AtomicBool::default(),
-            compaction_finished: AtomicI64::default(),
+            reclaimed_revision: AtomicI64::default(),
             stopping: AtomicBool::default(),
             file_bytes: AtomicU64::default(),
             used_bytes: AtomicU64::default(),
@@ -123,45 +123,43 @@ impl Published {
     }
 
     /// Publishes the status after a turn.
-    pub(crate) fn update(&self, progress: &Progress) {
-        self.term.store(progress.term, Ordering::Relaxed);
-        if self.leader() != progress.leader {
+    pub(crate) fn update(&self, status: &NodeStatus) {
+        self.term.store(status.term, Ordering::Relaxed);
+        if self.leader() != status.leader {
             let now = self.elapsed_ms();
             self.leader_changed_ms.store(now, Ordering::Relaxed);
-            if progress.leader != 0 {
+            if status.leader != 0 {
                 count(Count::LeaderChanges, 1);
                 self.elected_ms.store(now, Ordering::Relaxed);
             }
-            self.leader.store(progress.leader, Ordering::Release);
+            self.leader.store(status.leader, Ordering::Release);
         }
         let was_full = self.is_out_of_space();
-        self.committed.store(progress.committed, Ordering::Relaxed);
-        self.applied.store(progress.applied, Ordering::Relaxed);
-        self.file_bytes
-            .store(progress.file_bytes, Ordering::Relaxed);
-        self.used_bytes
-            .store(progress.used_bytes, Ordering::Relaxed);
-        self.compaction_finished
-            .store(progress.compaction_finished, Ordering::Relaxed);
-        self.no_space.store(progress.no_space, Ordering::Relaxed);
+        self.committed.store(status.committed, Ordering::Relaxed);
+        self.applied.store(status.applied, Ordering::Relaxed);
+        self.file_bytes.store(status.file_bytes, Ordering::Relaxed);
+        self.used_bytes.store(status.used_bytes, Ordering::Relaxed);
+        self.reclaimed_revision
+            .store(status.reclaimed_revision, Ordering::Relaxed);
+        self.no_space.store(status.no_space, Ordering::Relaxed);
         self.waits_for_space
-            .store(progress.waits_for_space, Ordering::Relaxed);
+            .store(status.waits_for_space, Ordering::Relaxed);
         let is_full = self.is_out_of_space();
         self.space_alarm
             .update(was_full, is_full, || self.elapsed_ms());
         self.defragmenting
-            .store(progress.defragmenting, Ordering::Relaxed);
-        self.learner.store(progress.learner, Ordering::Relaxed);
+            .store(status.defragmenting, Ordering::Relaxed);
+        self.learner.store(status.learner, Ordering::Relaxed);
         self.version_settled
-            .store(progress.version_settled, Ordering::Relaxed);
+            .store(status.version_settled, Ordering::Relaxed);
         self.agreed_format
-            .store(progress.agreed_format, Ordering::Relaxed);
-        let auth = progress.auth.revision << 1 | u64::from(progress.auth.enabled);
+            .store(status.agreed_format, Ordering::Relaxed);
+        let auth = status.auth.revision << 1 | u64::from(status.auth.enabled);
         self.auth.store(auth, Ordering::Release);
         self.auth_outdated
-            .store(progress.auth_outdated, Ordering::Release);
+            .store(status.auth_outdated, Ordering::Release);
         self.linearizable
-            .store(progress.linearizable, Ordering::Release);
+            .store(status.linearizable, Ordering::Release);
     }
 
     pub(crate) fn term(&self) -> u64 {
@@ -214,8 +212,8 @@ impl Published {
     }
 
     /// The revision up to which compaction has freed its space.
-    pub(crate) fn compaction_finished(&self) -> i64 {
-        self.compaction_finished.load(Ordering::Relaxed)
+    pub(crate) fn reclaimed_revision(&self) -> i64 {
+        self.reclaimed_revision.load(Ordering::Relaxed)
     }
 
     /// The bytes in use that count against the quota.
@@ -232,11 +230,7 @@ impl Published {
 
     /// Whether there is space for a request that grows the store. If not, this raises the NOSPACE alarm.
     pub(crate) fn has_space_for(&self, body: &Body<'_>) -> bool {
-        if self.is_out_of_space()
-            && !self
-                .quota_exemption
-                .admits(body, self.compaction_finished())
-        {
+        if self.is_out_of_space() && !self.quota_exemption.admits(body, self.reclaimed_revision()) {
             self.space_alarm.raise();
             return false;
         }
@@ -349,11 +343,11 @@ mod tests {
     fn the_quota_limits_bytes_in_use_and_not_the_file_size() {
         let published = Published::new(1000);
         let is_out_of_space = |used_bytes, no_space| {
-            published.update(&Progress {
+            published.update(&NodeStatus {
                 file_bytes: 5000,
                 used_bytes,
                 no_space,
-                ..Progress::default()
+                ..NodeStatus::default()
             });
             published.is_out_of_space()
         };
@@ -362,9 +356,9 @@ mod tests {
         assert!(is_out_of_space(1, true), "a full disk is out of space");
         assert!(published.is_space_alarm_raised());
         let without = Published::new(0);
-        without.update(&Progress {
+        without.update(&NodeStatus {
             used_bytes: u64::MAX,
-            ..Progress::default()
+            ..NodeStatus::default()
         });
         assert!(!without.is_out_of_space());
     }

@@ -14,7 +14,7 @@ use super::quota::QuotaWatch;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
-    AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, Pager, Progress, Published,
+    AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, NodeStatus, Pager, Published,
     Replacements, Reply, SlotReply, StoreReader, Submission, ToReactor, consensus,
 };
 use crate::auth::Authentication;
@@ -198,7 +198,7 @@ impl Sequencer {
         let mut is_removal_reported = false;
         self.connect();
         loop {
-            let more = self.take_arrived();
+            let more = self.take_events();
             self.process_submissions();
             if leaving() {
                 self.drive_transfer(Instant::now(), self.election);
@@ -408,7 +408,7 @@ impl Sequencer {
 
     /// Publishes the node's status and then sends the replies, so that a client that gets a response also sees the new status.
     fn dispatch(&mut self) {
-        self.published.update(&self.node_progress());
+        self.published.update(&self.node_status());
         self.quota.check(&self.published);
         self.node.save_space(self.quota.is_nearly_used());
         let mut has_events = false;
@@ -480,15 +480,15 @@ impl Sequencer {
         }
     }
 
-    fn node_progress(&self) -> Progress {
+    fn node_status(&self) -> NodeStatus {
         let status = self.node.status();
-        Progress {
+        NodeStatus {
             term: status.term,
             leader: status.leader,
             committed: status.committed,
             applied: status.applied,
             linearizable: status.local_reads_valid,
-            compaction_finished: self.node.compaction_finished(),
+            reclaimed_revision: self.node.reclaimed_revision(),
             file_bytes: status.file_bytes,
             used_bytes: status.used_bytes,
             no_space: status.no_space,

@@ -106,19 +106,19 @@ fn unusable(path: &Path, source: io::Error) -> DataDirectoryError {
 }
 
 fn lock(kind: LockKind, path: &Path, file: &File) -> Result<(), DataDirectoryError> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut has_warned = false;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(()),
             Err(TryLockError::Error(source)) => return Err(unusable(path, source)),
-            Err(TryLockError::WouldBlock) if begun.elapsed() >= LOCK_TIMEOUT => {
+            Err(TryLockError::WouldBlock) if started_at.elapsed() >= LOCK_TIMEOUT => {
                 return Err(kind.locked_error(path.to_path_buf()));
             }
             Err(TryLockError::WouldBlock) => {}
         }
         // The io_uring of a process that has just exited takes a few milliseconds to close, which is not worth a warning.
-        if !has_warned && begun.elapsed() >= LOCK_TIMEOUT / 10 {
+        if !has_warned && started_at.elapsed() >= LOCK_TIMEOUT / 10 {
             has_warned = true;
             crate::warn!(
                 "waiting for a lock: another server is using this directory, or the last writes of a stopped one are still in \

@@ -1,6 +1,6 @@
 //! TLS connections between two members, with many kinds of certificates.
 
-use super::test_certificates::{Authority, Files, Subject};
+use super::test_certificates::{CertificateAuthority, Files, Subject};
 use super::{Credentials, check_origin};
 use crate::config::{Config, TransportSecurity, Url};
 use crate::reactor::{self, NameResolver};
@@ -30,11 +30,11 @@ fn credentials(security: TransportSecurity) -> Arc<Credentials> {
 }
 
 /// The settings of a member that presents this certificate and trusts this CA.
-fn security(files: &Files, authority: &Path) -> TransportSecurity {
+fn security(files: &Files, ca: &Path) -> TransportSecurity {
     TransportSecurity {
         cert_file: files.certificate.clone(),
         key_file: files.key.clone(),
-        trusted_ca_file: authority.to_owned(),
+        trusted_ca_file: ca.to_owned(),
         ..TransportSecurity::default()
     }
 }
@@ -136,7 +136,7 @@ fn assert_error(outcome: &Result<(), String>, words: &str) {
 
 struct Fixture {
     folder: tempfile::TempDir,
-    authority: Authority,
+    ca: CertificateAuthority,
     /// A member whose certificate all others trust.
     member: TransportSecurity,
 }
@@ -144,24 +144,24 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::new("an authority");
-        let ca_file = authority.write(folder.path());
-        let files = authority.certify(folder.path(), "member", Subject::LOCAL);
+        let ca = CertificateAuthority::new("an authority");
+        let ca_file = ca.write(folder.path());
+        let files = ca.issue(folder.path(), "member", Subject::LOCAL);
         Fixture {
             member: security(&files, &ca_file),
             folder,
-            authority,
+            ca,
         }
     }
 
     /// Another member with a certificate from the same CA.
     fn with(&self, subject: Subject<'_>) -> TransportSecurity {
-        let files = self.authority.certify(self.folder.path(), "other", subject);
+        let files = self.ca.issue(self.folder.path(), "other", subject);
         security(&files, &self.member.trusted_ca_file)
     }
 
     /// Connects to the fixture's member from a second member with the settings `other`.
-    fn dialled_by(&self, other: TransportSecurity) -> (Result<(), String>, Result<(), String>) {
+    fn connect_from(&self, other: TransportSecurity) -> (Result<(), String>, Result<(), String>) {
         let member = credentials(self.member.clone());
         exchange(&member, &credentials(other), "127.0.0.1")
     }
@@ -173,7 +173,7 @@ const LOCAL: Subject<'static> = Subject::LOCAL;
 fn members_with_the_same_ca_connect() {
     let fixture = Fixture::new();
     let other = fixture.with(LOCAL);
-    assert_eq!(fixture.dialled_by(other.clone()), (Ok(()), Ok(())));
+    assert_eq!(fixture.connect_from(other.clone()), (Ok(()), Ok(())));
     for (oldest, newest) in [("TLS1.2", "TLS1.2"), ("TLS1.3", "")] {
         let limited = Config {
             tls_min_version: oldest.to_owned(),
@@ -190,18 +190,18 @@ fn members_with_the_same_ca_connect() {
 fn an_unknown_ca_is_rejected_by_both_sides() {
     let fixture = Fixture::new();
     let elsewhere = tempfile::tempdir().unwrap();
-    let unknown_peer = Authority::new("another authority");
-    let files = unknown_peer.certify(elsewhere.path(), "stranger", LOCAL);
+    let unknown_peer = CertificateAuthority::new("another authority");
+    let files = unknown_peer.issue(elsewhere.path(), "stranger", LOCAL);
     // The other side trusts the member, so the member is the one that rejects.
     let trusting = security(&files, &fixture.member.trusted_ca_file);
-    let (member, unknown_peer_result) = fixture.dialled_by(trusting);
+    let (member, unknown_peer_result) = fixture.connect_from(trusting);
     assert_error(&member, "x509: certificate signed by unknown authority");
     assert_error(
         &unknown_peer_result,
         "remote error: tls: unknown certificate authority",
     );
     let distrusting = security(&files, &unknown_peer.write(elsewhere.path()));
-    let (member, unknown_peer_result) = fixture.dialled_by(distrusting);
+    let (member, unknown_peer_result) = fixture.connect_from(distrusting);
     assert_error(&member, "remote error: tls: unknown certificate authority");
     assert_error(
         &unknown_peer_result,
@@ -225,7 +225,7 @@ fn an_unexpired_client_certificate_is_required() {
     let (outcome, other) = exchange(&member, &bare, "127.0.0.1");
     assert_error(&outcome, "tls: client didn't provide a certificate");
     assert_error(&other, "remote error: tls: certificate required");
-    let (outcome, other) = fixture.dialled_by(fixture.with(Subject { days: -1, ..LOCAL }));
+    let (outcome, other) = fixture.connect_from(fixture.with(Subject { days: -1, ..LOCAL }));
     assert_error(
         &outcome,
         "x509: certificate has expired or is not yet valid",
@@ -254,12 +254,12 @@ fn only_allowed_names_are_accepted() {
         name: "other",
         ..LOCAL
     });
-    assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
+    assert_eq!(fixture.connect_from(good), (Ok(()), Ok(())));
     let bad = fixture.with(Subject {
         name: "nobody",
         ..LOCAL
     });
-    let (outcome, other) = fixture.dialled_by(bad);
+    let (outcome, other) = fixture.connect_from(bad);
     assert_error(
         &outcome,
         "client certificate authentication failed: the common name \"nobody\"",
@@ -273,7 +273,7 @@ fn only_allowed_names_are_accepted() {
             ..LOCAL
         })
     };
-    let (_, other) = fixture.dialled_by(strict);
+    let (_, other) = fixture.connect_from(strict);
     assert_error(
         &other,
         "client certificate authentication failed: the common name \"member\"",
@@ -285,8 +285,8 @@ fn only_allowed_names_are_accepted() {
         hosts: &hosts,
         ..LOCAL
     });
-    assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
-    let (outcome, _) = fixture.dialled_by(fixture.with(LOCAL));
+    assert_eq!(fixture.connect_from(good), (Ok(()), Ok(())));
+    let (outcome, _) = fixture.connect_from(fixture.with(LOCAL));
     assert_error(
         &outcome,
         "valid for none of --peer-cert-allowed-hostname (a.example)",
@@ -303,24 +303,22 @@ fn the_last_of_several_common_names_is_used() {
         ..LOCAL
     };
     let good = fixture.with(two("nobody", "member"));
-    assert_eq!(fixture.dialled_by(good), (Ok(()), Ok(())));
-    let (outcome, _) = fixture.dialled_by(fixture.with(two("member", "nobody")));
+    assert_eq!(fixture.connect_from(good), (Ok(()), Ok(())));
+    let (outcome, _) = fixture.connect_from(fixture.with(two("member", "nobody")));
     assert_error(&outcome, "the common name \"nobody\"");
 }
 
 #[test]
 fn revoked_certificates_are_refused() {
     let mut fixture = Fixture::new();
-    let list = fixture
-        .authority
-        .revoke(fixture.folder.path(), &[0x1234, 99]);
+    let list = fixture.ca.revoke(fixture.folder.path(), &[0x1234, 99]);
     fixture.member.revocation_list_file = list;
-    assert_eq!(fixture.dialled_by(fixture.with(LOCAL)), (Ok(()), Ok(())));
+    assert_eq!(fixture.connect_from(fixture.with(LOCAL)), (Ok(()), Ok(())));
     let revoked = fixture.with(Subject {
         serial: 0x1234,
         ..LOCAL
     });
-    let (outcome, other) = fixture.dialled_by(revoked);
+    let (outcome, other) = fixture.connect_from(revoked);
     assert_error(&outcome, "transport: certificate serial 1234 revoked");
     assert_error(&other, "remote error: tls: revoked certificate");
 }
@@ -332,15 +330,15 @@ fn a_malformed_certificate_is_rejected_even_if_the_chain_does_not_need_it() {
     let mut chain = std::fs::read_to_string(&other.cert_file).unwrap();
     chain += "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
     std::fs::write(&other.cert_file, chain).unwrap();
-    let (outcome, _) = fixture.dialled_by(other);
+    let (outcome, _) = fixture.connect_from(other);
     assert_error(&outcome, "x509: malformed certificate");
 }
 
 #[test]
 fn one_certificate_may_be_both_ca_and_leaf() {
     let folder = tempfile::tempdir().unwrap();
-    let authority = Authority::new("both");
-    let files = authority.itself(folder.path());
+    let ca = CertificateAuthority::new("both");
+    let files = ca.write_as_leaf(folder.path());
     let security = security(&files, &files.certificate);
     let (one, two) = (credentials(security.clone()), credentials(security));
     assert_eq!(exchange(&one, &two, "127.0.0.1"), (Ok(()), Ok(())));
@@ -351,7 +349,7 @@ fn one_certificate_may_be_both_ca_and_leaf() {
     );
     // A different CA certificate is rejected like any other unknown one.
     let elsewhere = tempfile::tempdir().unwrap();
-    let unknown_peer = Authority::new("both").itself(elsewhere.path());
+    let unknown_peer = CertificateAuthority::new("both").write_as_leaf(elsewhere.path());
     let unknown_peer = TransportSecurity {
         trusted_ca_file: files.certificate.clone(),
         ..super::tls_test::security(&unknown_peer, &unknown_peer.certificate)
@@ -367,13 +365,13 @@ fn a_trusted_leaf_cannot_sign_other_certificates() {
         certificate: fixture.member.cert_file.clone(),
         key: fixture.member.key_file.clone(),
     };
-    let member = Authority::of_holder("member", &own);
+    let member = CertificateAuthority::from_certificate("member", &own);
     let elsewhere = tempfile::tempdir().unwrap();
-    let files = member.certify(elsewhere.path(), "stranger", LOCAL);
+    let files = member.issue(elsewhere.path(), "stranger", LOCAL);
     let unknown_peer = credentials(security(&files, &fixture.member.trusted_ca_file));
     // The member's own certificate was added to the CA file.
     let trusted = elsewhere.path().join("trusted.pem");
-    std::fs::write(&trusted, fixture.authority.pem.clone() + &member.pem).unwrap();
+    std::fs::write(&trusted, fixture.ca.pem.clone() + &member.pem).unwrap();
     fixture.member.trusted_ca_file = trusted;
     let member = credentials(fixture.member.clone());
     let why = "parent certificate cannot sign this kind of certificate";
@@ -589,10 +587,9 @@ fn origin(
     from: &str,
     names: &NameResolver,
 ) -> Result<(), String> {
-    let files =
-        fixture
-            .authority
-            .certify(fixture.folder.path(), "peer", Subject { hosts, ..LOCAL });
+    let files = fixture
+        .ca
+        .issue(fixture.folder.path(), "peer", Subject { hosts, ..LOCAL });
     let certificate = CertificateDer::from_pem_file(files.certificate).unwrap();
     futures_lite::future::block_on(check_origin(&certificate, from.parse().unwrap(), names))
 }

@@ -82,7 +82,7 @@ struct Span {
     /// The caller's span.
     parent: Option<[u8; 8]>,
     path: &'static str,
-    began: SystemTime,
+    started_at: SystemTime,
 }
 
 impl Tracer {
@@ -124,7 +124,7 @@ impl Tracer {
             id: self.number().to_be_bytes(),
             parent,
             path: context.path(),
-            began: SystemTime::now(),
+            started_at: SystemTime::now(),
         })
     }
 

@@ -65,7 +65,7 @@ pub(super) struct Span {
     #[prost(int32, tag = "6")]
     kind: i32,
     #[prost(fixed64, tag = "7")]
-    began: u64,
+    started_at: u64,
     #[prost(fixed64, tag = "8")]
     ended: u64,
     #[prost(message, repeated, tag = "9")]
@@ -160,7 +160,7 @@ impl Span {
             parent: span.parent.map_or_else(Vec::new, |parent| parent.to_vec()),
             name: name.to_owned(),
             kind: SERVER,
-            began: nanoseconds(span.began),
+            started_at: nanoseconds(span.started_at),
             ended: nanoseconds(ended),
             attributes: vec![
                 text("rpc.system", "grpc"),

@@ -78,7 +78,7 @@ impl Placement {
     }
 
     /// Sends a connection to the reactor with the fewest connections. If its mailbox is full, the connection is closed.
-    fn place(&self, stream: Stream, remote: RemoteAddress, acceptor: &Acceptor) {
+    fn assign_to_reactor(&self, stream: Stream, remote: RemoteAddress, acceptor: &Acceptor) {
         let target = self
             .targets
             .iter()
@@ -171,7 +171,7 @@ impl Acceptor {
             }
             match self.accept() {
                 Ok((stream, remote)) => {
-                    self.placement.place(stream, remote, &self);
+                    self.placement.assign_to_reactor(stream, remote, &self);
                     // A connection storm must not delay established connections.
                     reactor::yield_if_needed().await;
                 }

@@ -114,8 +114,8 @@ impl TlsStream {
         let mut state = self.state.borrow_mut();
         let mut filled = 0;
         loop {
-            let room = into.get_mut(filled..).unwrap_or_default();
-            match state.session.reader().read(room) {
+            let unfilled = into.get_mut(filled..).unwrap_or_default();
+            match state.session.reader().read(unfilled) {
                 // The stream has ended, or `into` is full.
                 Ok(0) => return Ok(filled),
                 Ok(count) => {

@@ -59,7 +59,7 @@ async fn work(endpoint: &str, stop: &AtomicBool) -> ClientStats {
         };
         tokio::time::timeout(REQUEST_TIMEOUT, round)
             .await
-            .unwrap_or_else(|_| panic!("timed out: no answer in {REQUEST_TIMEOUT:?}"));
+            .unwrap_or_else(|_| panic!("timed out: no response in {REQUEST_TIMEOUT:?}"));
         stats.slowest = stats.slowest.max(start.elapsed());
         stats.calls += 1;
         if stop.load(Ordering::Relaxed) {

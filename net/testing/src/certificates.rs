@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use time::{Duration, OffsetDateTime};
 
 /// A certificate authority (CA).
-pub struct Authority {
+pub struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     key_pem: String,
     /// The CA's own certificate.
@@ -52,15 +52,15 @@ pub struct Files {
     pub key: PathBuf,
 }
 
-impl Authority {
-    pub fn new(name: &str) -> Authority {
+impl CertificateAuthority {
+    pub fn new(name: &str) -> CertificateAuthority {
         let mut parameters = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
         parameters.distinguished_name = common_name(name);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().unwrap();
         let pem = parameters.self_signed(&key).unwrap().pem();
-        Authority {
+        CertificateAuthority {
             key_pem: key.serialize_pem(),
             issuer: Issuer::new(parameters, key),
             pem,
@@ -68,12 +68,12 @@ impl Authority {
     }
 
     /// Uses an existing certificate and key as an issuer, whether or not the certificate is a CA.
-    pub fn of_holder(name: &str, files: &Files) -> Authority {
+    pub fn from_certificate(name: &str, files: &Files) -> CertificateAuthority {
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name = common_name(name);
         let key_pem = std::fs::read_to_string(&files.key).unwrap();
         let key = KeyPair::from_pem(&key_pem).unwrap();
-        Authority {
+        CertificateAuthority {
             key_pem,
             issuer: Issuer::new(parameters, key),
             pem: std::fs::read_to_string(&files.certificate).unwrap(),
@@ -88,7 +88,7 @@ impl Authority {
     }
 
     /// Writes the CA's own certificate and key, for use as a leaf. The certificate is valid for the loopback address.
-    pub fn itself(&self, folder: &Path) -> Files {
+    pub fn write_as_leaf(&self, folder: &Path) -> Files {
         let files = Files {
             certificate: self.write(folder),
             key: folder.join("ca.key"),
@@ -98,7 +98,7 @@ impl Authority {
     }
 
     /// Issues a certificate, and writes the certificate and its key to files named after `file`.
-    pub fn certify(&self, folder: &Path, file: &str, subject: Subject<'_>) -> Files {
+    pub fn issue(&self, folder: &Path, file: &str, subject: Subject<'_>) -> Files {
         let hosts: Vec<String> = subject
             .hosts
             .iter()

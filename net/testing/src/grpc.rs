@@ -102,8 +102,8 @@ impl Client {
             value: Bytes::copy_from_slice(value),
             ..PutRequest::default()
         };
-        let answer: PutResponse = self.call(kv_methods::PUT, &request).await?;
-        Ok(answer.header.map_or(0, |header| header.revision))
+        let response: PutResponse = self.call(kv_methods::PUT, &request).await?;
+        Ok(response.header.map_or(0, |header| header.revision))
     }
 
     /// Reads one key.
@@ -123,8 +123,8 @@ impl Client {
             count_only: true,
             ..RangeRequest::default()
         };
-        let answer: RangeResponse = self.call(kv_methods::RANGE, &request).await?;
-        Ok(answer.count)
+        let response: RangeResponse = self.call(kv_methods::RANGE, &request).await?;
+        Ok(response.count)
     }
 
     /// Opens a bidirectional stream.
@@ -143,12 +143,12 @@ impl Client {
 
 /// Decodes a response. Detects unknown fields by checking that re-encoding the response gives the same length.
 pub fn decode<R: Message + Default>(path: &str, bytes: Bytes) -> R {
-    let answer = R::decode(bytes.clone())
+    let response = R::decode(bytes.clone())
         .unwrap_or_else(|error| panic!("cannot decode the response of {path}: {error}: {bytes:?}"));
     assert_eq!(
-        answer.encoded_len(),
+        response.encoded_len(),
         bytes.len(),
         "the response of {path} has fields that reeve-api does not know: {bytes:?}"
     );
-    answer
+    response
 }

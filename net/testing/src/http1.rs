@@ -69,11 +69,11 @@ impl Http {
 
     /// Reads the next response.
     pub fn response(&mut self, method: &str) -> HttpResponse {
-        let mut answer = self.head();
-        let length = answer.header("content-length").map(str::to_owned);
-        let bytes = if method == "HEAD" || matches!(answer.status, 101 | 204) {
+        let mut response = self.head();
+        let length = response.header("content-length").map(str::to_owned);
+        let bytes = if method == "HEAD" || matches!(response.status, 101 | 204) {
             Vec::new()
-        } else if answer.header("transfer-encoding") == Some("chunked") {
+        } else if response.header("transfer-encoding") == Some("chunked") {
             let chunks = std::iter::from_fn(|| self.chunk());
             chunks.collect::<Vec<_>>().concat()
         } else if let Some(length) = length {
@@ -82,8 +82,8 @@ impl Http {
             while self.more() {}
             std::mem::take(&mut self.buffer)
         };
-        answer.body = String::from_utf8(bytes).expect("text");
-        answer
+        response.body = String::from_utf8(bytes).expect("text");
+        response
     }
 
     /// Reads the status line and headers of the next response.

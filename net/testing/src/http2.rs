@@ -95,7 +95,7 @@ pub enum End {
 
 impl Connection {
     /// Connects and sends nothing.
-    pub fn bare(endpoint: &str) -> Connection {
+    pub fn without_preface(endpoint: &str) -> Connection {
         let stream = TcpStream::connect(endpoint).expect("the server accepts connections");
         stream.set_nodelay(true).expect("a socket option");
         let timeout = Some(Duration::from_secs(10));
@@ -105,7 +105,7 @@ impl Connection {
 
     /// Connects and sends the preface and an empty SETTINGS frame.
     pub fn open(endpoint: &str) -> Connection {
-        let mut connection = Connection::bare(endpoint);
+        let mut connection = Connection::without_preface(endpoint);
         connection.send(PREFACE);
         connection.send(&frame(SETTINGS, 0, 0, &[]));
         connection

@@ -36,7 +36,7 @@ pub fn notice(text: &str) {
 }
 
 /// Reads a number from an environment variable, with a default.
-pub fn setting(name: &str, default: u64) -> u64 {
+pub fn env_number(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text
             .parse()
@@ -49,7 +49,7 @@ pub fn setting(name: &str, default: u64) -> u64 {
 /// otherwise `few`.
 pub fn rounds(name: &str, few: u64, many: u64) -> u64 {
     let thorough = std::env::var_os("REEVE_THOROUGH").is_some();
-    setting(name, if thorough { many } else { few })
+    env_number(name, if thorough { many } else { few })
 }
 
 /// Runs a future on a single-threaded tokio runtime.

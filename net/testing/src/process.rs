@@ -53,7 +53,7 @@ pub fn completed_flushes(path: &Path) -> Option<u64> {
 }
 
 /// Raises this process's open file limit to the hard limit, and returns the new limit.
-pub fn allow_many_files() -> u64 {
+pub fn raise_open_file_limit() -> u64 {
     use rustix::process::{Resource, getrlimit, setrlimit};
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -62,7 +62,7 @@ pub fn allow_many_files() -> u64 {
 }
 
 /// Lowers the open file limit of process `pid`, so that it can open only `more` additional files.
-pub fn limit_files(pid: u32, more: u64) {
+pub fn limit_open_files(pid: u32, more: u64) {
     use rustix::process::{Resource, Rlimit, prlimit};
     let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("/proc/PID/fd must be readable");
     let numbers = open.flatten().map(|file| file.file_name());

@@ -12,7 +12,7 @@ impl Random {
     }
 
     /// Takes the seed from `REEVE_SEED` or the clock, and prints the command that reproduces the run.
-    pub fn announced(test: &str) -> Random {
+    pub fn with_logged_seed(test: &str) -> Random {
         let seed = match std::env::var("REEVE_SEED") {
             Ok(text) => text.parse().expect("REEVE_SEED is a number"),
             Err(_) => std::time::SystemTime::now()

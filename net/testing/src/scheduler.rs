@@ -45,7 +45,7 @@ impl Drop for Shared {
 }
 
 /// Waits for exclusive use of the machine.
-pub fn alone() -> RwLockWriteGuard<'static, ()> {
+pub fn exclusive() -> RwLockWriteGuard<'static, ()> {
     EXCLUSIVE.write().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -86,7 +86,7 @@ impl Log {
     }
 
     /// The lines so far.
-    pub fn so_far(&self) -> Vec<String> {
+    pub fn lines_so_far(&self) -> Vec<String> {
         self.0
             .0
             .lock()
@@ -189,7 +189,7 @@ impl Launch {
     }
 
     /// Replaces the program.
-    pub fn run_by(mut self, program: &Path) -> Launch {
+    pub fn with_program(mut self, program: &Path) -> Launch {
         self.program = program.to_path_buf();
         self
     }
@@ -338,19 +338,19 @@ impl Launch {
     /// Starts the server and waits until it logs that it is ready.
     pub fn start(self) -> Server {
         let server = self.spawn();
-        let ready = server.becomes_ready();
+        let ready = server.wait_until_ready();
         assert!(
             ready,
             "timed out: {} does not serve:\n{}",
             server.launch.program.display(),
-            server.stderr.so_far().concat()
+            server.stderr.lines_so_far().concat()
         );
         server
     }
 
     /// Starts a server that is expected to fail at startup, and waits for it to exit.
-    pub fn refused(self) -> Refusal {
-        self.spawn().refusal()
+    pub fn run_until_exit(self) -> Exit {
+        self.spawn().wait_for_exit()
     }
 
     /// The initial cluster configuration.
@@ -374,7 +374,7 @@ pub const EXIT_CORRUPT: Option<i32> = Some(65);
 
 /// The exit code and stderr of a server that exited by itself.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct Exit {
     pub code: Option<i32>,
     pub stderr: String,
 }
@@ -389,30 +389,34 @@ pub struct Server {
 
 impl Server {
     /// Waits until the server logs that it is ready. Returns `false` if it exits or times out.
-    pub fn becomes_ready(&self) -> bool {
+    pub fn wait_until_ready(&self) -> bool {
         let ready = |line: &String| line.contains("ready to serve client requests");
         self.stderr
             .wait(START_TIMEOUT, |lines| lines.iter().any(ready))
     }
 
     /// Waits for the server to exit by itself. Panics if it keeps running.
-    pub fn refusal(&mut self) -> Refusal {
+    pub fn wait_for_exit(&mut self) -> Exit {
         let status = wait(&mut self.child, STOP_TIMEOUT);
-        let refusal = Refusal {
+        let exit = Exit {
             code: status.and_then(|status| status.code()),
             stderr: self.stderr.finished(),
         };
         assert!(
             status.is_some(),
             "the server is still running:\n{}",
-            refusal.stderr
+            exit.stderr
         );
-        refusal
+        exit
     }
 
     /// The output so far without info lines, plus the exit status if there is one. For assertion messages.
     pub fn printed(&mut self) -> String {
-        let lines = self.stdout.so_far().into_iter().chain(self.stderr.so_far());
+        let lines = self
+            .stdout
+            .lines_so_far()
+            .into_iter()
+            .chain(self.stderr.lines_so_far());
         let mut text: String = lines
             .filter(|line| !line.contains(r#""level":"info""#))
             .collect();
@@ -455,11 +459,11 @@ impl Server {
 
     /// Shuts the server down gracefully (SIGTERM).
     pub fn terminate(&mut self) {
-        self.end_with(Signal::TERM);
+        self.stop_with_signal(Signal::TERM);
     }
 
     /// Sends a signal that must stop the server, and returns the exit status.
-    pub fn end_with(&mut self, signal: Signal) -> ExitStatus {
+    pub fn stop_with_signal(&mut self, signal: Signal) -> ExitStatus {
         process::signal(self.pid(), signal);
         wait(&mut self.child, STOP_TIMEOUT).unwrap_or_else(|| {
             panic!(
@@ -476,7 +480,7 @@ impl Server {
     }
 
     /// Restarts a stopped server with the same ports and data.
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         assert!(
             !self.is_running(),
             "a server must have exited before it is restarted"
@@ -491,7 +495,7 @@ impl Server {
 
     /// Asserts that every log line is JSON with etcd's keys, and that none has level error or higher.
     pub fn assert_log_is_clean(&self) {
-        for line in self.stderr.so_far() {
+        for line in self.stderr.lines_so_far() {
             let value: serde_json::Value = serde_json::from_str(&line)
                 .unwrap_or_else(|error| panic!("not a JSON line: {error}: {line}"));
             for key in ["level", "ts", "caller", "msg"] {
@@ -518,7 +522,7 @@ impl Drop for Server {
             };
             let has_panicked = self
                 .stderr
-                .so_far()
+                .lines_so_far()
                 .iter()
                 .any(|line| line.contains(" panicked at "));
             if has_panicked || status.is_some_and(|status| !was_stopped(&status)) {

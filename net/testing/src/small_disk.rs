@@ -35,7 +35,7 @@ impl SmallDisk {
     }
 
     /// Fills the file system until only `megabytes` are free.
-    pub fn leave(&self, megabytes: u64) {
+    pub fn fill_until_free(&self, megabytes: u64) {
         let found = rustix::fs::statvfs(self.path()).expect("a file system");
         let free = found.f_bavail * found.f_frsize;
         let taken = free

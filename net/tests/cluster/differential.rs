@@ -22,7 +22,7 @@ struct ThreeMembers {
 }
 
 fn start(program: PathBuf, arguments: &[&str]) -> Box<dyn Members> {
-    let plan = Plan::new(3).program(program).directly();
+    let plan = Plan::new(3).program(program).without_proxies();
     let cluster = plan.start_with(|_, launch| {
         // A spurious election on a busy machine would change the responses.
         let launch = launch.argument("--election-timeout=3000");
@@ -32,16 +32,16 @@ fn start(program: PathBuf, arguments: &[&str]) -> Box<dyn Members> {
         cluster,
         started: Instant::now(),
     };
-    members.lead();
+    members.make_leader();
     Box::new(members)
 }
 
 impl ThreeMembers {
     /// Makes the first member the leader.
-    fn lead(&mut self) {
-        // `Cluster::lead` starts a tokio runtime, and this thread may already be inside one.
+    fn make_leader(&mut self) {
+        // `Cluster::make_leader` starts a tokio runtime, and this thread may already be inside one.
         thread::scope(|scope| {
-            let led = scope.spawn(|| self.cluster.lead(0));
+            let led = scope.spawn(|| self.cluster.make_leader(0));
             led.join().expect("a leader transfer");
         });
     }
@@ -52,18 +52,18 @@ impl Members for ThreeMembers {
         &mut self.cluster.members
     }
 
-    fn start_again(&mut self) {
+    fn restart(&mut self) {
         for member in 0..self.cluster.members.len() {
-            self.cluster.spawn_again(member);
+            self.cluster.respawn(member);
         }
         for server in &self.cluster.members {
             assert!(
-                server.becomes_ready(),
+                server.wait_until_ready(),
                 "{}",
-                server.stderr.so_far().concat()
+                server.stderr.lines_so_far().concat()
             );
         }
-        self.lead();
+        self.make_leader();
     }
 
     fn settle(&mut self) {

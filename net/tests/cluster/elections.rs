@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::members::{Cluster, Plan, forms_clusters, statuses};
+use crate::members::{Cluster, Plan, server_supports_clustering, statuses};
 use reeve_testing::{run, scheduler};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,18 +26,18 @@ fn term(cluster: &Cluster, member: usize) -> u64 {
 #[test]
 fn elections_follow_the_election_flags() {
     let _permit = scheduler::shared();
-    if !forms_clusters("elections_follow_the_election_flags") {
+    if !server_supports_clustering("elections_follow_the_election_flags") {
         return;
     }
-    let begin = Instant::now();
-    let mut cluster = Plan::new(2).directly().start_with(|member, launch| {
+    let started_at = Instant::now();
+    let mut cluster = Plan::new(2).without_proxies().start_with(|member, launch| {
         launch
             .argument(format!("--election-timeout={}", ELECTION.as_millis()))
             .argument("--initial-election-tick-advance=false")
             .argument(format!("--pre-vote={}", member == 1))
     });
     cluster.leader();
-    let waited = begin.elapsed();
+    let waited = started_at.elapsed();
     assert!(waited >= ELECTION - HEARTBEAT, "elected early: {waited:?}");
 
     // An isolated member without pre-vote increments its term at every election. With pre-vote, its term stays the same.
@@ -48,7 +48,7 @@ fn elections_follow_the_election_flags() {
         assert!(Instant::now() < end, "the term did not increase");
         sleep(HEARTBEAT);
     }
-    cluster.start_again(1);
+    cluster.restart(1);
     cluster.leader();
     cluster.kill(0);
     let before = term(&cluster, 1);

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::members::{Plan, forms_clusters};
+use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::{self, Oracle};
@@ -118,8 +118,8 @@ async fn streams(client: &mut Client, names: [&'static str; 2], lease: i64) -> [
 
 /// Waits until the member reports that there is no leader.
 async fn lose_leader(client: &mut Client) {
-    let begin = Instant::now();
-    while begin.elapsed() < NO_LEADER_TIMEOUT {
+    let started_at = Instant::now();
+    while started_at.elapsed() < NO_LEADER_TIMEOUT {
         let request = StatusRequest::default();
         let status = client.call(maintenance_methods::STATUS, &request).await;
         if matches!(status, Ok(StatusResponse { leader: 0, .. })) {
@@ -166,7 +166,7 @@ fn fetch(endpoint: &str, path: &str) -> String {
 /// Kills two of three members and collects the responses of the third.
 fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
     let mut cluster = Plan::new(3).program(program).on_ports(ports).start();
-    cluster.lead(0);
+    cluster.make_leader(0);
     let endpoint = cluster.members[2].endpoint();
     run(async {
         let mut plain = Client::connect(&endpoint).await;
@@ -215,7 +215,7 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
 fn require_leader_requests_fail_without_a_leader() {
     let test = "require_leader_requests_fail_without_a_leader";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let ports: Vec<(u16, u16)> = (0..3).map(|_| (ports::free(), ports::free())).collect();

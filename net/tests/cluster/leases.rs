@@ -19,7 +19,7 @@ use crate::members::Plan;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::server::Log;
-use reeve_testing::{notice, ports, programs, run, scheduler, setting};
+use reeve_testing::{env_number, notice, ports, programs, run, scheduler};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.
@@ -168,8 +168,8 @@ enum Route {
 
 fn leases_survive(route: Route, latency_ms: u64, default_count: u64) {
     let _permit = scheduler::shared();
-    let count = setting("REEVE_LEASES", default_count).cast_signed();
-    let duration = Duration::from_secs(setting("REEVE_LEASE_SECONDS", TTL.as_secs() + 1));
+    let count = env_number("REEVE_LEASES", default_count).cast_signed();
+    let duration = Duration::from_secs(env_number("REEVE_LEASE_SECONDS", TTL.as_secs() + 1));
     let mut cluster = Plan::new(3).latency_ms(latency_ms).start();
     let member = match route {
         Route::Leader => cluster.leader(),
@@ -220,8 +220,8 @@ fn one_stream_keeps_many_leases_alive_through_the_gateway() {
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn lease_expiry_benchmark() {
-    let _permit = scheduler::alone();
-    let count = setting("REEVE_LEASES", 100_000).cast_signed();
+    let _permit = scheduler::exclusive();
+    let count = env_number("REEVE_LEASES", 100_000).cast_signed();
     let mut cluster = Plan::new(3).start();
     let leader = cluster.leader();
     let endpoint = cluster.members[leader].endpoint();

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use crate::network::Network;
 use reeve_testing::grpc::Client;
 use reeve_testing::server::{Launch, Membership, Server};
-use reeve_testing::{notice, ports, process, programs, run, setting};
+use reeve_testing::{env_number, notice, ports, process, programs, run};
 
 /// Time limit for electing a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,26 +21,26 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Whether the server under test supports multi-member clusters. Prints a skip notice if not.
-pub fn forms_clusters(test: &str) -> bool {
-    static ANSWER: OnceLock<bool> = OnceLock::new();
-    let response = *ANSWER.get_or_init(|| {
+pub fn server_supports_clustering(test: &str) -> bool {
+    static IS_SUPPORTED: OnceLock<bool> = OnceLock::new();
+    let is_supported = *IS_SUPPORTED.get_or_init(|| {
         let mut server = Launch::under_test()
             .argument("--initial-advertise-peer-urls=http://127.0.0.1:1")
             .argument("--initial-cluster=default=http://127.0.0.1:1,other=http://127.0.0.1:2")
             .spawn();
         // The server logs this line once it has accepted its flags. If it rejects them, it exits without logging the line.
-        let begins = |line: &String| line.contains("starting an etcd server");
-        let begins = |lines: &[String]| lines.iter().any(begins);
-        let goes_on = server.stderr.wait(Duration::from_secs(20), begins);
+        let shows_start = |line: &String| line.contains("starting an etcd server");
+        let shows_start = |lines: &[String]| lines.iter().any(shows_start);
+        let has_started = server.stderr.wait(Duration::from_secs(20), shows_start);
         server.kill();
-        goes_on
+        has_started
     });
-    if !response {
+    if !is_supported {
         notice(&format!(
-            "skipped {test}: the server under test refuses to be one member of several"
+            "skipped {test}: the server under test does not support multi-member clusters"
         ));
     }
-    response
+    is_supported
 }
 
 /// The configuration of a cluster to start.
@@ -62,7 +62,7 @@ impl Plan {
             program: programs::under_test(),
             members,
             through_network: true,
-            latency: Duration::from_millis(setting("REEVE_LATENCY_MS", 0)),
+            latency: Duration::from_millis(env_number("REEVE_LATENCY_MS", 0)),
             ports: (0..members)
                 .map(|_| (ports::free(), ports::free()))
                 .collect(),
@@ -82,7 +82,7 @@ impl Plan {
     }
 
     /// Connects the members directly, without the proxy.
-    pub fn directly(mut self) -> Plan {
+    pub fn without_proxies(mut self) -> Plan {
         self.through_network = false;
         self
     }
@@ -90,7 +90,7 @@ impl Plan {
     /// Uses these client and peer ports, and connects the members directly.
     pub fn on_ports(mut self, ports: &[(u16, u16)]) -> Plan {
         self.ports = ports.to_vec();
-        self.directly()
+        self.without_proxies()
     }
 
     /// Starts all members.
@@ -171,7 +171,7 @@ impl Cluster {
     }
 
     fn assert_ready(&mut self, member: usize) {
-        let ready = self.members[member].becomes_ready();
+        let ready = self.members[member].wait_until_ready();
         assert!(
             ready,
             "timed out: {} does not serve:\n{}",
@@ -202,11 +202,11 @@ impl Cluster {
     }
 
     /// Starts an additional member, waits until it is ready, and returns its index.
-    pub fn adopt(&mut self, launch: Launch) -> usize {
+    pub fn start_member(&mut self, launch: Launch) -> usize {
         self.members.push(launch.spawn());
-        let place = self.members.len() - 1;
-        self.assert_ready(place);
-        place
+        let index = self.members.len() - 1;
+        self.assert_ready(index);
+        index
     }
 
     /// Kills a member (SIGKILL).
@@ -215,13 +215,13 @@ impl Cluster {
     }
 
     /// Restarts a stopped member and waits until it is ready.
-    pub fn start_again(&mut self, member: usize) {
-        self.spawn_again(member);
+    pub fn restart(&mut self, member: usize) {
+        self.respawn(member);
         self.assert_ready(member);
     }
 
     /// Restarts a stopped member without waiting for it.
-    pub fn spawn_again(&mut self, member: usize) {
+    pub fn respawn(&mut self, member: usize) {
         assert!(!self.members[member].is_running(), "{} runs", name(member));
         self.members[member] = self.members[member].launch().spawn();
         self.register_process(member);
@@ -270,7 +270,7 @@ impl Cluster {
     }
 
     /// Transfers leadership to this member.
-    pub fn lead(&mut self, member: usize) {
+    pub fn make_leader(&mut self, member: usize) {
         let end = Instant::now() + LEADER_TIMEOUT;
         loop {
             let leader = self.leader();
@@ -297,8 +297,8 @@ impl Cluster {
 pub fn new_member(cluster: &Cluster, name: &str, client_port: u16, peer_port: u16) -> Launch {
     let present = cluster.members.iter();
     let present = present.map(|server| format!("{}={}", server.name(), url(server.peer_port())));
-    let itself = format!("{name}={}", url(peer_port));
-    let initial_cluster: Vec<String> = present.chain([itself]).collect();
+    let own_entry = format!("{name}={}", url(peer_port));
+    let initial_cluster: Vec<String> = present.chain([own_entry]).collect();
     Launch::program(cluster.program.clone())
         .client_port(client_port)
         .peer_port(peer_port)
@@ -312,12 +312,12 @@ pub fn new_member(cluster: &Cluster, name: &str, client_port: u16, peer_port: u1
 
 /// The status of each member, or `None` if it does not respond quickly.
 pub async fn statuses(endpoints: &[String]) -> Vec<Option<StatusResponse>> {
-    let asked = endpoints
+    let queries = endpoints
         .iter()
         .map(|endpoint| tokio::time::timeout(STATUS_TIMEOUT, status(endpoint)));
     let mut responses = Vec::new();
-    for asked in asked {
-        responses.push(asked.await.ok().flatten());
+    for query in queries {
+        responses.push(query.await.ok().flatten());
     }
     responses
 }
@@ -366,9 +366,9 @@ fn agreed_leader(statuses: &[Option<StatusResponse>]) -> Option<usize> {
     };
     let leader = in_term().next()?.leader;
     let followers = in_term().filter(|status| status.leader == leader).count();
-    let itself = position(leader)?;
-    let agrees = statuses[itself]
+    let leader_index = position(leader)?;
+    let agrees = statuses[leader_index]
         .as_ref()
         .is_some_and(|status| status.leader == leader && status.raft_term == term);
-    (agrees && followers * 2 > statuses.len()).then_some(itself)
+    (agrees && followers * 2 > statuses.len()).then_some(leader_index)
 }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::members::{Plan, forms_clusters};
+use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::{ports, scheduler};
@@ -81,7 +81,7 @@ fn responses(
         .program(program)
         .on_ports(ports)
         .start();
-    cluster.lead(0);
+    cluster.make_leader(0);
     let etcdctl = Etcdctl {
         program: oracle.etcdctl(),
         endpoint: cluster.endpoints()[0].clone(),
@@ -107,13 +107,13 @@ fn responses(
     for (_, peer_port) in &ports[..2] {
         for (method, path, body) in REQUESTS {
             let path = path.replace("{SECOND}", &second.to_string());
-            let place = if *peer_port == ports[0].1 {
+            let role = if *peer_port == ports[0].1 {
                 "leader"
             } else {
                 "follower"
             };
-            let question = format!("{place}: {method} {path} {body}");
-            responses.push((question, fetch(*peer_port, (method, &path, body))));
+            let label = format!("{role}: {method} {path} {body}");
+            responses.push((label, fetch(*peer_port, (method, &path, body))));
         }
     }
     cluster.assert_all_running();
@@ -124,7 +124,7 @@ fn responses(
 fn peer_http_responses_match_etcd() {
     let test = "peer_http_responses_match_etcd";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let Some(oracle) = Oracle::find(test) else {
@@ -136,13 +136,11 @@ fn peer_http_responses_match_etcd() {
     let pairs = expected.iter().zip(&actual);
     let differences: Vec<String> = pairs
         .filter(|(expected, actual)| expected != actual)
-        .map(|((question, expected), (_, actual))| {
-            format!("{question}\n- {expected:?}\n+ {actual:?}")
-        })
+        .map(|((label, expected), (_, actual))| format!("{label}\n- {expected:?}\n+ {actual:?}"))
         .collect();
     assert!(
         differences.is_empty(),
-        "{} answers differ (- etcd, + under test):\n{}",
+        "{} responses differ (- etcd, + under test):\n{}",
         differences.len(),
         differences.join("\n")
     );

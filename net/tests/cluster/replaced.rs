@@ -7,7 +7,7 @@ use reeve_api::etcdserverpb::{
 };
 
 use crate::bad_input::identifiers;
-use crate::members::{Cluster, Plan, forms_clusters, name};
+use crate::members::{Cluster, Plan, name, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::incompressible;
@@ -49,10 +49,10 @@ fn join(by: &Server, members: &[(String, u16)], own: &(String, u16), change: Cha
         .argument("--initial-cluster-state=existing");
     let server = change(launch).spawn();
     assert!(
-        server.becomes_ready(),
+        server.wait_until_ready(),
         "{} does not serve:\n{}",
         own.0,
-        server.stderr.so_far().concat()
+        server.stderr.lines_so_far().concat()
     );
     server
 }
@@ -81,7 +81,7 @@ fn put(by: &Server, value: &str) {
             other => assert!(
                 Instant::now() < end,
                 "{other:?}\n{}",
-                by.stderr.so_far().concat()
+                by.stderr.lines_so_far().concat()
             ),
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -91,7 +91,7 @@ fn put(by: &Server, value: &str) {
 #[test]
 fn a_member_that_was_away_while_all_others_were_replaced() {
     let _permit = scheduler::shared();
-    if !forms_clusters("a_member_that_was_away_while_all_others_were_replaced") {
+    if !server_supports_clustering("a_member_that_was_away_while_all_others_were_replaced") {
         return;
     }
     let mut back = rejoin_after_replacement(
@@ -107,7 +107,7 @@ fn a_member_that_was_away_while_all_others_were_replaced() {
 fn a_member_far_behind_while_all_others_were_replaced() {
     let _permit = scheduler::shared();
     let test = "a_member_far_behind_while_all_others_were_replaced";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     let short_log = |launch: Launch| {
@@ -176,7 +176,7 @@ fn rejoin_after_replacement(change: Change, meanwhile: impl Fn(&Server)) -> Rejo
     }
     put(&new_members[0], "while it was away");
     meanwhile(&new_members[0]);
-    cluster.start_again(2);
+    cluster.restart(2);
     put(&cluster.members[2], "it is back");
     let found = run(async {
         let mut client = Client::connect(&cluster.members[2].endpoint()).await;

@@ -57,11 +57,11 @@ fn go_package_clientv3() {
     };
     for is_encrypted in [false, true] {
         let mut server = start(is_encrypted);
-        let authority = server.data_dir().join("fixtures/client/cert.pem");
+        let ca = server.data_dir().join("fixtures/client/cert.pem");
         for password in [None, Some("secret")] {
             let mut session = Command::new(&program);
             if is_encrypted {
-                session.arg("-cacert").arg(&authority);
+                session.arg("-cacert").arg(&ca);
             }
             if let Some(password) = password {
                 session.args(["-root", password]);

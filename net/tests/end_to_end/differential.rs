@@ -13,8 +13,8 @@ impl Members for SingleMember {
         &mut self.0
     }
 
-    fn start_again(&mut self) {
-        self.0[0].start_again();
+    fn restart(&mut self) {
+        self.0[0].restart();
     }
 }
 

@@ -26,7 +26,7 @@ fn downgrade_state(server: &Server) -> (Option<String>, String) {
 fn a_downgrade_is_recorded_until_it_is_cancelled() {
     let _permit = scheduler::shared();
     // etcd also changes the cluster version during a downgrade.
-    if !only_for_reeve("a_downgrade_is_recorded") {
+    if !only_for_reeve("a_downgrade_is_recorded_until_it_is_cancelled") {
         return;
     }
     let mut server = Launch::under_test().start();
@@ -40,7 +40,7 @@ fn a_downgrade_is_recorded_until_it_is_cancelled() {
     let in_progress = "etcdserver: cluster has a downgrade job in progress";
     assert_eq!(again["message"], in_progress, "{again}");
     server.kill();
-    server.start_again();
+    server.restart();
     assert_eq!(downgrade_state(&server), something);
     let cancelled = fetch(&server, "downgrade", r#"{"action":"CANCEL"}"#);
     assert_eq!(cancelled["version"], "3.7", "{cancelled}");

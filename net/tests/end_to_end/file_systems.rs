@@ -17,18 +17,18 @@ use reeve_testing::slow_disk::SlowDisk;
 use reeve_testing::{notice, run, scheduler};
 
 /// A file system that is mounted on a temporary directory until it is dropped.
-struct Mounted(TempDir);
+struct MountedFileSystem(TempDir);
 
-impl Mounted {
+impl MountedFileSystem {
     /// Mounts a file system. Prints a skip notice and returns `None` if that is not permitted.
-    fn mount(test: &str, arguments: &[&str]) -> Option<Mounted> {
+    fn mount(test: &str, arguments: &[&str]) -> Option<MountedFileSystem> {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
         let output = Command::new("mount")
             .args(arguments)
             .arg(folder.path())
             .output();
         match output {
-            Ok(output) if output.status.success() => Some(Mounted(folder)),
+            Ok(output) if output.status.success() => Some(MountedFileSystem(folder)),
             refused => {
                 let why =
                     refused.map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
@@ -39,7 +39,7 @@ impl Mounted {
     }
 }
 
-impl Drop for Mounted {
+impl Drop for MountedFileSystem {
     fn drop(&mut self) {
         let _ = Command::new("umount")
             .arg("--lazy")
@@ -79,11 +79,11 @@ fn serves_in(folder: &Path) {
     let mut server = launch.small_checkpoints().start();
     run(write(&server, 0));
     server.kill();
-    server.start_again();
+    server.restart();
     run(check(&server, KEYS));
     run(write(&server, KEYS));
     server.terminate();
-    server.start_again();
+    server.restart();
     run(check(&server, 2 * KEYS));
     server.assert_log_is_clean();
     server.terminate();
@@ -94,13 +94,13 @@ fn serves_in(folder: &Path) {
 fn a_file_system_without_fallocate() {
     let test = "a_file_system_without_fallocate";
     let _permit = scheduler::shared();
-    if let Some(disk) = Mounted::mount(test, &["-t", "ramfs", "ramfs"]) {
+    if let Some(disk) = MountedFileSystem::mount(test, &["-t", "ramfs", "ramfs"]) {
         serves_in(disk.0.path());
     }
 }
 
 /// Formats an image file with this file system type and mounts it.
-fn formatted(test: &str, kind: &str) -> Option<(NamedTempFile, Mounted)> {
+fn formatted(test: &str, kind: &str) -> Option<(NamedTempFile, MountedFileSystem)> {
     let image = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
     image.as_file().set_len(1 << 30).expect("a sparse file");
     let program = format!("mkfs.{kind}");
@@ -110,7 +110,7 @@ fn formatted(test: &str, kind: &str) -> Option<(NamedTempFile, Mounted)> {
         return None;
     }
     let device = image.path().to_string_lossy();
-    let mounted = Mounted::mount(test, &["-o", "loop", &device])?;
+    let mounted = MountedFileSystem::mount(test, &["-o", "loop", &device])?;
     Some((image, mounted))
 }
 
@@ -173,7 +173,9 @@ fn data_in_the_lower_layer_of_an_overlay() {
         upper.display(),
         work.display()
     );
-    let Some(merged) = Mounted::mount(test, &["-t", "overlay", "overlay", "-o", &options]) else {
+    let Some(merged) =
+        MountedFileSystem::mount(test, &["-t", "overlay", "overlay", "-o", &options])
+    else {
         return;
     };
     let launch = server.launch().data_dir(merged.0.path().join("data"));
@@ -183,7 +185,7 @@ fn data_in_the_lower_layer_of_an_overlay() {
     // The data exceeds the cache, so some of it is read back from the file.
     run(check(&server, 2 * KEYS));
     server.terminate();
-    server.start_again();
+    server.restart();
     run(check(&server, 2 * KEYS));
     server.terminate();
 }
@@ -198,14 +200,14 @@ fn two_servers_cannot_share_a_wal() {
     let flag = format!("--wal-dir={}", log.path().display());
     let server = Launch::under_test().argument(&flag).start();
     run(write(&server, 0));
-    let refusal = Launch::under_test().argument(&flag).refused();
-    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-    let says_why = refusal.stderr.contains("use a different --wal-dir");
-    assert!(says_why, "{}", refusal.stderr);
+    let exit = Launch::under_test().argument(&flag).run_until_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+    let says_why = exit.stderr.contains("use a different --wal-dir");
+    assert!(says_why, "{}", exit.stderr);
     run(write(&server, KEYS));
     let mut server = server;
     server.kill();
-    server.start_again();
+    server.restart();
     run(check(&server, 2 * KEYS));
 }
 
@@ -213,7 +215,7 @@ fn two_servers_cannot_share_a_wal() {
 #[test]
 fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
     let test = "a_killed_server_holds_its_lock_until_its_last_write_completes";
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     if !only_for_reeve(test) {
         return;
     }
@@ -233,7 +235,7 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
         .open(server.data_dir().join("member/reeve.lock"))
         .expect("the lock is there");
     server.kill();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let at_first = lock.try_lock();
     if server.launch().has_disk_threads() {
         // Without io_uring, a thread performs the write, and the process exits only after all its threads have exited.
@@ -245,15 +247,15 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
         );
     }
     while lock.try_lock().is_err() {
-        assert!(begun.elapsed() < Duration::from_secs(60));
+        assert!(started_at.elapsed() < Duration::from_secs(60));
         thread::sleep(Duration::from_millis(5));
     }
     drop(lock);
     notice(&format!(
         "{test}: the last write took {} ms after the kill",
-        begun.elapsed().as_millis()
+        started_at.elapsed().as_millis()
     ));
     drop(disk);
-    server.start_again();
+    server.restart();
     run(check(&server, KEYS));
 }

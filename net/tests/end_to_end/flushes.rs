@@ -15,7 +15,7 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[test]
 fn each_put_of_one_client_flushes_the_disk() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     flushes_for_each_put(Launch::under_test());
     if programs::under_test_is_reeve() {
         let traced = Launch::under_test().io("epoll").argument("--trace-puts");

@@ -36,7 +36,7 @@ fn grpc_health_matches_etcd() {
     };
     let own = fetch(Launch::under_test());
     assert!(own[2].contains("\"\": "), "{own:?}");
-    if let Some(oracle) = Oracle::find("health") {
+    if let Some(oracle) = Oracle::find("grpc_health_matches_etcd") {
         assert_eq!(own, fetch(Launch::program(oracle.etcd())));
     }
 }

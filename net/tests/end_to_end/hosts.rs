@@ -23,7 +23,7 @@ fn assert_survives_kill(server: &mut Server, count: u32) {
         }
     });
     server.kill();
-    server.start_again();
+    server.restart();
     let found = run(async {
         Client::connect(&server.endpoint())
             .await
@@ -114,11 +114,7 @@ fn the_exit_code_does_not_depend_on_the_message() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let file = folder.path().join("reeve rebuild");
     std::fs::write(&file, "not a directory").expect("a file");
-    let refusal = Launch::under_test().data_dir(file).refused();
-    assert!(
-        refusal.stderr.contains("reeve rebuild"),
-        "{}",
-        refusal.stderr
-    );
-    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+    let exit = Launch::under_test().data_dir(file).run_until_exit();
+    assert!(exit.stderr.contains("reeve rebuild"), "{}", exit.stderr);
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
 }

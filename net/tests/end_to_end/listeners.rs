@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::programs::{Oracle, under_test};
@@ -144,9 +144,9 @@ fn health_endpoints_respond_before_the_cluster_has_formed() {
 }
 
 /// Requests a path over TLS. Returns the status line or the connection error.
-fn fetch_over_tls(port: u16, authority: &Path, path: &str) -> Result<String, String> {
+fn fetch_over_tls(port: u16, ca: &Path, path: &str) -> Result<String, String> {
     let mut roots = RootCertStore::empty();
-    let certificate = rustls::pki_types::CertificateDer::from_pem_file(authority);
+    let certificate = rustls::pki_types::CertificateDer::from_pem_file(ca);
     roots
         .add(certificate.expect("a certificate"))
         .expect("a CA");
@@ -164,9 +164,9 @@ fn fetch_over_tls(port: u16, authority: &Path, path: &str) -> Result<String, Str
     let mut stream = StreamOwned::new(connection, socket);
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
     let mut response = Vec::new();
-    let asked = stream.write_all(request.as_bytes());
+    let write_result = stream.write_all(request.as_bytes());
     // A server may close the connection without a TLS `close_notify`.
-    let _ = asked.and_then(|()| stream.read_to_end(&mut response));
+    let _ = write_result.and_then(|()| stream.read_to_end(&mut response));
     let response = String::from_utf8_lossy(&response).into_owned();
     let status = response.lines().next().map(str::to_owned);
     status.ok_or_else(|| "nothing".to_owned())
@@ -176,9 +176,9 @@ fn fetch_over_tls(port: u16, authority: &Path, path: &str) -> Result<String, Str
 fn ports_for_metrics_and_http_speak_tls() {
     let _permit = scheduler::shared();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let authority = Authority::new("ours");
-    let believed = authority.write(folder.path());
-    let files = authority.certify(folder.path(), "server", Subject::LOCAL);
+    let ca = CertificateAuthority::new("ours");
+    let trusted_ca = ca.write(folder.path());
+    let files = ca.issue(folder.path(), "server", Subject::LOCAL);
     for program in programs("listeners::tls") {
         let (metrics, http) = (ports::free(), ports::free());
         let server = Launch::program(program.clone())
@@ -190,18 +190,18 @@ fn ports_for_metrics_and_http_speak_tls() {
             ))
             .start();
         for (port, path) in [(metrics, "/metrics"), (http, "/version")] {
-            let response = fetch_over_tls(port, &believed, path);
+            let response = fetch_over_tls(port, &trusted_ca, path);
             assert_eq!(response.as_deref(), Ok("HTTP/1.1 200 OK"), "{path}");
         }
-        assert!(fetch_over_tls(server.client_port(), &believed, "/version").is_err());
+        assert!(fetch_over_tls(server.client_port(), &trusted_ca, "/version").is_err());
         drop(server);
-        let refusal = Launch::program(program)
+        let exit = Launch::program(program)
             .argument(format!("--listen-metrics-urls=https://127.0.0.1:{metrics}"))
-            .refused();
+            .run_until_exit();
         let text =
             "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url";
-        assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-        assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
+        assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+        assert!(exit.stderr.contains(text), "{}", exit.stderr);
     }
 }
 
@@ -212,8 +212,8 @@ fn speaks_http(port: u16) -> bool {
     socket.set_read_timeout(max_wait).expect("a timeout");
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
     let mut response = Vec::new();
-    let asked = socket.write_all(request);
-    let _ = asked.and_then(|()| socket.read_to_end(&mut response));
+    let write_result = socket.write_all(request);
+    let _ = write_result.and_then(|()| socket.read_to_end(&mut response));
     response.starts_with(b"HTTP/1.1 200")
 }
 
@@ -252,18 +252,18 @@ fn http_and_grpc_can_use_separate_ports() {
             read.body.contains(r#""value":"dmFsdWU=""#),
             "{name}: {read:?}"
         );
-        let log = server.stderr.so_far().concat();
+        let log = server.stderr.lines_so_far().concat();
         for traffic in [r#""traffic":"grpc""#, r#""traffic":"http""#] {
             assert!(log.contains(traffic), "{name}: {log}");
         }
         drop(server);
-        let refusal = Launch::program(program)
+        let exit = Launch::program(program)
             .client_port(http)
             .argument(format!("--listen-client-http-urls=http://127.0.0.1:{http}"))
-            .refused();
+            .run_until_exit();
         let text =
             "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url";
-        assert_eq!(refusal.code, Some(1), "{name}: {}", refusal.stderr);
-        assert!(refusal.stderr.contains(text), "{name}: {}", refusal.stderr);
+        assert_eq!(exit.code, Some(1), "{name}: {}", exit.stderr);
+        assert!(exit.stderr.contains(text), "{name}: {}", exit.stderr);
     }
 }

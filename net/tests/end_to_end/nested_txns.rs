@@ -60,7 +60,7 @@ fn the_nesting_limit_matches_etcd() {
     };
     let own = fetch(Launch::under_test());
     assert_eq!(own[4], "1 put");
-    if let Some(oracle) = Oracle::find("nested transactions") {
+    if let Some(oracle) = Oracle::find("the_nesting_limit_matches_etcd") {
         assert_eq!(own, fetch(Launch::program(oracle.etcd())));
     }
 }

@@ -34,7 +34,7 @@ pub fn fetch(endpoint: &str, method: &str, path: &str, body: &str) -> (String, V
 #[test]
 fn a_cpu_profile_names_the_servers_functions() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("profiles") {
+    if !only_for_reeve("a_cpu_profile_names_the_servers_functions") {
         return;
     }
     let mut server = Launch::under_test().argument("--enable-pprof").start();

@@ -43,7 +43,7 @@ fn the_binary_has_both_proxies() {
             lines.iter().any(|line| line.contains(ready))
         });
         proxies.push(Proxy(proxy));
-        assert!(is_ready, "{:?}", log.so_far());
+        assert!(is_ready, "{:?}", log.lines_so_far());
         behind = address;
     }
     let health = Http::connect(&behind).request("GET", "/health", &[], "");

@@ -122,14 +122,14 @@ fn an_exceeded_quota_is_reported_and_clears_after_compaction() {
             assert!(alarms(&mut client).await.is_empty());
         }
     });
-    let log = server.stderr.so_far().concat();
-    for told in [
+    let log = server.stderr.lines_so_far().concat();
+    for fragment in [
         r#""percent":80"#,
         r#""percent":90"#,
         "quota is exceeded",
         "below the space quota again",
     ] {
-        assert!(log.contains(told), "no {told} in {log}");
+        assert!(log.contains(fragment), "no {fragment} in {log}");
     }
 }
 
@@ -164,7 +164,7 @@ fn a_quota_of_a_few_pages_fits_a_few_keys() {
         let refused = client.put(b"second", b"1").await.expect_err("over quota");
         assert_eq!(refused.message(), text);
         assert_eq!(alarms(&mut client).await, alarm);
-        if only_for_reeve("room after a compaction") {
+        if only_for_reeve("a_quota_of_a_few_pages_fits_a_few_keys") {
             let compaction = CompactionRequest {
                 revision,
                 physical: true,
@@ -221,7 +221,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         compacted.await.unwrap();
         let before = (status(&mut client).await.db_size, pages(&server));
         let mut writer = Client::connect(&server.endpoint()).await;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let defragment = async {
             let request = DefragmentRequest::default();
             let response = client.call(maintenance_methods::DEFRAGMENT, &request).await;
@@ -231,27 +231,27 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let writes = async {
             let mut longest = Duration::ZERO;
             for number in 0..200 {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 writer
                     .put(format!("c {number}").as_bytes(), b"v")
                     .await
                     .expect("a put");
-                longest = longest.max(begun.elapsed());
+                longest = longest.max(started_at.elapsed());
             }
             longest
         };
         let ((), longest) = tokio::join!(defragment, writes);
-        assert!(begun.elapsed() < WAIT_TIMEOUT);
+        assert!(started_at.elapsed() < WAIT_TIMEOUT);
         println!(
             "defragmentation: {:?}, longest put {longest:?}",
-            begun.elapsed()
+            started_at.elapsed()
         );
         (before, (status(&mut client).await.db_size, pages(&server)))
     });
     assert!(after.0 < before.0 / 4, "{before:?} {after:?}");
     assert!(after.1 < before.1 * 3 / 4, "{before:?} {after:?}");
     server.kill();
-    server.start_again();
+    server.restart();
     let full = run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         assert_eq!(client.get(b"b").await.unwrap().count, 1);
@@ -291,7 +291,7 @@ fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
     let server = Launch::under_test()
         .argument("--quota-backend-bytes=2000000")
         .start();
-    let announce = |key: &'static str| {
+    let compaction_txn = |key: &'static str| {
         let put = pb::PutRequest {
             key: key.into(),
             value: "0".into(),
@@ -320,15 +320,15 @@ fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
         let mut client = Client::connect(&server.endpoint()).await;
         fill(&mut client).await;
         let other = client
-            .call::<pb::TxnResponse>(kv_methods::TXN, &announce("other"))
+            .call::<pb::TxnResponse>(kv_methods::TXN, &compaction_txn("other"))
             .await;
         assert_eq!(
             other.expect_err("over the quota").code(),
             tonic::Code::ResourceExhausted
         );
-        let announced = client
-            .call::<pb::TxnResponse>(kv_methods::TXN, &announce("compact_rev_key"))
+        let result = client
+            .call::<pb::TxnResponse>(kv_methods::TXN, &compaction_txn("compact_rev_key"))
             .await;
-        assert!(announced.expect("an exempt write").succeeded);
+        assert!(result.expect("an exempt write").succeeded);
     });
 }

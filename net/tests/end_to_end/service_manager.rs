@@ -11,7 +11,7 @@ use reeve_testing::server::Launch;
 fn systemd_is_notified_of_readiness_and_shutdown() {
     let _permit = scheduler::shared();
     // etcd also requires systemd's runtime directory to exist.
-    if !only_for_reeve("systemd_is_notified") {
+    if !only_for_reeve("systemd_is_notified_of_readiness_and_shutdown") {
         return;
     }
     let folder = tempfile::tempdir().expect("a directory");

@@ -39,7 +39,7 @@ fn slow_request_lines(launch: Launch) -> Vec<Value> {
         ranges.filter(|line| line.contains("request stats")).count() == 1
     };
     assert!(server.stderr.wait(LOG_TIMEOUT, is_about_all));
-    let lines = server.stderr.so_far();
+    let lines = server.stderr.lines_so_far();
     assert!(!lines.iter().any(|line| line.contains("secret")));
     lines
         .iter()
@@ -53,7 +53,7 @@ fn slow_requests_are_logged_as_in_etcd() {
     let _permit = scheduler::shared();
     let own = slow_request_lines(Launch::under_test());
     assert_eq!(own.len(), 4);
-    let Some(oracle) = Oracle::find("slow requests") else {
+    let Some(oracle) = Oracle::find("slow_requests_are_logged_as_in_etcd") else {
         return;
     };
     let expected = slow_request_lines(Launch::program(oracle.etcd()));

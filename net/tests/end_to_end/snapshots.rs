@@ -195,7 +195,7 @@ fn records_per_bucket(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
 #[test]
 fn etcd_restores_a_reeve_snapshot() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("snapshots") else {
+    let Some(oracle) = Oracle::find("etcd_restores_a_reeve_snapshot") else {
         return;
     };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");

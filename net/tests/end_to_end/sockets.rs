@@ -46,7 +46,7 @@ fn within_its_own_network() {
     });
 }
 
-/// `GODEBUG=http2debug=2` logs the `:authority` of requests, but no secrets.
+/// `GODEBUG=http2debug=2` logs the `:ca` of requests, but no secrets.
 #[test]
 fn http2debug_logs_the_authority_header() {
     let _permit = scheduler::shared();
@@ -63,7 +63,7 @@ fn http2debug_logs_the_authority_header() {
     );
     let is_shown = |lines: &[String]| lines.iter().any(|logged| logged.ends_with(&line));
     assert!(server.stderr.wait(Duration::from_secs(10), is_shown));
-    let lines = server.stderr.so_far().concat();
+    let lines = server.stderr.lines_so_far().concat();
     assert!(
         !lines.contains("secret") || !under_test_is_reeve(),
         "{lines}"

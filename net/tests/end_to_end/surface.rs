@@ -204,7 +204,7 @@ impl Page {
 #[test]
 fn the_reference_pages_match_the_server() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("surface") {
+    if !only_for_reeve("the_reference_pages_match_the_server") {
         return;
     }
     let port = ports::free();
@@ -216,7 +216,7 @@ fn the_reference_pages_match_the_server() {
     let page = Page::read("metrics.md");
     let own = metrics(&server);
     let mut missing = listed_as_missing(&page.section);
-    if let Some(oracle) = Oracle::find("surface") {
+    if let Some(oracle) = Oracle::find("the_reference_pages_match_the_server") {
         let etcd = Launch::program(oracle.etcd())
             .argument("--metrics=extensive")
             .start();

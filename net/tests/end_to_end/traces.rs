@@ -18,7 +18,7 @@ const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 /// A fake collector that records what one gRPC client sends, and responds to each request with an empty message.
 fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::Result<()> {
     let (mut socket, _) = listener.accept()?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut connection = Connection::new(Config::default(), Duration::ZERO);
     let (mut buffer, mut events) = (vec![0; 1 << 16], Vec::new());
     loop {
@@ -27,7 +27,7 @@ fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::
             return Ok(());
         }
         let input = &buffer[..count];
-        let received = connection.receive(begun.elapsed(), input, &mut events);
+        let received = connection.receive(started_at.elapsed(), input, &mut events);
         received.expect("frames in order");
         for event in events.drain(..) {
             if let Event::Data {
@@ -56,7 +56,7 @@ fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::
 #[test]
 fn sampled_calls_reach_the_collector() {
     let _permit = scheduler::shared();
-    if !only_for_reeve("traces") {
+    if !only_for_reeve("sampled_calls_reach_the_collector") {
         return;
     }
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -29,7 +29,7 @@ fn everything(start_revision: i64, prev_kv: bool) -> WatchCreateRequest {
 }
 
 /// Puts many keys concurrently, so that the server commits them in large batches.
-async fn put_together(client: &Client, bytes: usize) {
+async fn put_concurrently(client: &Client, bytes: usize) {
     let mut puts = JoinSet::new();
     for number in 0..PUTS {
         let mut client = client.clone();
@@ -82,10 +82,10 @@ fn a_synced_watcher_gets_one_transaction_per_message() {
         let mut client = Client::connect(&server.endpoint()).await;
         let writer = Client::connect(&server.endpoint()).await;
         let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
-        put_together(&writer, 100).await;
+        put_concurrently(&writer, 100).await;
         let received = read_until(&mut stream, PUTS as i64 + 1).await;
-        for (place, received) in received.iter().enumerate() {
-            let revision = place as i64 + 2;
+        for (position, received) in received.iter().enumerate() {
+            let revision = position as i64 + 2;
             assert_eq!(revisions(received), [revision]);
             let header = received.response.header.as_ref().expect("a header");
             assert_eq!(header.revision, revision);
@@ -101,7 +101,7 @@ fn concurrent_writes_do_not_exceed_the_client_message_limit() {
         let mut client = Client::connect(&server.endpoint()).await;
         let writer = Client::connect(&server.endpoint()).await;
         let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
-        put_together(&writer, 20_000).await;
+        put_concurrently(&writer, 20_000).await;
         let received = read_until(&mut stream, PUTS as i64 + 1).await;
         let shown: Vec<i64> = received.iter().flat_map(revisions).collect();
         assert_eq!(shown, (2..PUTS as i64 + 2).collect::<Vec<_>>());

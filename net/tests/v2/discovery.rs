@@ -29,15 +29,15 @@ fn members_find_each_other_through_reeve() {
         ("token", "cluster is full"),
         ("unknown", "size key not found"),
     ] {
-        let refusal = discovering(&service, token, vec![reeve()])
+        let exit = discovering(&service, token, vec![reeve()])
             .remove(0)
-            .refused();
-        assert!(refusal.stderr.contains(error), "{}", refusal.stderr);
+            .run_until_exit();
+        assert!(exit.stderr.contains(error), "{}", exit.stderr);
     }
     // A member with data does not need the service.
     service.kill();
     members[2].kill();
-    members[2].start_again();
+    members[2].restart();
     eventually("the restarted member serves", || {
         Client::new(&members[2]).keys("GET", "/key", "").status == 200
     });

@@ -54,7 +54,7 @@ fn ttls_survive_a_restart_and_each_expiry_has_its_own_index() {
         client.ok("PUT", &format!("/short/{number}"), "value=x&ttl=2");
     }
     server.kill();
-    server.start_again();
+    server.restart();
     let mut client = Client::new(&server);
     eventually("all short keys have expired", || {
         client.ok("GET", "/short", "")["node"]["nodes"].is_null()

@@ -101,7 +101,9 @@ fn import(etcd: Launch, filler: usize) {
         assert!(output.status.success(), "{output:?}");
         check(&copy.start(), &expected, last_index);
     }
-    let in_place = etcd.launch().run_by(&reeve_testing::programs::under_test());
+    let in_place = etcd
+        .launch()
+        .with_program(&reeve_testing::programs::under_test());
     check(&in_place.start(), &expected, last_index);
 }
 

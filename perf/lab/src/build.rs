@@ -11,10 +11,10 @@ pub(crate) const ETCD_VERSION: &str = "v3.7.3";
 
 /// Runs a command to completion and returns its stdout. On failure, the error includes the end of its stderr.
 pub(crate) fn run(command: &mut Command) -> LabResult<String> {
-    let shown = format!("{command:?}");
+    let command_line = format!("{command:?}");
     let output = command
         .output()
-        .map_err(|error| LabError::Command(format!("{shown}: {error}")))?;
+        .map_err(|error| LabError::Command(format!("{command_line}: {error}")))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
@@ -22,7 +22,7 @@ pub(crate) fn run(command: &mut Command) -> LabResult<String> {
     let tail: Vec<&str> = errors.lines().rev().take(12).collect();
     let tail: Vec<&str> = tail.into_iter().rev().collect();
     Err(LabError::Command(format!(
-        "{shown} failed ({}):\n{}",
+        "{command_line} failed ({}):\n{}",
         output.status,
         tail.join("\n")
     )))

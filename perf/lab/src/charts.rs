@@ -31,8 +31,8 @@ pub(crate) struct Bars {
 /// Draws a chart as SVG text; `None` when there is nothing to draw.
 pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
     let values = all.iter().flat_map(|bars| [bars.etcd, bars.reeve]);
-    let most = values.flatten().fold(0.0, f64::max);
-    if most <= 0.0 {
+    let max = values.flatten().fold(0.0, f64::max);
+    if max <= 0.0 {
         return None;
     }
     let mut svg = String::new();
@@ -47,7 +47,7 @@ pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
             .margin_top(6)
             .x_label_area_size(0)
             .y_label_area_size(230)
-            .build_cartesian_2d(0.0..most * AXIS_SCALE, all.len() as f64..-0.45)
+            .build_cartesian_2d(0.0..max * AXIS_SCALE, all.len() as f64..-0.45)
             .ok()?;
         for (index, bars) in all.iter().enumerate() {
             let top = index as f64 + 0.1;
@@ -64,7 +64,7 @@ pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
                     .ok()?;
                 let style = text(HPos::Left);
                 let shown = number(value) + &ratio.unwrap_or_default();
-                let end = (value + most * 0.01, top + 0.18);
+                let end = (value + max * 0.01, top + 0.18);
                 chart.draw_series([Text::new(shown, end, style)]).ok()?;
             }
             let (x, y) = chart.backend_coord(&(0.0, index as f64 + 0.48));

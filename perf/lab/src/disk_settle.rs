@@ -28,10 +28,10 @@ pub(crate) fn wait(folder: &Path) -> LabResult<()> {
     fs::remove_file(&path).map_err(LabError::file(&path))?;
     let flush = || {
         std::thread::sleep(PROBE_INTERVAL);
-        let began = Instant::now();
+        let started_at = Instant::now();
         file.write_all_at(&[0; 4096], 0)?;
         file.sync_data()?;
-        Ok(began.elapsed())
+        Ok(started_at.elapsed())
     };
     if !settles(flush).map_err(LabError::file(&path))? {
         print_line("  the disk still stalls occasionally, which may affect the results");

@@ -18,7 +18,7 @@ pub(crate) struct Generator {
 pub(crate) struct Running {
     child: Child,
     json: PathBuf,
-    shown: String,
+    command_line: String,
 }
 
 impl Generator {
@@ -87,11 +87,15 @@ impl Generator {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
-        let shown = format!("reeve-bench {workload}");
+        let command_line = format!("reeve-bench {workload}");
         let child = command
             .spawn()
-            .map_err(|error| LabError::Command(format!("{shown}: {error}")))?;
-        Ok(Running { child, json, shown })
+            .map_err(|error| LabError::Command(format!("{command_line}: {error}")))?;
+        Ok(Running {
+            child,
+            json,
+            command_line,
+        })
     }
 }
 
@@ -101,10 +105,13 @@ impl Running {
         let output = self
             .child
             .wait_with_output()
-            .map_err(|error| LabError::Command(format!("{}: {error}", self.shown)))?;
+            .map_err(|error| LabError::Command(format!("{}: {error}", self.command_line)))?;
         if !output.status.success() {
             let errors = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-            return Err(LabError::Command(format!("{}: {errors}", self.shown)));
+            return Err(LabError::Command(format!(
+                "{}: {errors}",
+                self.command_line
+            )));
         }
         read(&self.json)
     }

@@ -129,9 +129,9 @@ impl Compared {
             .zip(&self.reeve)
             .filter(|(etcd, _)| **etcd > 0.0);
         let ratios: Vec<f64> = pairs.map(|(etcd, reeve)| reeve / etcd).collect();
-        let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-        let greatest = ratios.iter().copied().fold(0.0, f64::max);
-        Some((median(ratios)?, least, greatest))
+        let min = ratios.iter().copied().fold(f64::INFINITY, f64::min);
+        let max = ratios.iter().copied().fold(0.0, f64::max);
+        Some((median(ratios)?, min, max))
     }
 }
 
@@ -241,7 +241,7 @@ impl Lab {
 
     /// Measures a row on both servers, alternating their order, for [`Lab::rounds`] rounds.
     pub(crate) fn measure(&self, row: &Row, wanted: Option<usize>) -> Measured {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let rounds = Self::rounds(row, wanted);
         let mut measured = Measured {
             rounds,
@@ -278,7 +278,7 @@ impl Lab {
                 }
             }
         }
-        measured.seconds = began.elapsed().as_secs();
+        measured.seconds = started_at.elapsed().as_secs();
         measured
     }
 }

@@ -103,8 +103,12 @@ fn relative(target: &Path, page: &Path) -> LabResult<String> {
 
 /// The medians of etcd and Reeve as two table cells.
 fn medians(compared: &Compared) -> String {
-    let shown = |values: &[f64]| median(values.to_vec()).map_or("not run".into(), number);
-    format!("{} | {}", shown(&compared.etcd), shown(&compared.reeve))
+    let format_median = |values: &[f64]| median(values.to_vec()).map_or("not run".into(), number);
+    format!(
+        "{} | {}",
+        format_median(&compared.etcd),
+        format_median(&compared.reeve)
+    )
 }
 
 fn headlines(table: &Table) -> String {
@@ -167,7 +171,7 @@ fn figures(table: &Table, directory: &Path, link: &str) -> LabResult<String> {
         for (label, compared, rounds) in picture.compared(table) {
             let (ratio, spread) = match compared.ratio() {
                 Some((middle, _, _)) if rounds < 2 => (number(middle), "one round".to_owned()),
-                Some((middle, least, greatest)) => (number(middle), spread(least, greatest)),
+                Some((middle, min, max)) => (number(middle), spread(min, max)),
                 None => ("-".to_owned(), "-".to_owned()),
             };
             let medians = medians(compared);

@@ -162,17 +162,17 @@ impl TableRow {
             *text += "| | etcd | reeve | reeve / etcd | spread |\n|---|---:|---:|---:|---:|\n";
         }
         for figure in &self.measured.figures {
-            let shown = |values: &[f64]| median(values.to_vec()).map_or("-".into(), number);
+            let format_median = |values: &[f64]| median(values.to_vec()).map_or("-".into(), number);
             let (ratio, spread) = match figure.ratio() {
-                Some((middle, least, greatest)) => (number(middle), spread(least, greatest)),
+                Some((middle, min, max)) => (number(middle), spread(min, max)),
                 None => ("-".into(), "-".into()),
             };
             let _ = writeln!(
                 text,
                 "| {} | {} | {} | {ratio} | {spread} |",
                 figure.name,
-                shown(&figure.etcd),
-                shown(&figure.reeve)
+                format_median(&figure.etcd),
+                format_median(&figure.reeve)
             );
         }
         for remark in &self.measured.remarks {

@@ -116,7 +116,7 @@ impl Server {
                 .collect()
         };
         self.members.clear();
-        let began = Instant::now();
+        let started_at = Instant::now();
         for (index, &(client_port, peer_port)) in ports.iter().enumerate() {
             let child = self.spawn(index, &ports)?;
             if let Some(cgroup) = cgroup {
@@ -128,8 +128,8 @@ impl Server {
                 peer_port,
             });
         }
-        self.wait_until_ready(began)?;
-        Ok(began.elapsed())
+        self.wait_until_ready(started_at)?;
+        Ok(started_at.elapsed())
     }
 
     fn spawn(&self, index: usize, ports: &[(u16, u16)]) -> LabResult<Child> {
@@ -185,10 +185,10 @@ impl Server {
     }
 
     /// Waits until every member has served a linearizable read.
-    fn wait_until_ready(&mut self, began: Instant) -> LabResult<()> {
+    fn wait_until_ready(&mut self, started_at: Instant) -> LabResult<()> {
         let mut last = String::new();
         let mut answered = 0;
-        while began.elapsed() < START_TIMEOUT {
+        while started_at.elapsed() < START_TIMEOUT {
             for index in 0..self.members.len() {
                 if let Ok(Some(status)) = self.members[index].child.try_wait() {
                     let log = self.directory.join(format!("m{index}.log"));
@@ -309,9 +309,9 @@ impl Server {
         for member in &mut self.members {
             let _ = kill(Pid::from_raw(member.child.id().cast_signed()), signal);
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         for member in &mut self.members {
-            while began.elapsed() < STOP_TIMEOUT {
+            while started_at.elapsed() < STOP_TIMEOUT {
                 if matches!(member.child.try_wait(), Ok(Some(_))) {
                     break;
                 }

@@ -94,7 +94,7 @@ impl Raft {
         if first > commit || self.apply.reading {
             return;
         }
-        if first < self.log.memory_first() {
+        if first < self.log.first_in_memory() {
             // Avoid small disk reads: wait until at least half of the apply window (`apply_bytes`) is free.
             if capacity < self.config.apply_bytes.div_ceil(2) {
                 return;
@@ -103,7 +103,7 @@ impl Raft {
             self.requests.log_reads.push(LogRead {
                 purpose: LogReadPurpose::Apply,
                 first,
-                last: commit.min(self.log.memory_first() - 1),
+                last: commit.min(self.log.first_in_memory() - 1),
                 max_bytes: capacity,
             });
             return;

@@ -1,6 +1,6 @@
 //! Timers, campaigns and votes.
 
-use super::{Election, Following, Leading, Raft};
+use super::{Election, FollowerState, LeaderState, Raft};
 use crate::MemberId;
 use crate::config::Config;
 use crate::entry::{EntryKind, LogPoint};
@@ -252,7 +252,7 @@ impl Raft {
         self.writes.term_changed();
         self.held.clear();
         self.reads.restart();
-        self.following = Following::default();
+        self.following = FollowerState::default();
     }
 
     /// Follows `leader`, or waits for one, in `term`.
@@ -262,7 +262,7 @@ impl Raft {
         }
         self.role = Role::Follower;
         self.set_leader(leader);
-        self.leading = Leading::default();
+        self.leading = LeaderState::default();
         self.lease.confirmed = None;
         self.election.elapsed = 0;
         self.election.votes.clear();
@@ -285,9 +285,9 @@ impl Raft {
         self.election.heartbeat_elapsed = 0;
         self.election.votes.clear();
         let next = self.log.last_index() + 1;
-        self.leading = Leading {
+        self.leading = LeaderState {
             term_start: next,
-            ..Leading::default()
+            ..LeaderState::default()
         };
         self.lease.confirmed = None;
         let own = self.config.id;

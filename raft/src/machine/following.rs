@@ -104,10 +104,10 @@ impl Raft {
             return;
         };
         let index = self.writes.durable_index().min(self.following.matched);
-        let asked = self.following.wanted.is_some_and(|wanted| wanted <= index);
-        if asked || index > self.following.acknowledged {
+        let is_ack_requested = self.following.wanted.is_some_and(|wanted| wanted <= index);
+        if is_ack_requested || index > self.following.acknowledged {
             self.following.acknowledged = index;
-            if asked {
+            if is_ack_requested {
                 self.following.wanted = None;
             }
             self.send(leader, Body::AppendResponse { index });

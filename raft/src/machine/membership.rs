@@ -46,7 +46,7 @@ impl Raft {
         self.propose_configuration(&change)
     }
 
-    /// Resolves the configuration entry that the application is applying. Call it once per entry, in order, before
+    /// Applies or rejects a committed configuration change (etcd's `ApplyConfChange`). Call it once per entry, in order, before
     /// [`applied`](Self::applied) includes the entry. Pass `None` if the application rejects the change, which it must do
     /// identically on all members. Returns the new configuration.
     pub fn apply_configuration(
@@ -152,7 +152,7 @@ impl Raft {
             self.leading.transfer = Some(Transfer {
                 to,
                 elapsed: 0,
-                asked: false,
+                timeout_now_sent: false,
             });
             self.continue_transfer();
         }
@@ -170,8 +170,8 @@ impl Raft {
             .progress
             .get(&transfer.to)
             .is_some_and(|target| target.matched == last);
-        if ready && !transfer.asked {
-            transfer.asked = true;
+        if ready && !transfer.timeout_now_sent {
+            transfer.timeout_now_sent = true;
             let to = transfer.to;
             self.leading.may_be_deposed = true;
             self.send(to, Body::TimeoutNow);

@@ -42,8 +42,8 @@ pub struct Raft {
     leader: Option<MemberId>,
     election: Election,
     apply: Apply,
-    following: Following,
-    leading: Leading,
+    following: FollowerState,
+    leading: LeaderState,
     reads: Reads,
     lease: Lease,
     /// Messages that are ready to be sent.
@@ -109,7 +109,7 @@ struct PendingChange {
 
 /// A follower's state in the current term.
 #[derive(Debug, Default)]
-struct Following {
+struct FollowerState {
     /// The log matches the leader's up to this index.
     matched: u64,
     /// Last index acknowledged to the leader.
@@ -120,7 +120,7 @@ struct Following {
 
 /// A leader's state in the current term.
 #[derive(Debug, Default)]
-struct Leading {
+struct LeaderState {
     progress: BTreeMap<MemberId, Progress>,
     /// The index of the first entry of this term.
     term_start: u64,
@@ -138,7 +138,7 @@ struct Leading {
 struct Transfer {
     to: MemberId,
     elapsed: u32,
-    asked: bool,
+    timeout_now_sent: bool,
 }
 
 /// The state of the leader's read lease.
@@ -193,8 +193,8 @@ impl Raft {
             role: Role::Follower,
             leader: None,
             apply,
-            following: Following::default(),
-            leading: Leading::default(),
+            following: FollowerState::default(),
+            leading: LeaderState::default(),
             reads: Reads::default(),
             lease: Lease::default(),
             outbox: Vec::new(),

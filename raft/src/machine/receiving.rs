@@ -199,7 +199,7 @@ impl Raft {
                 self.handle_heartbeat_response(from, round, commit, matched);
                 Ok(())
             }
-            _ => unreachable!("only answers to a leader come here"),
+            _ => unreachable!("only responses to a leader are handled here"),
         }
     }
 }

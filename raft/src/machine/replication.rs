@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Leading, Raft, Requests};
+use super::{LeaderState, Raft, Requests};
 use crate::config::Config;
 use crate::entry::{Entry, EntryKind, LogPoint};
 use crate::error::{LogReadError, ProposeError, StepError};
@@ -137,7 +137,7 @@ impl Raft {
     /// Commits the entries that are durable on a majority, provided that the last of them is of the current term (Raft paper,
     /// section 5.4.2). This member's disk counts like any other (thesis, section 10.2.1).
     pub(super) fn advance_commit(&mut self) {
-        let Leading {
+        let LeaderState {
             progress, scratch, ..
         } = &mut self.leading;
         scratch.clear();
@@ -389,7 +389,7 @@ impl Sender<'_> {
             if progress.next > last && !probing {
                 break;
             }
-            if progress.next < self.log.memory_first() {
+            if progress.next < self.log.first_in_memory() {
                 self.request_log_read(peer, progress);
             } else {
                 self.send_batch(peer, progress);
@@ -428,7 +428,7 @@ impl Sender<'_> {
         self.requests.log_reads.push(LogRead {
             purpose: LogReadPurpose::Peer(peer),
             first: progress.next,
-            last: self.log.memory_first() - 1,
+            last: self.log.first_in_memory() - 1,
             max_bytes: self.config.max_append_bytes,
         });
     }

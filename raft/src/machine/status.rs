@@ -96,7 +96,7 @@ impl Raft {
     /// The first index whose entry is in memory; one past the end of the log if there is none.
     #[must_use]
     pub fn first_in_memory(&self) -> u64 {
-        self.log.memory_first()
+        self.log.first_in_memory()
     }
 
     /// Bytes of the entries in memory, as counted by [`Entry::size`](crate::Entry::size). On a follower or candidate, this exceeds
@@ -104,7 +104,7 @@ impl Raft {
     #[must_use]
     pub fn bytes_in_memory(&self) -> u64 {
         self.log
-            .bytes(self.log.memory_first(), self.log.last_index())
+            .bytes(self.log.first_in_memory(), self.log.last_index())
     }
 
     /// The target of the leadership transfer in progress, if any.

@@ -141,8 +141,8 @@ fn a_learner_counts_neither_for_votes_nor_for_commitment() {
     assert_eq!(lab.role(3), Role::Follower);
     lab.cut = [1].into();
     lab.tick(2, 20);
-    let asked: Vec<_> = lab.wire.iter().map(|message| message.to).collect();
-    assert!(!asked.contains(&3), "a learner is not asked to vote");
+    let recipients: Vec<_> = lab.wire.iter().map(|message| message.to).collect();
+    assert!(!recipients.contains(&3), "a learner is not asked to vote");
 }
 
 /// 4.2.1: a learner catches up with the leader's log and can then be promoted.

@@ -190,13 +190,13 @@ fn figure(name: String, pick: &Pick, rounds: &[(RunResult, RunResult)]) -> Optio
         .filter(|(a, _)| *a > 0.0)
         .map(|(a, b)| b / a)
         .collect();
-    let least = ratios.iter().copied().fold(f64::INFINITY, f64::min);
-    let greatest = ratios.iter().copied().fold(0.0, f64::max);
+    let min = ratios.iter().copied().fold(f64::INFINITY, f64::min);
+    let max = ratios.iter().copied().fold(0.0, f64::max);
     Some(Figure {
         name,
         a: median(pairs.iter().map(|(a, _)| *a).collect())?,
         b: median(pairs.iter().map(|(_, b)| *b).collect())?,
-        ratio: (median(ratios)?, least, greatest),
+        ratio: (median(ratios)?, min, max),
     })
 }
 
@@ -223,13 +223,13 @@ fn table(options: &CompareOptions, comparison: &Comparison) -> String {
         "spread of B / A",
     ]);
     for figure in &comparison.figures {
-        let (ratio, least, greatest) = figure.ratio;
+        let (ratio, min, max) = figure.ratio;
         table.add_row(vec![
             figure.name.clone(),
             number(figure.a),
             number(figure.b),
             number(ratio),
-            spread(least, greatest),
+            spread(min, max),
         ]);
     }
     let rounds = comparison.rounds.len();

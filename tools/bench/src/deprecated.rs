@@ -51,3 +51,18 @@ pub mod hpack {
         pub value: Box<[u8]>,
     }
 }
+
+/// Old name of [`pool`](crate::pool).
+#[deprecated(note = "use `pool::{ConnectionId, ConnectionPool}`")]
+pub mod links {
+    pub use crate::pool::{ConnectionId as LinkId, ConnectionPool as Links};
+}
+
+impl crate::session::Caller<'_> {
+    /// Old name of [`connection`](Self::connection).
+    #[deprecated(note = "use `connection`")]
+    #[must_use]
+    pub fn link(&self) -> crate::pool::ConnectionId {
+        self.connection()
+    }
+}

@@ -98,8 +98,8 @@ fn probe_file(path: &Path) -> io::Result<(Histogram<u64>, Histogram<u64>)> {
 fn probe_writes(file: &mut fs::File, limit: u64) -> io::Result<Histogram<u64>> {
     let block = [7; 4096];
     let mut times = histogram();
-    let began = Instant::now();
-    while times.len() < limit.min(400) && began.elapsed() < Duration::from_millis(500) {
+    let started_at = Instant::now();
+    while times.len() < limit.min(400) && started_at.elapsed() < Duration::from_millis(500) {
         let before = Instant::now();
         file.write_all(&block)?;
         file.sync_data()?;

@@ -1,7 +1,7 @@
 //! `reeve-bench`: a load generator for any server that implements the etcd v3 API.
 //!
 //! A [`plan`] describes a run as groups of [`worker`] threads. Each is an event loop whose [`worker::Driver`] sends requests on its
-//! connections ([`links`]) and records latencies in a [`meter`]. The main thread ([`run`]) merges the workers' reports and samples
+//! connections ([`pool`]) and records latencies in a [`meter`]. The main thread ([`run`]) merges the workers' reports and samples
 //! the server processes.
 
 pub mod campaign;
@@ -19,8 +19,6 @@ pub mod error;
 pub mod files;
 pub mod http2;
 pub mod keys;
-mod link;
-pub mod links;
 pub mod load;
 pub mod login;
 pub mod messages;
@@ -33,6 +31,8 @@ pub mod operations;
 pub mod options;
 pub mod pacing;
 pub mod plan;
+pub mod pool;
+mod pooled_connection;
 pub mod process;
 pub mod program;
 pub mod report;
@@ -49,3 +49,6 @@ pub mod verify;
 pub mod watchers;
 pub mod worker;
 mod workloads;
+
+#[allow(deprecated)]
+pub use deprecated::links;

@@ -125,10 +125,10 @@ impl Login {
             Renewal::Refused(why) => return Err(BenchError::Unreachable(why)),
             Renewal::UnderWay => {}
         }
-        let began = now();
+        let started_at = now();
         let outcome = loop {
             match self.authenticate(target) {
-                Err(error) if is_retryable(&error) && now() - began < RENEWAL_TIMEOUT => {
+                Err(error) if is_retryable(&error) && now() - started_at < RENEWAL_TIMEOUT => {
                     std::thread::sleep(RETRY_DELAY);
                 }
                 other => break other,
@@ -159,9 +159,9 @@ impl Login {
         let mut last = BenchError::Unreachable("no endpoint".into());
         for endpoint in &plain.endpoints {
             let timeout = target.dial_timeout;
-            let asked = Client::connect(&plain, endpoint, timeout)
+            let result = Client::connect(&plain, endpoint, timeout)
                 .and_then(|mut client| client.authenticate(&self.name, &self.password));
-            match asked {
+            match result {
                 Err(error) if is_retryable(&error) => last = error,
                 other => return other,
             }

@@ -10,9 +10,9 @@ use std::sync::mpsc::Sender;
 
 use super::clock::{Nanos, SECOND};
 use super::http2::{Code, Status};
-use super::links::{LinkId, Links};
 use super::meter::{Meter, Report, Schedule};
 use super::pacing::Arrivals;
+use super::pool::{ConnectionId, ConnectionPool};
 use super::session::{Caller, Next, STREAM_TAG, Session};
 use super::worker::{Driver, Finish, Turn};
 
@@ -72,7 +72,7 @@ pub struct OperationDriver<S> {
     clients: Vec<Client>,
     idle: Vec<u32>,
     overdue: VecDeque<Nanos>,
-    links: usize,
+    connection_count: usize,
     in_flight: usize,
     /// Number of clients waiting to retry, and the total number of retries.
     postponed: usize,
@@ -90,8 +90,8 @@ pub struct OperationDriver<S> {
 }
 
 impl<S: Session> OperationDriver<S> {
-    /// A driver over `links` connections; client `c` uses connection `c % links`.
-    pub fn new(session: S, load: Load, links: usize) -> Self {
+    /// A driver over `connection_count` connections; client `c` uses connection `c % connection_count`.
+    pub fn new(session: S, load: Load, connection_count: usize) -> Self {
         let idle_client = Client {
             activity: Activity::Idle,
             operation: 0,
@@ -105,7 +105,7 @@ impl<S: Session> OperationDriver<S> {
             clients: vec![idle_client; load.clients],
             idle: (0..load.clients as u32).rev().collect(),
             overdue: VecDeque::new(),
-            links,
+            connection_count,
             in_flight: 0,
             postponed: 0,
             retried: 0,
@@ -124,8 +124,8 @@ impl<S: Session> OperationDriver<S> {
         self.meter.as_ref().map(Meter::schedule)
     }
 
-    fn link_of(&self, client: u32) -> LinkId {
-        client as usize % self.links
+    fn connection_of(&self, client: u32) -> ConnectionId {
+        client as usize % self.connection_count
     }
 
     fn may_begin(&self, now: Nanos) -> bool {
@@ -135,18 +135,18 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// Begins the next operation of a client whose previous one is over.
-    fn begin(&mut self, links: &mut Links, client: u32, since: Nanos, now: Nanos) {
-        let link = self.link_of(client);
-        if !links.usable(link) {
+    fn begin(&mut self, pool: &mut ConnectionPool, client: u32, since: Nanos, now: Nanos) {
+        let connection = self.connection_of(client);
+        if !pool.usable(connection) {
             self.clients[client as usize].activity = Activity::Parked;
             if self.load.arrivals.is_some() {
                 self.overdue.push_front(since);
             }
             return;
         }
-        let operation = self
-            .session
-            .begin(client, &mut Caller::new(links, link, client)) as u32;
+        let operation =
+            self.session
+                .begin(client, &mut Caller::new(pool, connection, client)) as u32;
         let counted = self
             .schedule()
             .is_some_and(|schedule| now >= schedule.measure);
@@ -167,25 +167,25 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// Handles a client that has become free: it starts its next operation or waits for the next arrival.
-    fn continue_client(&mut self, links: &mut Links, client: u32, now: Nanos) {
+    fn continue_client(&mut self, pool: &mut ConnectionPool, client: u32, now: Nanos) {
         self.clients[client as usize].activity = Activity::Idle;
         if self.load.arrivals.is_none() {
             if self.may_begin(now) {
-                self.begin(links, client, now, now);
+                self.begin(pool, client, now, now);
             }
         } else if self.load.total == Some(0) {
             // The total has been reached, so the remaining overdue arrivals are dropped.
             self.overdue.clear();
             self.idle.push(client);
         } else if let Some(since) = self.overdue.pop_front() {
-            self.begin(links, client, since, now);
+            self.begin(pool, client, since, now);
         } else {
             self.idle.push(client);
         }
     }
 
     /// Postpones an operation whose token was rejected until a new token is available. Its latency counts from the first attempt.
-    fn postpone(&mut self, links: &mut Links, client: u32, now: Nanos) {
+    fn postpone(&mut self, pool: &mut ConnectionPool, client: u32, now: Nanos) {
         self.in_flight -= 1;
         self.session.reset(client);
         self.retried += 1;
@@ -195,12 +195,12 @@ impl<S: Session> OperationDriver<S> {
         if let Some(left) = self.load.total.as_mut().filter(|_| slot.counted) {
             *left += 1;
         }
-        if links.usable(self.link_of(client)) {
-            self.begin_again(links, client, now);
+        if pool.usable(self.connection_of(client)) {
+            self.begin_again(pool, client, now);
         }
     }
 
-    fn begin_again(&mut self, links: &mut Links, client: u32, now: Nanos) {
+    fn begin_again(&mut self, pool: &mut ConnectionPool, client: u32, now: Nanos) {
         self.postponed -= 1;
         let slot = &mut self.clients[client as usize];
         slot.activity = Activity::Idle;
@@ -208,23 +208,26 @@ impl<S: Session> OperationDriver<S> {
         // Another client may have used up the total. In an open loop, a request that was due before the end is still sent after it.
         let due = self.load.arrivals.is_some() && self.load.total != Some(0);
         if due || self.may_begin(now) {
-            self.begin(links, client, since, now);
+            self.begin(pool, client, since, now);
         }
     }
 
-    /// Resumes the clients that are waiting for `link`.
-    fn resume(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
-        for client in (link as u32..self.clients.len() as u32).step_by(self.links) {
+    /// Resumes the clients that are waiting for `connection`.
+    fn resume(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
+        for client in (connection as u32..self.clients.len() as u32).step_by(self.connection_count)
+        {
             match self.clients[client as usize].activity {
-                Activity::Parked => self.continue_client(links, client, now),
-                Activity::Postponed if links.usable(link) => self.begin_again(links, client, now),
+                Activity::Parked => self.continue_client(pool, client, now),
+                Activity::Postponed if pool.usable(connection) => {
+                    self.begin_again(pool, client, now)
+                }
                 _ => {}
             }
         }
     }
 
     /// Sends the open-loop requests that are due, and returns the time of the next arrival.
-    fn send_due(&mut self, links: &mut Links, now: Nanos) -> Nanos {
+    fn send_due(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Nanos {
         let Some(schedule) = self.schedule() else {
             return now;
         };
@@ -250,7 +253,7 @@ impl<S: Session> OperationDriver<S> {
                 };
             };
             match self.idle.pop() {
-                Some(client) => self.begin(links, client, due, now),
+                Some(client) => self.begin(pool, client, due, now),
                 None => self.overdue.push_back(due),
             }
         }
@@ -272,12 +275,12 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// Fails timed-out requests, and ends the run if every connection has been down for too long.
-    fn check_timeouts(&mut self, links: &mut Links, now: Nanos) {
+    fn check_timeouts(&mut self, pool: &mut ConnectionPool, now: Nanos) {
         self.next_scan = now + TIMEOUT_CHECK_INTERVAL;
         for client in 0..self.clients.len() as u32 {
             let Client { activity, sent, .. } = self.clients[client as usize];
             if activity == Activity::Busy && now.saturating_sub(sent) > self.load.timeout {
-                links.cancel(self.link_of(client), client);
+                pool.cancel(self.connection_of(client), client);
                 self.in_flight -= 1;
                 self.session.reset(client);
                 self.count_failure(
@@ -286,10 +289,11 @@ impl<S: Session> OperationDriver<S> {
                     Code::DEADLINE_EXCEEDED,
                     now,
                 );
-                self.continue_client(links, client, now);
+                self.continue_client(pool, client, now);
             }
         }
-        let any_usable = links.logging_in || (0..links.len()).any(|link| links.usable(link));
+        let any_usable =
+            pool.logging_in || (0..pool.len()).any(|connection| pool.usable(connection));
         match self.down_since {
             _ if any_usable => self.down_since = None,
             None => self.down_since = Some(now),
@@ -308,13 +312,21 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// Fails all in-flight requests of a connection.
-    fn fail_link(&mut self, links: &mut Links, link: LinkId, text: &str, code: Code, now: Nanos) {
-        for client in (link as u32..self.clients.len() as u32).step_by(self.links) {
+    fn fail_connection(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        text: &str,
+        code: Code,
+        now: Nanos,
+    ) {
+        for client in (connection as u32..self.clients.len() as u32).step_by(self.connection_count)
+        {
             if self.clients[client as usize].activity == Activity::Busy {
                 self.in_flight -= 1;
                 self.session.reset(client);
                 self.count_failure(client, text, code, now);
-                self.continue_client(links, client, now);
+                self.continue_client(pool, client, now);
             }
         }
     }
@@ -380,31 +392,45 @@ impl<S: Session> OperationDriver<S> {
 }
 
 impl<S: Session> Driver for OperationDriver<S> {
-    fn ready(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
-        self.resume(links, link, now);
+    fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
+        self.resume(pool, connection, now);
     }
 
-    fn logged_in(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
-        self.resume(links, link, now);
+    fn logged_in(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
+        self.resume(pool, connection, now);
     }
 
-    fn message(&mut self, links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos) {
+    fn message(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        payload: &[u8],
+        now: Nanos,
+    ) {
         if tag != STREAM_TAG {
             self.session.message(tag, payload);
-        } else if let Some(client) = self.session.streamed(link, payload) {
-            self.ended(links, link, client, Status::OK, now);
+        } else if let Some(client) = self.session.streamed(connection, payload) {
+            self.ended(pool, connection, client, Status::OK, now);
         }
     }
 
-    fn ended(&mut self, links: &mut Links, link: LinkId, tag: u32, status: Status, now: Nanos) {
+    fn ended(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        status: Status,
+        now: Nanos,
+    ) {
         if tag == STREAM_TAG {
-            self.session.stream_ended(link);
-            self.fail_link(links, link, &status.to_string(), status.code, now);
+            self.session.stream_ended(connection);
+            self.fail_connection(pool, connection, &status.to_string(), status.code, now);
             return;
         }
         let next = self
             .session
-            .answered(tag, &status, &mut Caller::new(links, link, tag));
+            .answered(tag, &status, &mut Caller::new(pool, connection, tag));
         if next == Next::Sent {
             self.clients[tag as usize].sent = now;
             return;
@@ -415,8 +441,8 @@ impl<S: Session> Driver for OperationDriver<S> {
             sent,
             ..
         } = self.clients[tag as usize];
-        if status.refuses_token() && links.renews_token(sent) {
-            self.postpone(links, tag, now);
+        if status.refuses_token() && pool.renews_token(sent) {
+            self.postpone(pool, tag, now);
             return;
         }
         self.in_flight -= 1;
@@ -439,14 +465,21 @@ impl<S: Session> Driver for OperationDriver<S> {
                 self.last_reason = text;
             }
         }
-        self.continue_client(links, tag, now);
+        self.continue_client(pool, tag, now);
     }
 
-    fn lost(&mut self, links: &mut Links, link: LinkId, _: &[u32], reason: &str, now: Nanos) {
+    fn lost(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        _: &[u32],
+        reason: &str,
+        now: Nanos,
+    ) {
         reason.clone_into(&mut self.last_reason);
-        self.session.stream_ended(link);
+        self.session.stream_ended(connection);
         let text = format!("connection lost: {reason}");
-        self.fail_link(links, link, &text, Code::UNAVAILABLE, now);
+        self.fail_connection(pool, connection, &text, Code::UNAVAILABLE, now);
     }
 
     fn start(&mut self, schedule: Schedule) {
@@ -461,7 +494,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         self.next_scan = schedule.start + TIMEOUT_CHECK_INTERVAL;
     }
 
-    fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
+    fn turn(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Turn {
         let Some(schedule) = self.schedule() else {
             return Turn::Done;
         };
@@ -473,15 +506,15 @@ impl<S: Session> Driver for OperationDriver<S> {
         }
         if self.load.arrivals.is_none() && !self.idle.is_empty() {
             for client in std::mem::take(&mut self.idle).into_iter().rev() {
-                self.continue_client(links, client, now);
+                self.continue_client(pool, client, now);
             }
         }
         if self.warm_up_counters.is_none() && now >= schedule.measure {
             self.warm_up_counters = Some(self.counted_so_far());
         }
-        let next_arrival = self.send_due(links, now);
+        let next_arrival = self.send_due(pool, now);
         if now >= self.next_scan {
-            self.check_timeouts(links, now);
+            self.check_timeouts(pool, now);
         }
         let end = if now < schedule.end {
             schedule.end

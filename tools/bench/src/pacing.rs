@@ -10,7 +10,7 @@ pub struct Arrivals {
     gap: f64,
     /// The offset of this worker's first arrival, as a fraction of `gap`.
     offset: f64,
-    began: Nanos,
+    started_at: Nanos,
     taken: u64,
 }
 
@@ -23,21 +23,21 @@ impl Arrivals {
         Self {
             gap,
             offset: index as f64 * share,
-            began: 0,
+            started_at: 0,
             taken: 0,
         }
     }
 
     /// Arrivals begin at `at`.
     pub fn start(&mut self, at: Nanos) {
-        self.began = at;
+        self.started_at = at;
         self.taken = 0;
     }
 
     /// When the next request is due.
     #[must_use]
     pub fn peek(&self) -> Nanos {
-        self.began + ((self.taken as f64 + self.offset) * self.gap) as Nanos
+        self.started_at + ((self.taken as f64 + self.offset) * self.gap) as Nanos
     }
 
     /// Takes the next arrival if it is due before `limit`.

@@ -68,10 +68,10 @@ pub struct Plan {
     pub cost_per: Option<usize>,
 }
 
-/// Splits `whole` into `of` nearly equal parts and returns part `index`.
+/// Splits `whole` into `parts` nearly equal parts and returns part `index`.
 #[must_use]
-pub fn share(whole: usize, index: usize, of: usize) -> usize {
-    whole / of + usize::from(index < whole % of)
+pub fn share(whole: usize, index: usize, parts: usize) -> usize {
+    whole / parts + usize::from(index < whole % parts)
 }
 
 /// Default number of clients per connection in an open loop, which needs many requests in flight.
@@ -89,7 +89,7 @@ pub fn clients(run: &RunOptions) -> usize {
 }
 
 /// Validated options common to several workloads.
-pub(super) struct Basics {
+pub(super) struct CommonOptions {
     pub(super) conns: usize,
     pub(super) clients: usize,
     pub(super) threads: usize,
@@ -100,7 +100,7 @@ pub(super) struct Basics {
     pub(super) seed: u64,
 }
 
-impl Basics {
+impl CommonOptions {
     pub(super) fn new(run: &RunOptions) -> BenchResult<Self> {
         let invalid = |text: &str| Err(BenchError::Options(text.into()));
         let clients = clients(run);
@@ -142,7 +142,7 @@ impl Basics {
         self,
         make: impl Fn(&WorkerContext, usize, u64) -> S + Send + Sync + 'static,
     ) -> Group {
-        let (threads, links) = (self.threads, self.conns);
+        let (threads, connections) = (self.threads, self.conns);
         let make: MakeDriver = Box::new(move |context| {
             let clients = share(self.clients, context.index, context.threads);
             let load = Load {
@@ -170,7 +170,7 @@ impl Basics {
         });
         Group {
             threads,
-            links,
+            links: connections,
             follower: false,
             make,
         }
@@ -185,8 +185,8 @@ pub fn warm_up(run: &RunOptions) -> std::time::Duration {
         .unwrap_or(std::time::Duration::from_secs(default))
 }
 
-/// A group with one worker that runs watchers on `links` connections.
-pub(super) fn watch_group(plan: WatchPlan, links: usize) -> Group {
+/// A group with one worker that runs watchers on this many connections.
+pub(super) fn watch_group(plan: WatchPlan, connections: usize) -> Group {
     let make: MakeDriver = Box::new(move |context| {
         Box::new(WatchDriver::new(
             plan.clone(),
@@ -199,7 +199,7 @@ pub(super) fn watch_group(plan: WatchPlan, links: usize) -> Group {
     });
     Group {
         threads: 1,
-        links,
+        links: connections,
         follower: true,
         make,
     }
@@ -217,9 +217,9 @@ impl Plan {
             watch,
             to_load,
         } = mix;
-        let basics = Basics::new(run)?;
+        let common = CommonOptions::new(run)?;
         let mut groups = vec![
-            basics.group(move |_, clients, seed| MixSession::new(entries.clone(), clients, seed)),
+            common.group(move |_, clients, seed| MixSession::new(entries.clone(), clients, seed)),
         ];
         groups.extend(watch.map(|watch| watch_group(watch, 1)));
         Ok(Self {

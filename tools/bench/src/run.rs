@@ -162,7 +162,7 @@ fn shown_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
         None => user.to_owned(),
     };
     let mut is_user = false;
-    let shown = arguments.map(|word| {
+    let displayed = arguments.map(|word| {
         let joined = word.strip_prefix("--user=").map(hide);
         let after = std::mem::replace(&mut is_user, word == "--user");
         match joined {
@@ -171,7 +171,7 @@ fn shown_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
             None => word,
         }
     });
-    shown.collect()
+    displayed.collect()
 }
 
 fn schedule(run: &RunOptions) -> Schedule {
@@ -337,19 +337,19 @@ impl WorkerPool {
         for group in &plan.groups {
             let mut first = 0;
             for index in 0..group.threads {
-                let links = share(group.links, index, group.threads);
+                let connections = share(group.links, index, group.threads);
                 let context = WorkerContext {
                     index,
                     threads: group.threads,
-                    links,
+                    links: connections,
                     operations: plan.operations.len(),
                     stop: Arc::clone(stop),
                     writers_done: Arc::clone(&pool.writers_done),
                     sender: report_sender.clone(),
                 };
                 let driver = (group.make)(&context);
-                let worker = Worker::new(servers.target.clone(), first, links, driver)?;
-                first += links;
+                let worker = Worker::new(servers.target.clone(), first, connections, driver)?;
+                first += connections;
                 let (start_sender, start) = channel();
                 pool.starts.push(start_sender);
                 pool.handles.push(spawn(
@@ -469,7 +469,7 @@ mod tests {
             "--total",
             "5:6",
         ];
-        let shown = shown_arguments(words.into_iter().map(str::to_owned));
+        let displayed = shown_arguments(words.into_iter().map(str::to_owned));
         let wanted = [
             "put",
             "--user",
@@ -478,6 +478,6 @@ mod tests {
             "--total",
             "5:6",
         ];
-        assert_eq!(shown, wanted);
+        assert_eq!(displayed, wanted);
     }
 }

@@ -1,47 +1,49 @@
 //! The behaviour of logical clients. An operation consists of one or more unary calls, or of a message on a shared stream.
 
 use super::http2::Status;
-use super::links::{LinkId, Links};
 use super::method::Method;
+use super::pool::{ConnectionId, ConnectionPool};
 
 /// Tag of a connection's optional shared stream. Unary calls use the client's index as their tag.
 pub const STREAM_TAG: u32 = u32::MAX;
 
 /// Makes the calls of one logical client.
 pub struct Caller<'a> {
-    links: &'a mut Links,
-    link: LinkId,
+    pool: &'a mut ConnectionPool,
+    connection: ConnectionId,
     client: u32,
 }
 
 impl<'a> Caller<'a> {
-    /// Creates the caller for client number `client`, whose connection is `link`.
-    pub fn new(links: &'a mut Links, link: LinkId, client: u32) -> Self {
+    /// Creates the caller for client number `client`, whose connection is `connection`.
+    pub fn new(pool: &'a mut ConnectionPool, connection: ConnectionId, client: u32) -> Self {
         Self {
-            links,
-            link,
+            pool,
+            connection,
             client,
         }
     }
 
     /// The client's connection.
     #[must_use]
-    pub fn link(&self) -> LinkId {
-        self.link
+    pub fn connection(&self) -> ConnectionId {
+        self.connection
     }
 
     /// Sends `message` on the connection's shared stream. If `open` is set, opens the stream with `method` first.
     pub fn on_stream(&mut self, method: Method, open: bool, message: impl FnOnce(&mut Vec<u8>)) {
         if open {
-            self.links.stream(self.link, method, STREAM_TAG, message);
+            self.pool
+                .stream(self.connection, method, STREAM_TAG, message);
         } else {
-            self.links.send(self.link, STREAM_TAG, message);
+            self.pool.send(self.connection, STREAM_TAG, message);
         }
     }
 
     /// Sends a unary call. A client has at most one call in flight.
     pub fn unary(&mut self, method: Method, encode: impl FnOnce(&mut Vec<u8>)) {
-        self.links.unary(self.link, method, self.client, encode);
+        self.pool
+            .unary(self.connection, method, self.client, encode);
     }
 }
 
@@ -67,13 +69,13 @@ pub trait Session: Send {
     /// Handles the end of the client's current call.
     fn answered(&mut self, client: u32, status: &Status, caller: &mut Caller<'_>) -> Next;
 
-    /// Handles a message on the shared stream of `link`. Returns the client whose operation it completes.
-    fn streamed(&mut self, _link: LinkId, _payload: &[u8]) -> Option<u32> {
+    /// Handles a message on the shared stream of `connection`. Returns the client whose operation it completes.
+    fn streamed(&mut self, _connection: ConnectionId, _payload: &[u8]) -> Option<u32> {
         None
     }
 
-    /// The shared stream of `link` has ended. The clients that were waiting on it are reset.
-    fn stream_ended(&mut self, _link: LinkId) {}
+    /// The shared stream of `connection` has ended. The clients that were waiting on it are reset.
+    fn stream_ended(&mut self, _connection: ConnectionId) {}
 
     /// Resets a client's state after its connection was lost or its call timed out.
     fn reset(&mut self, _client: u32) {}
@@ -99,11 +101,11 @@ impl Session for Box<dyn Session> {
     fn answered(&mut self, client: u32, status: &Status, caller: &mut Caller<'_>) -> Next {
         (**self).answered(client, status, caller)
     }
-    fn streamed(&mut self, link: LinkId, payload: &[u8]) -> Option<u32> {
-        (**self).streamed(link, payload)
+    fn streamed(&mut self, connection: ConnectionId, payload: &[u8]) -> Option<u32> {
+        (**self).streamed(connection, payload)
     }
-    fn stream_ended(&mut self, link: LinkId) {
-        (**self).stream_ended(link);
+    fn stream_ended(&mut self, connection: ConnectionId) {
+        (**self).stream_ended(connection);
     }
     fn reset(&mut self, client: u32) {
         (**self).reset(client);

@@ -7,10 +7,10 @@ use std::sync::mpsc::Sender;
 
 use super::clock::{Nanos, SECOND};
 use super::http2::Status;
-use super::links::{LinkId, Links};
 use super::messages::requests::Range;
 use super::meter::{Meter, Report, Schedule};
 use super::method::Method;
+use super::pool::{ConnectionId, ConnectionPool};
 use super::worker::{Driver, Finish, Turn};
 
 /// Pause after a failed connection, so that a dead server is not hammered.
@@ -20,7 +20,7 @@ const MAX_INITIAL_FAILURES: u64 = 200;
 /// A run ends when every connection attempt has failed for this long.
 const OUTAGE_TIMEOUT: Nanos = 5 * SECOND;
 
-/// The connection storm driver. Each link is one client.
+/// The connection storm driver. Each connection is one client.
 pub struct StormDriver {
     operations: usize,
     total: Option<u64>,
@@ -44,7 +44,7 @@ impl StormDriver {
     /// Operation index for the time from the start of connecting to the response to the first read.
     pub const FIRST_ANSWER: usize = 1;
 
-    /// Creates a driver whose `clients` each own a link and read `key`.
+    /// Creates a driver whose `clients` each own a connection and read `key`.
     #[must_use]
     pub fn new(
         clients: usize,
@@ -87,11 +87,11 @@ impl StormDriver {
 }
 
 impl Driver for StormDriver {
-    fn ready(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
+    fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
         if let Some(meter) = &mut self.meter {
-            meter.completed(Self::CONNECT, links.opened_at(link), now);
+            meter.completed(Self::CONNECT, pool.opened_at(connection), now);
         }
-        links.unary(link, Method::Range, 0, |out| {
+        pool.unary(connection, Method::Range, 0, |out| {
             Range {
                 key: &self.key,
                 ..Range::default()
@@ -100,32 +100,46 @@ impl Driver for StormDriver {
         });
     }
 
-    fn message(&mut self, _: &mut Links, _: LinkId, _: u32, _: &[u8], _: Nanos) {}
+    fn message(&mut self, _: &mut ConnectionPool, _: ConnectionId, _: u32, _: &[u8], _: Nanos) {}
 
-    fn ended(&mut self, links: &mut Links, link: LinkId, _: u32, status: Status, now: Nanos) {
+    fn ended(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        _: u32,
+        status: Status,
+        now: Nanos,
+    ) {
         if status.is_ok() {
             self.succeeded += 1;
             self.failing_since = None;
             if let Some(meter) = &mut self.meter {
-                meter.completed(Self::FIRST_ANSWER, links.opened_at(link), now);
+                meter.completed(Self::FIRST_ANSWER, pool.opened_at(connection), now);
                 if let Some(left) = &mut self.total {
                     *left = left.saturating_sub(1);
                 }
             }
-            self.free_at[link] = Some(now);
+            self.free_at[connection] = Some(now);
         } else {
             self.count_failure(Self::FIRST_ANSWER, &status.to_string(), now);
-            self.free_at[link] = Some(now + RETRY_DELAY);
+            self.free_at[connection] = Some(now + RETRY_DELAY);
         }
-        links.close(link);
+        pool.close(connection);
     }
 
-    fn lost(&mut self, _: &mut Links, link: LinkId, _: &[u32], reason: &str, now: Nanos) {
+    fn lost(
+        &mut self,
+        _: &mut ConnectionPool,
+        connection: ConnectionId,
+        _: &[u32],
+        reason: &str,
+        now: Nanos,
+    ) {
         self.count_failure(Self::CONNECT, reason, now);
-        self.free_at[link] = Some(now + RETRY_DELAY);
+        self.free_at[connection] = Some(now + RETRY_DELAY);
     }
 
-    fn prepared(&self, _: &Links) -> bool {
+    fn prepared(&self, _: &ConnectionPool) -> bool {
         true
     }
 
@@ -133,7 +147,7 @@ impl Driver for StormDriver {
         self.meter = Some(Meter::new(schedule, self.operations, self.sender.clone()));
     }
 
-    fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
+    fn turn(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Turn {
         let Some(meter) = &mut self.meter else {
             return Turn::Done;
         };
@@ -142,10 +156,10 @@ impl Driver for StormDriver {
         if over || self.failure.is_some() || self.stop.load(Ordering::Relaxed) {
             return Turn::Done;
         }
-        for link in 0..self.free_at.len() {
-            if self.free_at[link].is_some_and(|at| now >= at) {
-                self.free_at[link] = None;
-                if let Err(error) = links.open(link, now) {
+        for connection in 0..self.free_at.len() {
+            if self.free_at[connection].is_some_and(|at| now >= at) {
+                self.free_at[connection] = None;
+                if let Err(error) = pool.open(connection, now) {
                     self.failure = Some(error.to_string());
                 }
             }

@@ -8,10 +8,10 @@ use std::sync::mpsc::Sender;
 use super::clock::{Nanos, SECOND};
 use super::http2::Status;
 use super::http2::status::refuses_token;
-use super::links::{LinkId, Links};
 use super::messages::{requests, responses};
 use super::meter::{Meter, Report, Schedule};
 use super::method::Method;
+use super::pool::{ConnectionId, ConnectionPool};
 use super::worker::{Driver, Finish, Turn};
 
 /// After the writers finish, watchers wait until no event has arrived for this long.
@@ -56,11 +56,11 @@ pub struct WatchDriver {
 }
 
 impl WatchDriver {
-    /// Creates a driver with `links` connections, for a run with `operations` operation types.
+    /// Creates a driver with `connection_count` connections, for a run with `operations` operation types.
     #[must_use]
     pub fn new(
         plan: WatchPlan,
-        links: usize,
+        connection_count: usize,
         operations: usize,
         stop: Arc<AtomicBool>,
         writers_done: Arc<AtomicBool>,
@@ -73,8 +73,8 @@ impl WatchDriver {
             writers_done,
             sender,
             meter: None,
-            created: vec![0; links],
-            refused: vec![false; links],
+            created: vec![0; connection_count],
+            refused: vec![false; connection_count],
             cancelled: 0,
             unstamped: 0,
             last_event: 0,
@@ -83,12 +83,12 @@ impl WatchDriver {
         }
     }
 
-    fn wanted_per_link(&self) -> usize {
+    fn wanted_per_connection(&self) -> usize {
         self.plan.streams * self.plan.watchers
     }
 
-    fn create(&self, link: LinkId, stream: usize, watcher: usize, out: &mut Vec<u8>) {
-        let number = (link * self.plan.streams + stream) * self.plan.watchers + watcher;
+    fn create(&self, connection: ConnectionId, stream: usize, watcher: usize, out: &mut Vec<u8>) {
+        let number = (connection * self.plan.streams + stream) * self.plan.watchers + watcher;
         let (key, end) = &self.plan.intervals[number % self.plan.intervals.len()];
         requests::watch_create(out, key, end, 0, self.plan.expiries);
     }
@@ -109,34 +109,43 @@ impl WatchDriver {
 }
 
 impl Driver for WatchDriver {
-    fn ready(&mut self, links: &mut Links, link: LinkId, _now: Nanos) {
-        self.created[link] = 0;
+    fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, _now: Nanos) {
+        self.created[connection] = 0;
         for stream in 0..self.plan.streams {
             let tag = stream as u32;
-            links.stream(link, Method::Watch, tag, |out| {
-                self.create(link, stream, 0, out)
+            pool.stream(connection, Method::Watch, tag, |out| {
+                self.create(connection, stream, 0, out)
             });
             for watcher in 1..self.plan.watchers {
-                links.send(link, tag, |out| self.create(link, stream, watcher, out));
+                pool.send(connection, tag, |out| {
+                    self.create(connection, stream, watcher, out)
+                });
             }
         }
     }
 
-    fn logged_in(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
-        if std::mem::take(&mut self.refused[link]) && links.usable(link) {
-            (0..self.plan.streams).for_each(|stream| links.cancel(link, stream as u32));
-            self.ready(links, link, now);
+    fn logged_in(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
+        if std::mem::take(&mut self.refused[connection]) && pool.usable(connection) {
+            (0..self.plan.streams).for_each(|stream| pool.cancel(connection, stream as u32));
+            self.ready(pool, connection, now);
         }
     }
 
-    fn message(&mut self, links: &mut Links, link: LinkId, _tag: u32, payload: &[u8], now: Nanos) {
+    fn message(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        _tag: u32,
+        payload: &[u8],
+        now: Nanos,
+    ) {
         let head = responses::watch_head(payload);
         if head.canceled && refuses_token(&responses::watch_cancel_reason(payload)) {
-            self.refused[link] = true;
-            links.want_login();
+            self.refused[connection] = true;
+            pool.want_login();
             return;
         }
-        self.created[link] += usize::from(head.created && !head.canceled);
+        self.created[connection] += usize::from(head.created && !head.canceled);
         self.cancelled += u64::from(head.canceled);
         for (deletion, key_value) in responses::watch_events(payload) {
             self.last_event = now;
@@ -152,23 +161,37 @@ impl Driver for WatchDriver {
         }
     }
 
-    fn ended(&mut self, _: &mut Links, _: LinkId, _tag: u32, status: Status, now: Nanos) {
+    fn ended(
+        &mut self,
+        _: &mut ConnectionPool,
+        _: ConnectionId,
+        _tag: u32,
+        status: Status,
+        now: Nanos,
+    ) {
         match &mut self.meter {
             Some(meter) => meter.failed(self.plan.operation, &status.to_string(), now),
             None => self.failure = Some(format!("a watch stream ended: {status}")),
         }
     }
 
-    fn lost(&mut self, _: &mut Links, link: LinkId, _: &[u32], reason: &str, now: Nanos) {
-        self.created[link] = 0;
+    fn lost(
+        &mut self,
+        _: &mut ConnectionPool,
+        connection: ConnectionId,
+        _: &[u32],
+        reason: &str,
+        now: Nanos,
+    ) {
+        self.created[connection] = 0;
         if let Some(meter) = &mut self.meter {
             let text = format!("watch connection lost: {reason}");
             meter.failed(self.plan.operation, &text, now);
         }
     }
 
-    fn prepared(&self, _: &Links) -> bool {
-        let wanted = self.wanted_per_link();
+    fn prepared(&self, _: &ConnectionPool) -> bool {
+        let wanted = self.wanted_per_connection();
         self.failure.is_some() || self.created.iter().all(|&created| created >= wanted)
     }
 
@@ -183,7 +206,7 @@ impl Driver for WatchDriver {
         self.meter = Some(meter.without_stalls());
     }
 
-    fn turn(&mut self, _links: &mut Links, now: Nanos) -> Turn {
+    fn turn(&mut self, _pool: &mut ConnectionPool, now: Nanos) -> Turn {
         if let Some(meter) = &mut self.meter {
             meter.tick(now);
         }

@@ -17,10 +17,10 @@ use std::os::fd::{AsFd, AsRawFd};
 use super::clock::{Nanos, SECOND, nanos, now};
 use super::error::{BenchError, BenchResult};
 use super::http2::{Event, Status};
-use super::link::{ReadOutcome, State};
-use super::links::{LinkId, Links};
 use super::login::Renewal;
 use super::meter::Schedule;
+use super::pool::{ConnectionId, ConnectionPool};
+use super::pooled_connection::{ReadOutcome, State};
 use super::process::{ThreadUsage, thread_times};
 use super::target::Target;
 
@@ -42,35 +42,56 @@ pub enum Turn {
     Done,
 }
 
-/// Sends a workload's requests on one worker's links.
+/// Sends a workload's requests on one worker's connections.
 pub trait Driver: Send {
-    /// A link came up.
-    fn ready(&mut self, links: &mut Links, link: LinkId, now: Nanos);
+    /// A connection came up.
+    fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos);
 
     /// A message of call `tag` arrived.
-    fn message(&mut self, links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos);
+    fn message(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        payload: &[u8],
+        now: Nanos,
+    );
 
     /// Call `tag` has ended.
-    fn ended(&mut self, links: &mut Links, link: LinkId, tag: u32, status: Status, now: Nanos);
+    fn ended(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        status: Status,
+        now: Nanos,
+    );
 
-    /// A link failed, which aborted the calls `tags`. The worker reconnects it.
-    fn lost(&mut self, links: &mut Links, link: LinkId, tags: &[u32], reason: &str, now: Nanos);
+    /// A connection failed, which aborted the calls `tags`. The worker reconnects it.
+    fn lost(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tags: &[u32],
+        reason: &str,
+        now: Nanos,
+    );
 
-    /// The link has a new auth token.
-    fn logged_in(&mut self, _links: &mut Links, _link: LinkId, _now: Nanos) {}
+    /// The connection has a new auth token.
+    fn logged_in(&mut self, _pool: &mut ConnectionPool, _connection: ConnectionId, _now: Nanos) {}
 
     /// Whether the setup required before the measurement is complete.
-    fn prepared(&self, links: &Links) -> bool {
-        links.up() == links.len()
+    fn prepared(&self, pool: &ConnectionPool) -> bool {
+        pool.up() == pool.len()
     }
 
     /// The load begins (with its warm-up).
     fn start(&mut self, schedule: Schedule);
 
     /// Called in each turn, after `start`.
-    fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn;
+    fn turn(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Turn;
 
-    /// Whether the worker, rather than the driver, opens the links and reconnects them.
+    /// Whether the worker, rather than the driver, opens the connections and reconnects them.
     fn keeps_links_open(&self) -> bool {
         true
     }
@@ -93,29 +114,50 @@ pub struct Finish {
 }
 
 impl Driver for Box<dyn Driver> {
-    fn ready(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
-        (**self).ready(links, link, now);
+    fn ready(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
+        (**self).ready(pool, connection, now);
     }
-    fn message(&mut self, links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos) {
-        (**self).message(links, link, tag, payload, now);
+    fn message(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        payload: &[u8],
+        now: Nanos,
+    ) {
+        (**self).message(pool, connection, tag, payload, now);
     }
-    fn ended(&mut self, links: &mut Links, link: LinkId, tag: u32, status: Status, now: Nanos) {
-        (**self).ended(links, link, tag, status, now);
+    fn ended(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        status: Status,
+        now: Nanos,
+    ) {
+        (**self).ended(pool, connection, tag, status, now);
     }
-    fn lost(&mut self, links: &mut Links, link: LinkId, tags: &[u32], reason: &str, now: Nanos) {
-        (**self).lost(links, link, tags, reason, now);
+    fn lost(
+        &mut self,
+        pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tags: &[u32],
+        reason: &str,
+        now: Nanos,
+    ) {
+        (**self).lost(pool, connection, tags, reason, now);
     }
-    fn logged_in(&mut self, links: &mut Links, link: LinkId, now: Nanos) {
-        (**self).logged_in(links, link, now);
+    fn logged_in(&mut self, pool: &mut ConnectionPool, connection: ConnectionId, now: Nanos) {
+        (**self).logged_in(pool, connection, now);
     }
-    fn prepared(&self, links: &Links) -> bool {
-        (**self).prepared(links)
+    fn prepared(&self, pool: &ConnectionPool) -> bool {
+        (**self).prepared(pool)
     }
     fn start(&mut self, schedule: Schedule) {
         (**self).start(schedule);
     }
-    fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
-        (**self).turn(links, now)
+    fn turn(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Turn {
+        (**self).turn(pool, now)
     }
     fn keeps_links_open(&self) -> bool {
         (**self).keeps_links_open()
@@ -129,7 +171,7 @@ impl Driver for Box<dyn Driver> {
 pub struct Worker<D> {
     poll: Poll,
     events: Events,
-    links: Links,
+    pool: ConnectionPool,
     driver: D,
     buffer: Vec<u8>,
     timer: TimerFd,
@@ -161,7 +203,7 @@ impl<D: Driver> Worker<D> {
             )
             .map_err(BenchError::local("epoll"))?;
         Ok(Self {
-            links: Links::new(target, registry, first, count),
+            pool: ConnectionPool::new(target, registry, first, count),
             poll,
             events: Events::with_capacity(1024),
             driver,
@@ -181,20 +223,20 @@ impl<D: Driver> Worker<D> {
     /// [`BenchError::Unreachable`] with the last connection error, if the setup does not finish in time.
     pub fn prepare(&mut self, deadline: Nanos, stop: &dyn Fn() -> bool) -> BenchResult<()> {
         if self.driver.keeps_links_open() {
-            for link in 0..self.links.len() {
-                self.links.open(link, now())?;
+            for connection in 0..self.pool.len() {
+                self.pool.open(connection, now())?;
             }
         }
-        let first_link_by = now() + nanos(self.links.target.dial_timeout);
-        while !self.driver.prepared(&self.links) {
-            let unreachable = self.links.up() == 0 && now() >= first_link_by;
+        let dial_deadline = now() + nanos(self.pool.target.dial_timeout);
+        while !self.driver.prepared(&self.pool) {
+            let unreachable = self.pool.up() == 0 && now() >= dial_deadline;
             if now() >= deadline || unreachable || stop() {
                 let why = self
                     .last_failure
                     .clone()
                     .unwrap_or("setup did not finish".into());
-                let up = self.links.up();
-                let all = self.links.len();
+                let up = self.pool.up();
+                let all = self.pool.len();
                 let text = format!("{up} of {all} connections came up in time: {why}");
                 return Err(BenchError::Unreachable(text));
             }
@@ -215,7 +257,7 @@ impl<D: Driver> Worker<D> {
             if measured_from.is_none() && at >= schedule.measure {
                 measured_from = Some((at, thread_times()));
             }
-            let wake_at = match self.driver.turn(&mut self.links, at) {
+            let wake_at = match self.driver.turn(&mut self.pool, at) {
                 Turn::Done => break,
                 Turn::Until(at) => at,
             };
@@ -227,9 +269,9 @@ impl<D: Driver> Worker<D> {
         }
         let ended = now();
         let mut usage = ThreadUsage::default();
-        if let Some((began, (busy, waiting))) = measured_from {
+        if let Some((started_at, (busy, waiting))) = measured_from {
             let (busy_after, waiting_after) = thread_times();
-            let span = (ended - began).max(1) as f64;
+            let span = (ended - started_at).max(1) as f64;
             usage.busy = busy_after.saturating_sub(busy) as f64 / span;
             usage.waiting = waiting_after.saturating_sub(waiting) as f64 / span;
         }
@@ -256,7 +298,7 @@ impl<D: Driver> Worker<D> {
                 let _ = self.timer.wait();
                 self.timer_at = Nanos::MAX;
             } else {
-                self.link_ready(event.token().0, event);
+                self.connection_ready(event.token().0, event);
             }
         }
         self.events = events;
@@ -266,7 +308,7 @@ impl<D: Driver> Worker<D> {
             self.housekeeping(after)?;
             self.take_token(after);
         }
-        if std::mem::take(&mut self.links.login_wanted) {
+        if std::mem::take(&mut self.pool.login_wanted) {
             self.log_in_again(after);
         }
         self.flush_dirty();
@@ -292,37 +334,38 @@ impl<D: Driver> Worker<D> {
         Ok(None)
     }
 
-    fn link_ready(&mut self, link: LinkId, event: &Readiness) {
-        if let State::Down { .. } = self.links.links[link].state {
+    fn connection_ready(&mut self, connection: ConnectionId, event: &Readiness) {
+        if let State::Down { .. } = self.pool.connections[connection].state {
             return;
         }
         if event.is_writable() {
-            self.flush(link);
+            self.flush(connection);
         }
         if event.is_readable() || event.is_read_closed() || event.is_error() {
-            self.receive(link);
+            self.receive(connection);
         }
-        if self.links.links[link].dirty {
-            self.flush(link);
+        if self.pool.connections[connection].dirty {
+            self.flush(connection);
         }
     }
 
-    /// Reads and handles all available data on one link.
-    fn receive(&mut self, link: LinkId) {
+    /// Reads and handles all available data on one connection.
+    fn receive(&mut self, connection: ConnectionId) {
         let mut buffer = std::mem::take(&mut self.buffer);
         loop {
-            let outcome = self.links.links[link].read(&mut buffer);
+            let outcome = self.pool.connections[connection].read(&mut buffer);
             match outcome {
                 Ok(ReadOutcome::Nothing) => break,
                 Ok(ReadOutcome::Bytes { length, more }) => {
-                    self.handle(link, &buffer[..length]);
+                    self.handle(connection, &buffer[..length]);
                     if !more {
                         break;
                     }
                 }
                 Err(error) => {
-                    let reason = self.links.links[link].reason(&self.links.target, &error);
-                    self.lose(link, &reason);
+                    let reason =
+                        self.pool.connections[connection].reason(&self.pool.target, &error);
+                    self.lose(connection, &reason);
                     break;
                 }
             }
@@ -331,82 +374,82 @@ impl<D: Driver> Worker<D> {
     }
 
     /// Passes the events in `bytes` to the driver. An incomplete frame at the end is kept for the next read.
-    fn handle(&mut self, link: LinkId, bytes: &[u8]) {
+    fn handle(&mut self, connection: ConnectionId, bytes: &[u8]) {
         let received = now();
         let mut offset = 0;
         loop {
-            match self.links.links[link]
-                .connection
+            match self.pool.connections[connection]
+                .http2
                 .next_event(bytes, &mut offset)
             {
-                Ok(Some(event)) => self.dispatch(link, event, received),
+                Ok(Some(event)) => self.dispatch(connection, event, received),
                 Ok(None) => break,
                 Err(error) => {
-                    let endpoint = self.links.links[link].endpoint;
-                    let authority = &self.links.target.endpoints[endpoint].authority;
+                    let endpoint = self.pool.connections[connection].endpoint;
+                    let authority = &self.pool.target.endpoints[endpoint].authority;
                     let reason = format!("{authority}: {error}");
-                    self.lose(link, &reason);
+                    self.lose(connection, &reason);
                     return;
                 }
             }
-            if let State::Down { .. } = self.links.links[link].state {
+            if let State::Down { .. } = self.pool.connections[connection].state {
                 return;
             }
         }
-        let slot = &mut self.links.links[link];
+        let slot = &mut self.pool.connections[connection];
         slot.carry.extend_from_slice(&bytes[offset..]);
-        if slot.connection.is_going_away() && slot.connection.calls() == 0 {
-            self.lose(link, "the server went away");
-        } else if !slot.connection.output().is_empty() {
-            self.flush(link);
+        if slot.http2.is_going_away() && slot.http2.calls() == 0 {
+            self.lose(connection, "the server went away");
+        } else if !slot.http2.output().is_empty() {
+            self.flush(connection);
         }
     }
 
-    fn dispatch(&mut self, link: LinkId, event: Event<'_>, received: Nanos) {
+    fn dispatch(&mut self, connection: ConnectionId, event: Event<'_>, received: Nanos) {
         match event {
             Event::Message { tag, payload } => {
                 self.driver
-                    .message(&mut self.links, link, tag, &payload, received);
+                    .message(&mut self.pool, connection, tag, &payload, received);
             }
             Event::Ended { tag, status } => {
                 if status.is_ok() {
-                    self.links.token_works = true;
+                    self.pool.token_works = true;
                 } else if status.refuses_token() {
                     self.log_in_again(received);
                 }
                 self.driver
-                    .ended(&mut self.links, link, tag, status, received);
+                    .ended(&mut self.pool, connection, tag, status, received);
             }
             Event::Ready => {
-                let slot = &mut self.links.links[link];
+                let slot = &mut self.pool.connections[connection];
                 slot.state = State::Up;
                 slot.failures = 0;
-                self.driver.ready(&mut self.links, link, received);
+                self.driver.ready(&mut self.pool, connection, received);
             }
             Event::GoingAway { reason, .. } => self.last_failure = Some(reason),
         }
     }
 
-    fn flush(&mut self, link: LinkId) {
-        if let Err(error) = self.links.links[link].flush() {
-            let reason = self.links.links[link].reason(&self.links.target, &error);
-            self.lose(link, &reason);
+    fn flush(&mut self, connection: ConnectionId) {
+        if let Err(error) = self.pool.connections[connection].flush() {
+            let reason = self.pool.connections[connection].reason(&self.pool.target, &error);
+            self.lose(connection, &reason);
         }
     }
 
     fn flush_dirty(&mut self) {
-        while let Some(link) = self.links.dirty.pop() {
-            if self.links.links[link].dirty {
-                self.flush(link);
+        while let Some(connection) = self.pool.dirty.pop() {
+            if self.pool.connections[connection].dirty {
+                self.flush(connection);
             }
         }
     }
 
-    /// Closes a failed link, notifies the driver and schedules a reconnect.
-    fn lose(&mut self, link: LinkId, reason: &str) {
+    /// Closes a failed connection, notifies the driver and schedules a reconnect.
+    fn lose(&mut self, connection: ConnectionId, reason: &str) {
         let at = now();
-        let slot = &mut self.links.links[link];
-        let tags = slot.connection.abandon();
+        let slot = &mut self.pool.connections[connection];
+        let tags = slot.http2.abandon();
         slot.close();
         slot.failures += 1;
         if self.driver.keeps_links_open() {
@@ -416,41 +459,42 @@ impl<D: Driver> Worker<D> {
             };
         }
         self.last_failure = Some(reason.to_owned());
-        self.driver.lost(&mut self.links, link, &tags, reason, at);
+        self.driver
+            .lost(&mut self.pool, connection, &tags, reason, at);
     }
 
     fn report_failed(&mut self) {
-        while let Some((link, reason)) = self.links.failed.pop() {
-            self.lose(link, &reason);
+        while let Some((connection, reason)) = self.pool.failed.pop() {
+            self.lose(connection, &reason);
         }
     }
 
     /// Requests a new token after the server rejected one, unless the current token was just issued and has never been accepted.
     fn log_in_again(&mut self, at: Nanos) {
-        let links = &mut self.links;
-        let given = links.token_since;
-        let fresh = given > 0 && at < given + LOGIN_PAUSE && !links.token_works;
-        if let Some(login) = links
+        let pool = &mut self.pool;
+        let token_since = pool.token_since;
+        let fresh = token_since > 0 && at < token_since + LOGIN_PAUSE && !pool.token_works;
+        if let Some(login) = pool
             .target
             .login
             .as_ref()
-            .filter(|_| !links.logging_in && !fresh)
+            .filter(|_| !pool.logging_in && !fresh)
         {
-            links.logging_in = true;
-            login.begin_renewal(&links.target, links.token_number);
+            pool.logging_in = true;
+            login.begin_renewal(&pool.target, pool.token_number);
         }
     }
 
     /// Adopts a newer token, regardless of which worker requested it, and resumes sending.
     fn take_token(&mut self, at: Nanos) {
-        let links = &mut self.links;
-        let Some(login) = &links.target.login else {
+        let pool = &mut self.pool;
+        let Some(login) = &pool.target.login else {
             return;
         };
-        if !links.logging_in && login.newest() == links.token_number {
+        if !pool.logging_in && login.newest() == pool.token_number {
             return;
         }
-        match login.since(links.token_number) {
+        match login.since(pool.token_number) {
             Renewal::UnderWay => {}
             Renewal::Refused(why) => {
                 self.login_refused = Some(format!(
@@ -458,13 +502,13 @@ impl<D: Driver> Worker<D> {
                 ));
             }
             Renewal::Done(token) => {
-                for link in &mut links.links {
-                    link.connection.set_token(Some(token.text.clone()));
+                for connection in &mut pool.connections {
+                    connection.http2.set_token(Some(token.text.clone()));
                 }
-                (links.token_number, links.token_since) = (token.number, at);
-                (links.logging_in, links.token_works) = (false, false);
-                for link in 0..self.links.len() {
-                    self.driver.logged_in(&mut self.links, link, at);
+                (pool.token_number, pool.token_since) = (token.number, at);
+                (pool.logging_in, pool.token_works) = (false, false);
+                for connection in 0..self.pool.len() {
+                    self.driver.logged_in(&mut self.pool, connection, at);
                 }
             }
         }
@@ -472,21 +516,22 @@ impl<D: Driver> Worker<D> {
 
     /// Closes connections that exceeded the dial timeout and starts the reconnects that are due.
     fn housekeeping(&mut self, at: Nanos) -> BenchResult<()> {
-        for link in 0..self.links.len() {
-            match self.links.links[link].state {
+        for connection in 0..self.pool.len() {
+            match self.pool.connections[connection].state {
                 State::Opening { deadline } if at >= deadline => {
-                    let endpoint = self.links.links[link].endpoint;
-                    let authority = self.links.target.endpoints[endpoint].authority.clone();
-                    let waited = (at - self.links.links[link].opened_at) as f64 / SECOND as f64;
+                    let endpoint = self.pool.connections[connection].endpoint;
+                    let authority = self.pool.target.endpoints[endpoint].authority.clone();
+                    let waited =
+                        (at - self.pool.connections[connection].opened_at) as f64 / SECOND as f64;
                     self.lose(
-                        link,
+                        connection,
                         &format!("{authority}: no connection within {waited:.1} s"),
                     );
                 }
                 State::Down {
                     retry_at: Some(retry_at),
                 } if at >= retry_at => {
-                    self.links.open(link, at)?;
+                    self.pool.open(connection, at)?;
                 }
                 _ => {}
             }

@@ -7,7 +7,7 @@ use super::error::{BenchError, BenchResult};
 use super::keys::{KeySpace, prefix_end};
 use super::mix_file::{self, MixFile, OperationEntry};
 use super::options::{RunOptions, WatchOptions, Workload};
-use super::plan::{Basics, Group, MakeDriver, Plan, share, watch_group};
+use super::plan::{CommonOptions, Group, MakeDriver, Plan, share, watch_group};
 use super::sessions::contention::{ContentionSession, Contest};
 use super::sessions::keep_alive::KeepAliveSession;
 use super::sessions::mix::{Action, Entry, MixSession};
@@ -194,7 +194,7 @@ impl Plan {
         let Some(space) = entries.first().map(|entry| Arc::clone(&entry.keys)) else {
             unreachable!("the mix was built with one operation")
         };
-        let group = Basics::new(run)?
+        let group = CommonOptions::new(run)?
             .group(move |_, clients, seed| MixSession::new(entries.clone(), clients, seed));
         Ok((group, space))
     }
@@ -275,7 +275,7 @@ impl Plan {
     }
 
     fn keep_alive(run: &RunOptions, ttl: i64) -> BenchResult<Self> {
-        let group = Basics::new(run)?
+        let group = CommonOptions::new(run)?
             .group(move |context, clients, _| KeepAliveSession::new(ttl, clients, context.links));
         Ok(Self {
             name: "lease-keepalive".into(),
@@ -295,7 +295,7 @@ impl Plan {
         let names: Vec<Vec<u8>> = (0..names)
             .map(|name| format!("{prefix}contest-{name}").into_bytes())
             .collect();
-        let group = Basics::new(run)?.group(move |_, clients, _| {
+        let group = CommonOptions::new(run)?.group(move |_, clients, _| {
             ContentionSession::new(contest, names.clone(), ttl, clients)
         });
         let (name, acquire, release) = match contest {
@@ -312,13 +312,13 @@ impl Plan {
     }
 
     fn storm(run: &RunOptions) -> BenchResult<Self> {
-        let Basics {
+        let CommonOptions {
             conns,
             threads,
             total,
             rate,
             ..
-        } = Basics::new(run)?;
+        } = CommonOptions::new(run)?;
         if rate.is_some() {
             let text = "conn-storm runs in a closed loop: --rate does not apply";
             return Err(BenchError::Options(text.into()));

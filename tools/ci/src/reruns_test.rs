@@ -30,7 +30,10 @@ fn timeouts_are_recognised() {
             "assert!(workload.await_writes(20, PATIENCE))",
             "assertion failed",
         ),
-        ("assert!(members[2].becomes_ready(), \"{}\", log)", "-- m1"),
+        (
+            "assert!(members[2].wait_until_ready(), \"{}\", log)",
+            "-- m1",
+        ),
         (
             "assert!(log.wait(LIMIT, |lines| a(lines) && b(lines)))",
             "assertion failed",
@@ -81,7 +84,7 @@ fn wrong_results_that_mention_timeouts_are_not_timeouts() {
             "assert!(is_early && Instant::now() < end)",
             "assertion failed",
         ),
-        ("assert!(!server.becomes_ready())", "assertion failed"),
+        ("assert!(!server.wait_until_ready())", "assertion failed"),
         (
             "assert!(child.wait().unwrap().success())",
             "assertion failed",

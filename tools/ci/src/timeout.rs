@@ -11,7 +11,7 @@ const MARKER: &str = "timed out";
 
 /// Functions of the test harness that return `false` on timeout.
 const WAITS: [&str; 4] = [
-    ".becomes_ready()",
+    ".wait_until_ready()",
     ".await_writes(",
     ".await_lines(",
     ".wait(",

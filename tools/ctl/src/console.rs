@@ -161,7 +161,7 @@ impl Server {
                     responses.map(|response| Ok(Frame::data(line(response, method.response))));
                 Ok(Either::Right(StreamBody::new(Box::pin(lines))))
             }
-            _ => route.answer(&caller, parse(&body)?).await.map(full_body),
+            _ => route.respond(&caller, parse(&body)?).await.map(full_body),
         }
     }
 }

@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 struct Lease {
     seconds: i64,
-    granted_from: u64,
+    /// The send time of the grant request.
+    grant_sent_at: u64,
     /// The send time of each successful keep-alive.
-    renewed_from: Vec<u64>,
+    keepalives_sent_at: Vec<u64>,
 }
 
 /// See [`check`].
@@ -54,14 +55,14 @@ impl<'a> Causes<'a> {
                 (Kind::Grant { seconds }, _) => {
                     let lease = Lease {
                         seconds: *seconds,
-                        granted_from: request.called,
-                        renewed_from: Vec::new(),
+                        grant_sent_at: request.called,
+                        keepalives_sent_at: Vec::new(),
                     };
                     causes.leases.insert(request.number.cast_signed(), lease);
                 }
                 (Kind::KeepAlive { lease }, Response::KeptAlive { ttl: 1.. }) => {
                     if let Some(lease) = causes.leases.get_mut(lease) {
-                        lease.renewed_from.push(request.called);
+                        lease.keepalives_sent_at.push(request.called);
                     }
                 }
                 _ => {}
@@ -112,20 +113,20 @@ impl<'a> Causes<'a> {
 
     /// The earliest time at which a lease may expire, given its grant and its acknowledged keep-alives.
     fn earliest_end(&self, lease: &Lease) -> u64 {
-        let renewed = lease.renewed_from.iter().max().copied().unwrap_or(0);
-        renewed.max(lease.granted_from) + self.min_lifetime(lease.seconds)
+        let renewed = lease.keepalives_sent_at.iter().max().copied().unwrap_or(0);
+        renewed.max(lease.grant_sent_at) + self.min_lifetime(lease.seconds)
     }
 
     fn check_expiry(&self, lease: i64, revision: i64, at: u64) -> Checked {
-        let Some(known) = self.leases.get(&lease) else {
+        let Some(lease_state) = self.leases.get(&lease) else {
             return Err(finding!(
                 "a key was deleted without a request or lease at revision {revision}"
             ));
         };
-        let earliest = self.earliest_end(known);
+        let earliest = self.earliest_end(lease_state);
         if at < earliest {
             return Err(finding!(
-                "lease {lease} expired {} ms too early, at revision {revision}: {known:?}",
+                "lease {lease} expired {} ms too early, at revision {revision}: {lease_state:?}",
                 (earliest - at) / MILLISECOND
             ));
         }
@@ -140,21 +141,25 @@ impl<'a> Causes<'a> {
             else {
                 continue;
             };
-            let Some(known) = self.leases.get(lease) else {
+            let Some(lease_state) = self.leases.get(lease) else {
                 continue;
             };
             match request.response {
-                Response::KeptAlive { ttl: 0 } | Response::Left { times: None } => {
-                    let earliest = self.earliest_end(known);
+                Response::KeptAlive { ttl: 0 } | Response::TimeToLive { ttls: None } => {
+                    let earliest = self.earliest_end(lease_state);
                     if ended < earliest {
-                        return Err(finding!("{request:?}, but {known:?}"));
+                        return Err(finding!(
+                            "lease reported as expired too early: {request:?}; lease: {lease_state:?}"
+                        ));
                     }
                 }
                 Response::KeptAlive { ttl }
-                | Response::Left {
-                    times: Some((ttl, _)),
-                } if ttl != known.seconds => {
-                    return Err(finding!("{request:?}, but {known:?}"));
+                | Response::TimeToLive {
+                    ttls: Some((ttl, _)),
+                } if ttl != lease_state.seconds => {
+                    return Err(finding!(
+                        "response has the wrong TTL: {request:?}; lease: {lease_state:?}"
+                    ));
                 }
                 _ => {}
             }

@@ -307,7 +307,7 @@ impl World {
             number,
             match answer {
                 LeaseResponse::KeptAlive(ttl) => Response::KeptAlive { ttl },
-                LeaseResponse::TimeToLive(times) => Response::Left { times },
+                LeaseResponse::TimeToLive(ttls) => Response::TimeToLive { ttls },
             },
         );
     }

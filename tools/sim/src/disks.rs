@@ -26,8 +26,8 @@ impl World {
                 self.summary.count("full disks");
                 let free_bytes = self.random.pick(&[0, 4096, 64 << 10]);
                 member
-                    .medium
-                    .set_capacity(member.medium.used() + free_bytes);
+                    .device
+                    .set_capacity(member.device.used() + free_bytes);
                 disk_faults.full_until.set(u64::MAX);
                 self.schedule(length, Event::RepairDisk(id, fault));
             }
@@ -47,7 +47,7 @@ impl World {
         match fault {
             Fault::SlowDisk => member.disk_faults.slowdown.set(1),
             _ => {
-                member.medium.set_capacity(u64::MAX);
+                member.device.set_capacity(u64::MAX);
                 member.disk_faults.empty(self.now);
             }
         }
@@ -84,7 +84,7 @@ impl World {
             return;
         };
         let member = &self.members[&id];
-        let Some(bytes) = member.medium.read_file(&path) else {
+        let Some(bytes) = member.device.read_file(&path) else {
             return;
         };
         self.summary.count("corrupt disks");
@@ -101,13 +101,13 @@ impl World {
         for _ in 0..self.random.pick(&[1, 10, 200]) {
             let sector = self.random.pick(&written) as u64;
             let bit = sector * 4096 + self.random.between(0, 4095);
-            member.medium.flip_bit(&path, bit);
+            member.device.flip_bit(&path, bit);
         }
     }
 
     /// Chooses the page file or an old WAL segment. Corruption at the end of the WAL is indistinguishable from a torn tail.
     fn file_to_corrupt(&mut self, id: MemberId) -> Option<PathBuf> {
-        let files = self.members[&id].medium.files();
+        let files = self.members[&id].device.files();
         let is_segment = |path: &&PathBuf| {
             path.starts_with("/wal") && path.extension().is_some_and(|extension| extension == "wal")
         };

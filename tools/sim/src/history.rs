@@ -108,7 +108,7 @@ pub(crate) enum Response {
     /// The lease was renewed with this TTL in seconds; 0 if it has expired.
     KeptAlive { ttl: i64 },
     /// The lease's granted and remaining TTL in seconds; `None` if it has expired.
-    Left { times: Option<(i64, i64)> },
+    TimeToLive { ttls: Option<(i64, i64)> },
     /// The request was well-formed but was rejected.
     Refused,
 }
@@ -138,7 +138,7 @@ impl Request {
             Response::Unknown
             | Response::Refused
             | Response::KeptAlive { .. }
-            | Response::Left { .. } => None,
+            | Response::TimeToLive { .. } => None,
         }
     }
 

@@ -66,7 +66,7 @@ impl Holder {
             }
             (
                 Phase::Holding(_),
-                Response::KeptAlive { ttl: 0 } | Response::Left { times: None },
+                Response::KeptAlive { ttl: 0 } | Response::TimeToLive { ttls: None },
             )
             | (Phase::Attaching, _) => {
                 self.begin_again(random);

@@ -5,8 +5,8 @@ use super::random::Random;
 use super::{Checked, finding};
 use reeve_engine::btree::{Reader, Store, StoreOptions};
 use reeve_engine::command::{COMMAND_FORMAT, RangeRequest, Refusal};
-use reeve_engine::disk::simulated::{Delay, Fault, Request, Verdict};
-use reeve_engine::disk::{Action, SimulatedDisk, SimulatedMedium};
+use reeve_engine::disk::simulated::{Delay, Fault, IoOutcome, Request};
+use reeve_engine::disk::{Action, SimulatedDevice, SimulatedDisk};
 use reeve_engine::mvcc::{
     Budget, Event, HashTask, RangeSummary, RangeTask, ScanSummary, Step, WatchScan,
 };
@@ -77,7 +77,7 @@ fn count_down(left: &Cell<u64>) -> bool {
 }
 
 impl DiskFaults {
-    fn decide(&self, request: &Request<'_>) -> Verdict {
+    fn decide(&self, request: &Request<'_>) -> IoOutcome {
         if count_down(&self.crash_countdown) {
             self.must_crash.set(true);
         }
@@ -92,7 +92,7 @@ impl DiskFaults {
         };
         let longest = longest.min(MAX_LATENCY);
         let delay = self.random.borrow_mut().between(longest / 10, longest);
-        Verdict {
+        IoOutcome {
             delay: Delay::Nanoseconds(delay),
             fault: self.fault(request),
         }
@@ -167,7 +167,7 @@ pub(crate) struct Running {
 /// A simulated member.
 pub(crate) struct Member {
     pub(crate) id: MemberId,
-    pub(crate) medium: SimulatedMedium,
+    pub(crate) device: SimulatedDevice,
     pub(crate) disk_faults: Rc<DiskFaults>,
     pub(crate) running: Option<Running>,
     /// The number of times that the member has started. It identifies events that were meant for an earlier process.
@@ -210,12 +210,12 @@ impl Member {
             is_corrupt: Cell::new(false),
             full_until: Cell::new(0),
         });
-        let medium = SimulatedMedium::new();
+        let device = SimulatedDevice::new();
         let host = Rc::clone(&disk_faults);
-        medium.set_host(move |request: &Request<'_>| host.decide(request));
+        device.set_fault_injector(move |request: &Request<'_>| host.decide(request));
         Member {
             id,
-            medium,
+            device,
             disk_faults,
             running: None,
             incarnation: 0,
@@ -249,7 +249,7 @@ impl Member {
     /// # Errors
     /// The reason why the member failed to start.
     pub(crate) fn start(&mut self, options: &Options, seed: u64, now: u64) -> Result<(), String> {
-        self.medium.advance_to(now);
+        self.device.advance_to(now);
         self.incarnation += 1;
         self.checked = 0;
         self.hashed = 0;
@@ -261,12 +261,12 @@ impl Member {
         let running = self.open(options, seed, nonce);
         self.disk_faults.max_latency.set(max_latency);
         self.running = Some(running?);
-        self.paused_until = self.medium.now();
+        self.paused_until = self.device.now();
         Ok(())
     }
 
     fn open(&self, options: &Options, seed: u64, nonce: u64) -> Result<Running, String> {
-        let mut disk = self.medium.attach();
+        let mut disk = self.device.attach();
         let identity = Identity {
             cluster_id: 1,
             member_id: self.id,
@@ -281,11 +281,11 @@ impl Member {
             ..WalOptions::new(identity)
         };
         let log = Wal::open(&mut disk, Path::new("/wal"), wal).map_err(text)?;
-        if !self.medium.files().contains(&PathBuf::from(PAGES)) {
+        if !self.device.files().contains(&PathBuf::from(PAGES)) {
             create_page_file(&mut disk, Path::new(PAGES), [1, self.id]).map_err(text)?;
         }
         recover_page_files(&mut disk, &log.wal, Path::new(PAGES)).map_err(text)?;
-        let source = SimulatedSource::new(&self.medium, PAGES.into(), RANGE_BYTES).map_err(text)?;
+        let source = SimulatedSource::new(&self.device, PAGES.into(), RANGE_BYTES).map_err(text)?;
         let sizes = StoreOptions {
             reserve_bytes: 1 << 20,
             cache_bytes: CACHE_BYTES,
@@ -305,7 +305,7 @@ impl Member {
         let space = Arc::clone(opened.store.space());
         let node_options = self.node_options(options, seed, nonce);
         let page_files = Box::new(SimulatedPageFiles {
-            medium: self.medium.clone(),
+            medium: self.device.clone(),
             path: PAGES.into(),
             range_bytes: RANGE_BYTES,
             sizes,
@@ -376,17 +376,17 @@ impl Member {
 
     /// Cuts the power. The seed decides whether each unsynced write is lost, kept or torn.
     pub(crate) fn lose_power(&mut self, now: u64, seed: u64) {
-        self.medium.advance_to(now);
-        self.medium.lose_power_randomly(seed);
+        self.device.advance_to(now);
+        self.device.lose_power_randomly(seed);
         self.mark_stopped();
     }
 
     /// Kills the process. I/O that was already submitted to the kernel completes.
     pub(crate) fn kill(&mut self, now: u64) {
-        self.medium.advance_to(now);
+        self.device.advance_to(now);
         self.mark_stopped();
-        while let Some(due) = self.medium.next_due() {
-            self.medium.advance_to(due);
+        while let Some(due) = self.device.next_due() {
+            self.device.advance_to(due);
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Checked, finding};
 use bytes::Bytes;
 use reeve_raft::{Body, MemberId, Message};
 
-/// A Raft message or another peer message (a parcel) in transit.
+/// A Raft message or a node message in transit.
 #[derive(Clone)]
 pub(crate) struct Sent {
     from: MemberId,
@@ -19,7 +19,7 @@ pub(crate) struct Sent {
 #[derive(Clone)]
 enum Content {
     Message(Message),
-    Parcel(Bytes),
+    NodeMessage(Bytes),
 }
 
 impl World {
@@ -53,9 +53,9 @@ impl World {
                 self.summary.count("messages");
                 running.node.step(from, message)
             }
-            Content::Parcel(bytes) => {
+            Content::NodeMessage(bytes) => {
                 self.summary.count("parcels");
-                running.node.take_parcel(from, &bytes)
+                running.node.step_node_message(from, &bytes)
             }
         };
         taken.map_err(|error| finding!("member {id} rejected a message from {from}: {error}"))?;
@@ -80,11 +80,15 @@ impl World {
         });
     }
 
-    pub(crate) fn transmit_parcel(&mut self, from: MemberId, parcel: reeve_node::Parcel) {
+    pub(crate) fn transmit_node_message(
+        &mut self,
+        from: MemberId,
+        node_message: reeve_node::NodeMessage,
+    ) {
         self.send(Sent {
             from,
-            to: parcel.to,
-            content: Content::Parcel(parcel.bytes),
+            to: node_message.to,
+            content: Content::NodeMessage(node_message.bytes),
             incarnation: None,
         });
     }

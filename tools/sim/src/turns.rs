@@ -21,7 +21,7 @@ impl World {
         let Some(running) = &mut member.running else {
             return Ok(());
         };
-        member.medium.advance_to(now);
+        member.device.advance_to(now);
         let now_ms = local_ms;
         if let Err(error) = running.node.turn(now_ms, &mut running.turn) {
             return self.stopped(id, &error.to_string());
@@ -51,8 +51,8 @@ impl World {
             self.checks.sent(&message)?;
             self.transmit(message);
         }
-        for parcel in turn.parcels.drain(..) {
-            self.transmit_parcel(id, parcel);
+        for node_message in turn.parcels.drain(..) {
+            self.transmit_node_message(id, node_message);
         }
         for is_background in [false, true] {
             self.fetch_pages(id, turn, is_background);
@@ -169,7 +169,7 @@ impl World {
             raft.commit_index(),
             raft.last_point().index,
             state.applied_index,
-            member.medium.operations(),
+            member.device.operations(),
             turn.messages.len() as u64,
         ]);
         self.checks.memory(raft)?;

@@ -208,7 +208,7 @@ impl World {
         let active = self.members.values();
         let active = active.filter(|member| member.is_active(self.now));
         active
-            .filter_map(|member| Some((member.medium.next_due()?, member.id)))
+            .filter_map(|member| Some((member.device.next_due()?, member.id)))
             .min()
     }
 
@@ -245,7 +245,7 @@ impl World {
                 self.deferred.remove(&id);
                 self.run_turn(id)
             }
-            Event::Pages(fetch) => self.bring_in(fetch),
+            Event::Pages(fetch) => self.load_pages(fetch),
             Event::Die { id, incarnation } => {
                 if self.members[&id].incarnation == incarnation && !self.faults_stopped {
                     self.crash(id);
@@ -333,7 +333,7 @@ impl World {
     }
 
     /// Loads the requested pages and runs a turn immediately, before they can be evicted again.
-    fn bring_in(&mut self, fetch: Fetch) -> Checked {
+    fn load_pages(&mut self, fetch: Fetch) -> Checked {
         let (id, now) = (fetch.id, self.now);
         let Some(member) = self
             .members
@@ -348,7 +348,7 @@ impl World {
                 self.schedule(paused_until - now, Event::Pages(fetch));
                 return Ok(());
             }
-            let brought = fetch.space.bring_in(&fetch.faults);
+            let brought = fetch.space.load_pages(&fetch.faults);
             // Ignore pages that were requested from a store that has since been replaced.
             let is_current = Arc::ptr_eq(&fetch.space, &running.space);
             if let Err(damage) = brought
@@ -376,7 +376,7 @@ impl World {
                 member.disk_faults.end();
                 member.disk_faults.die_installing_permille.set(0);
                 member.disk_faults.empty(self.now);
-                member.medium.set_capacity(u64::MAX);
+                member.device.set_capacity(u64::MAX);
             }
             // Do not start a member that never joined the cluster.
             if self.members[&id].incarnation > 0 {

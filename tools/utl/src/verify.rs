@@ -9,8 +9,11 @@ pub(crate) fn verify(data_dir: &Path, wal_dir: Option<&Path>) -> Result<String, 
     let mut disk = disk()?;
     let log = files.open_log(&mut disk)?;
     let opened = files.open_pages(&mut disk, &log.wal)?;
-    let damaged = |error: &dyn std::fmt::Display| Failure::at(&files.pages, error);
-    opened.store.verify().map_err(|damage| damaged(&damage))?;
+    let corruption_error = |error: &dyn std::fmt::Display| Failure::at(&files.pages, error);
+    opened
+        .store
+        .verify()
+        .map_err(|corruption| corruption_error(&corruption))?;
     let state = state(&opened.store, &files.pages)?;
     let summary = format!(
         "{} is OK: {} bytes in use, revision {} at entry {}\n{} is OK: entries {} to {}\n",

@@ -39,7 +39,7 @@ impl NameChange {
     }
 }
 
-/// A change to the medium.
+/// A change to the device.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     Write {
@@ -100,7 +100,7 @@ impl Change {
     }
 }
 
-/// The files of a medium: either the visible state or the durable state.
+/// The files of a device: either the visible state or the durable state.
 #[derive(Debug, Clone)]
 pub(super) struct Contents {
     pub(super) names: BTreeMap<PathBuf, Node>,

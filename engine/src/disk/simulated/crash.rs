@@ -17,21 +17,21 @@ pub(super) struct Unflushed {
     pub(super) orphaned: bool,
 }
 
-/// What a power loss does to one unsynced change. "The medium" is the simulated stable storage.
+/// What a power loss does to one unsynced change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fate {
-    /// The change reached the medium.
+pub enum CrashOutcome {
+    /// The change reached the device.
     Kept,
     /// The change was lost.
     Lost,
-    /// Only these sectors of a write reached the medium. Changes other than writes are kept.
+    /// Only these sectors of a write reached the device. Changes other than writes are kept.
     Torn(Vec<bool>),
     /// Power failed while this sector was being written. Earlier sectors are kept, later ones are lost, and its 4 KiB block is
     /// unreadable until it is rewritten. Changes other than writes are kept.
     Unreadable(usize),
 }
 
-/// An unsynced change, as passed to the callback that decides its [`Fate`].
+/// An unsynced change, as passed to the callback that decides its [`CrashOutcome`].
 #[derive(Debug, Clone, Copy)]
 pub struct AtRisk<'a> {
     /// The number of the operation.
@@ -74,15 +74,19 @@ impl Unflushed {
     }
 }
 
-/// Applies the unsynced changes to the durable state in operation order, according to their fates.
-pub(super) fn survive(durable: &Contents, unflushed: &[Unflushed], fates: &[Fate]) -> Contents {
+/// Applies the unsynced changes to the durable state in operation order, according to their outcomes.
+pub(super) fn survive(
+    durable: &Contents,
+    unflushed: &[Unflushed],
+    outcomes: &[CrashOutcome],
+) -> Contents {
     let mut contents = durable.clone();
-    for (unit, fate) in unflushed.iter().zip(fates) {
-        match fate {
-            Fate::Kept => contents.apply(&unit.change),
-            Fate::Lost => {}
-            Fate::Torn(kept) => contents.apply_torn(&unit.change, kept),
-            Fate::Unreadable(sector) => {
+    for (unit, outcome) in unflushed.iter().zip(outcomes) {
+        match outcome {
+            CrashOutcome::Kept => contents.apply(&unit.change),
+            CrashOutcome::Lost => {}
+            CrashOutcome::Torn(kept) => contents.apply_torn(&unit.change, kept),
+            CrashOutcome::Unreadable(sector) => {
                 let kept = vec![true; *sector];
                 contents.apply_torn(&unit.change, &kept);
                 contents.make_unreadable(&unit.change, *sector);
@@ -95,31 +99,46 @@ pub(super) fn survive(durable: &Contents, unflushed: &[Unflushed], fates: &[Fate
 /// All combinations are tried for up to this many unsynced changes.
 const EXHAUSTIVE: usize = 6;
 
-/// The combinations of fates to try. For up to six changes, every subset of them is kept. For more changes, the combinations are:
-/// all kept, all lost, each change as the only one kept, and each as the only one lost. Each write is also torn in several ways,
-/// with the other changes all kept or all lost. Returns an evenly spaced sample of at most `limit` combinations.
-pub(super) fn plans(unflushed: &[Unflushed], limit: usize) -> Vec<Vec<Fate>> {
+/// The combinations of outcomes to try. For up to six changes, every subset of them is kept. For more changes, the combinations
+/// are: all kept, all lost, each change as the only one kept, and each as the only one lost. Each write is also torn in several
+/// ways, with the other changes all kept or all lost. Returns an evenly spaced sample of at most `limit` combinations.
+pub(super) fn plans(unflushed: &[Unflushed], limit: usize) -> Vec<Vec<CrashOutcome>> {
     let count = unflushed.len();
-    let mut plans: Vec<Vec<Fate>> = if count <= EXHAUSTIVE {
-        let fate = |subset: usize, unit: usize| match subset >> unit & 1 {
-            1 => Fate::Kept,
-            _ => Fate::Lost,
+    let mut plans: Vec<Vec<CrashOutcome>> = if count <= EXHAUSTIVE {
+        let outcome = |subset: usize, unit: usize| match subset >> unit & 1 {
+            1 => CrashOutcome::Kept,
+            _ => CrashOutcome::Lost,
         };
         (0..1 << count)
-            .map(|subset| (0..count).map(|unit| fate(subset, unit)).collect())
+            .map(|subset| (0..count).map(|unit| outcome(subset, unit)).collect())
             .collect()
     } else {
-        let mut plans = vec![vec![Fate::Kept; count], vec![Fate::Lost; count]];
+        let mut plans = vec![
+            vec![CrashOutcome::Kept; count],
+            vec![CrashOutcome::Lost; count],
+        ];
         for unit in 0..count {
-            plans.push(with(vec![Fate::Kept; count], unit, Fate::Lost));
-            plans.push(with(vec![Fate::Lost; count], unit, Fate::Kept));
+            plans.push(with(
+                vec![CrashOutcome::Kept; count],
+                unit,
+                CrashOutcome::Lost,
+            ));
+            plans.push(with(
+                vec![CrashOutcome::Lost; count],
+                unit,
+                CrashOutcome::Kept,
+            ));
         }
         plans
     };
     for (index, unit) in unflushed.iter().enumerate() {
         for tear in tears(unit.sectors()) {
-            for others in [Fate::Kept, Fate::Lost] {
-                plans.push(with(vec![others; count], index, Fate::Torn(tear.clone())));
+            for others in [CrashOutcome::Kept, CrashOutcome::Lost] {
+                plans.push(with(
+                    vec![others; count],
+                    index,
+                    CrashOutcome::Torn(tear.clone()),
+                ));
                 if count == 1 {
                     break;
                 }
@@ -134,9 +153,9 @@ pub(super) fn plans(unflushed: &[Unflushed], limit: usize) -> Vec<Vec<Fate>> {
         .collect()
 }
 
-fn with(mut fates: Vec<Fate>, unit: usize, fate: Fate) -> Vec<Fate> {
-    fates[unit] = fate;
-    fates
+fn with(mut outcomes: Vec<CrashOutcome>, unit: usize, outcome: CrashOutcome) -> Vec<CrashOutcome> {
+    outcomes[unit] = outcome;
+    outcomes
 }
 
 /// Tear patterns for a write of `sectors` sectors: prefixes, single missing sectors, and alternating sectors. Short writes are cut
@@ -160,20 +179,20 @@ fn tears(sectors: usize) -> Vec<Vec<bool>> {
     tears
 }
 
-/// A seeded generator of fates.
-pub(super) struct FateRng(SplitMix64);
+/// A seeded generator of crash outcomes.
+pub(super) struct CrashRng(SplitMix64);
 
-impl FateRng {
+impl CrashRng {
     pub(super) fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
 
-    /// Draws a fate: kept, lost or torn with equal probability.
-    pub(super) fn fate(&mut self, unit: AtRisk<'_>) -> Fate {
+    /// Draws a outcome: kept, lost or torn with equal probability.
+    pub(super) fn outcome(&mut self, unit: AtRisk<'_>) -> CrashOutcome {
         match self.0.draw() % 3 {
-            0 => Fate::Kept,
-            1 => Fate::Lost,
-            _ => Fate::Torn(
+            0 => CrashOutcome::Kept,
+            1 => CrashOutcome::Lost,
+            _ => CrashOutcome::Torn(
                 (0..unit.sectors)
                     .map(|_| self.0.draw().is_multiple_of(2))
                     .collect(),

@@ -1,13 +1,13 @@
-//! Fault injection. A test or the simulator implements [`Host`] to decide each operation's latency and whether it fails.
+//! Fault injection. A test or the simulator implements [`FaultInjector`] to decide each operation's latency and whether it fails.
 
 use std::path::Path;
 
 use crate::disk::Action;
 
-/// An operation about to start, as passed to the [`Host`].
+/// An operation about to start, as passed to the [`FaultInjector`].
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
-    /// How many operations were submitted to this medium before it.
+    /// How many operations were submitted to this device before it.
     pub number: u64,
     /// The submitting process, numbered from 0 in attachment order.
     pub process: u32,
@@ -26,7 +26,7 @@ pub struct Request<'a> {
 /// A fault to inject into an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The operation fails with this error number. A random part of a failed write may reach the medium and become visible. As on
+    /// The operation fails with this error number. A random part of a failed write may reach the device and become visible. As on
     /// Linux, a failed fsync leaves its writes visible but not durable: a second fsync succeeds without effect, and a power loss
     /// may undo them until they are rewritten.
     Error(i32),
@@ -39,7 +39,7 @@ pub enum Fault {
         /// The offset that is actually written.
         offset: u64,
     },
-    /// One bit of the written or read data is flipped. A read leaves the medium unchanged.
+    /// One bit of the written or read data is flipped. A read leaves the device unchanged.
     FlippedBit {
         /// The bit's index within the transfer, modulo its length.
         bit: u64,
@@ -48,7 +48,7 @@ pub enum Fault {
     /// must submit nothing more.
     Killed,
     /// Power fails during the operation, which may or may not take effect. All later operations fail. See
-    /// [`super::SimulatedMedium::crash_images`].
+    /// [`super::SimulatedDevice::crash_images`].
     PowerLoss,
 }
 
@@ -57,22 +57,22 @@ pub enum Fault {
 pub enum Delay {
     /// This many nanoseconds of simulated time after submission.
     Nanoseconds(u64),
-    /// When [`super::SimulatedMedium::release`] is called.
+    /// When [`super::SimulatedDevice::release`] is called.
     Held,
 }
 
-/// The host's decision on one operation.
+/// The injector's decision on one operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Verdict {
+pub struct IoOutcome {
     /// When the operation completes.
     pub delay: Delay,
     /// The fault to inject, if any.
     pub fault: Option<Fault>,
 }
 
-impl Verdict {
+impl IoOutcome {
     /// Succeeds immediately.
-    pub const PROMPT: Self = Self {
+    pub const IMMEDIATE_SUCCESS: Self = Self {
         delay: Delay::Nanoseconds(0),
         fault: None,
     };
@@ -97,42 +97,42 @@ impl Verdict {
 }
 
 /// Decides the latency and faults of operations. It must be deterministic for runs to be reproducible.
-pub trait Host {
+pub trait FaultInjector {
     /// Called once for each operation, in the order of submission.
-    fn decide(&mut self, request: &Request<'_>) -> Verdict;
+    fn decide(&mut self, request: &Request<'_>) -> IoOutcome;
 }
 
-impl<F: FnMut(&Request<'_>) -> Verdict> Host for F {
-    fn decide(&mut self, request: &Request<'_>) -> Verdict {
+impl<F: FnMut(&Request<'_>) -> IoOutcome> FaultInjector for F {
+    fn decide(&mut self, request: &Request<'_>) -> IoOutcome {
         self(request)
     }
 }
 
-/// A host that injects no faults or delays.
+/// An injector that injects no faults or delays.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Faultless;
 
-impl Host for Faultless {
-    fn decide(&mut self, _: &Request<'_>) -> Verdict {
-        Verdict::PROMPT
+impl FaultInjector for Faultless {
+    fn decide(&mut self, _: &Request<'_>) -> IoOutcome {
+        IoOutcome::IMMEDIATE_SUCCESS
     }
 }
 
 /// Injects a fault into one operation. All others succeed.
 #[derive(Debug, Clone, Copy)]
 pub struct FailNth {
-    /// The operation's number on the medium.
+    /// The operation's number on the device.
     pub number: u64,
     /// The fault to inject.
     pub fault: Fault,
 }
 
-impl Host for FailNth {
-    fn decide(&mut self, request: &Request<'_>) -> Verdict {
+impl FaultInjector for FailNth {
+    fn decide(&mut self, request: &Request<'_>) -> IoOutcome {
         if request.number == self.number {
-            Verdict::fault(self.fault)
+            IoOutcome::fault(self.fault)
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     }
 }

@@ -1,6 +1,6 @@
 //! An in-memory disk whose timing, faults and crashes are controlled by a test or the simulator.
 //!
-//! A [`SimulatedMedium`] is the machine's disk, and outlives the processes that use it. A [`SimulatedDisk`] is one process's access
+//! A [`SimulatedDevice`] is the machine's disk, and outlives the processes that use it. A [`SimulatedDisk`] is one process's access
 //! to it. Dropping that simulates `kill -9`: files are closed, submitted operations still finish, and visible data stays visible.
 //!
 //! # Fault model
@@ -8,12 +8,12 @@
 //! - A write, creation, rename, removal, truncation or allocation is *at risk* from its submission until an fsync submitted after
 //!   its completion succeeds. That is `Sync` or `WriteDurable` for a file's data and length, and `SyncDirectory` for names.
 //! - On power loss, each change at risk is independently kept or lost, and a write may be torn: any subset of its 512-byte sectors
-//!   is kept. On request, a block that was being written becomes unreadable ([`Fate::Unreadable`]). Namespace changes are atomic,
-//!   and have no effect if a change that they depend on is lost.
-//! - A [`Host`] can fail any operation, fill the disk, lose or misdirect a write, flip a bit, or cut the power; see [`Fault`].
-//!   [`SimulatedMedium::set_capacity`] limits the disk's size.
+//!   is kept. On request, a block that was being written becomes unreadable ([`CrashOutcome::Unreadable`]). Namespace changes are
+//!   atomic, and have no effect if a change that they depend on is lost.
+//! - A [`FaultInjector`] can fail any operation, fill the disk, lose or misdirect a write, flip a bit, or cut the power; see
+//!   [`Fault`]. [`SimulatedDevice::set_capacity`] limits the disk's size.
 //! - An operation is performed when its delay has elapsed in simulated time. The clock moves only in
-//!   [`SimulatedMedium::advance_to`] and in [`Disk::wait`], which advances it to the next due operation.
+//!   [`SimulatedDevice::advance_to`] and in [`Disk::wait`], which advances it to the next due operation.
 //!
 //! Enumerating crash states follows ALICE (Pillai et al., "All File Systems Are Not Created Equal", OSDI 2014) and CrashMonkey
 //! (Mohan et al., OSDI 2018).
@@ -31,27 +31,29 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use self::contents::{Change, Contents, NameChange, Node};
-use self::crash::{FateRng, Unflushed, plans, survive};
+use self::crash::{CrashRng, Unflushed, plans, survive};
 use self::state::{State, flip};
 use super::{Completion, Disk, Operation};
 
+#[allow(deprecated)]
+pub use crate::deprecated::disk::{Fate, Host, SimulatedMedium, Verdict};
 pub use contents::SECTOR_BYTES;
-pub use crash::{AtRisk, Fate};
-pub use fault::{Delay, FailNth, Fault, Faultless, Host, Request, Verdict};
+pub use crash::{AtRisk, CrashOutcome};
+pub use fault::{Delay, FailNth, Fault, FaultInjector, Faultless, IoOutcome, Request};
 
-/// A simulated machine's disk. Clones share the same disk; [`SimulatedMedium::copy`] creates an independent one.
+/// A simulated machine's disk. Clones share the same disk; [`SimulatedDevice::copy`] creates an independent one.
 #[derive(Clone)]
-pub struct SimulatedMedium {
+pub struct SimulatedDevice {
     state: Rc<RefCell<State>>,
 }
 
-impl Default for SimulatedMedium {
+impl Default for SimulatedDevice {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl SimulatedMedium {
+impl SimulatedDevice {
     /// An empty disk with only the root directory, and no faults, delays or size limit.
     #[must_use]
     pub fn new() -> Self {
@@ -74,10 +76,10 @@ impl SimulatedMedium {
         }
     }
 
-    /// Sets the [`Host`], which decides the delays and faults of later operations. The medium is borrowed while the host runs, so
-    /// the host must not call the medium's methods.
-    pub fn set_host(&self, host: impl Host + 'static) {
-        self.state.borrow_mut().host = Box::new(host);
+    /// Sets the [`FaultInjector`], which decides the delays and faults of later operations. The device is borrowed while the
+    /// injector runs, so the injector must not call the device's methods.
+    pub fn set_fault_injector(&self, injector: impl FaultInjector + 'static) {
+        self.state.borrow_mut().injector = Box::new(injector);
     }
 
     /// Sets the disk's size in bytes. Files use whole 4 KiB pages, and holes use none.
@@ -122,7 +124,7 @@ impl SimulatedMedium {
         state.now = state.now.max(time);
     }
 
-    /// The time at which the next operation is due. Operations that wait for [`SimulatedMedium::release`] are ignored.
+    /// The time at which the next operation is due. Operations that wait for [`SimulatedDevice::release`] are ignored.
     #[must_use]
     pub fn next_due(&self) -> Option<u64> {
         self.state.borrow().next_due()
@@ -145,37 +147,37 @@ impl SimulatedMedium {
         self.state.borrow().unflushed.len()
     }
 
-    /// Simulates a power loss and restart. `decide` chooses the fate of each change at risk. All attached [`SimulatedDisk`]s become
-    /// unusable and should be dropped.
-    pub fn lose_power(&self, mut decide: impl FnMut(AtRisk<'_>) -> Fate) {
+    /// Simulates a power loss and restart. `decide` chooses the outcome of each change at risk. All attached [`SimulatedDisk`]s
+    /// become unusable and should be dropped.
+    pub fn lose_power(&self, mut decide: impl FnMut(AtRisk<'_>) -> CrashOutcome) {
         let mut state = self.state.borrow_mut();
-        let fates: Vec<Fate> = state
+        let outcomes: Vec<CrashOutcome> = state
             .unflushed
             .iter()
             .map(|unit: &Unflushed| decide(unit.at_risk()))
             .collect();
-        let contents = survive(&state.durable, &state.unflushed, &fates);
+        let contents = survive(&state.durable, &state.unflushed, &outcomes);
         state.restart(contents);
     }
 
-    /// Like [`SimulatedMedium::lose_power`], but keeps, loses or tears each change at random.
+    /// Like [`SimulatedDevice::lose_power`], but keeps, loses or tears each change at random.
     pub fn lose_power_randomly(&self, seed: u64) {
-        let mut rng = FateRng::new(seed);
-        self.lose_power(|unit| rng.fate(unit));
+        let mut rng = CrashRng::new(seed);
+        self.lose_power(|unit| rng.outcome(unit));
     }
 
-    /// The state that a power loss would leave now, as an independent disk without faults. `decide` chooses the fate of each change
-    /// at risk.
+    /// The state that a power loss would leave now, as an independent disk without faults. `decide` chooses the outcome of each
+    /// change at risk.
     #[must_use]
-    pub fn crash_image(&self, decide: impl FnMut(AtRisk<'_>) -> Fate) -> SimulatedMedium {
+    pub fn crash_image(&self, decide: impl FnMut(AtRisk<'_>) -> CrashOutcome) -> SimulatedDevice {
         let state = self.state.borrow();
-        let fates: Vec<Fate> = state
+        let outcomes: Vec<CrashOutcome> = state
             .unflushed
             .iter()
             .map(Unflushed::at_risk)
             .map(decide)
             .collect();
-        Self::with(survive(&state.durable, &state.unflushed, &fates))
+        Self::with(survive(&state.durable, &state.unflushed, &outcomes))
     }
 
     /// The states that a power loss could leave now, each as an independent disk without faults. For up to six changes at risk,
@@ -183,18 +185,18 @@ impl SimulatedMedium {
     /// and each as the only one lost. Each write is also torn in several ways. Returns an evenly spaced sample of at most `limit`
     /// states.
     #[must_use]
-    pub fn crash_images(&self, limit: usize) -> Vec<SimulatedMedium> {
+    pub fn crash_images(&self, limit: usize) -> Vec<SimulatedDevice> {
         let state = self.state.borrow();
         let plans = plans(&state.unflushed, limit);
         plans
             .iter()
-            .map(|fates| Self::with(survive(&state.durable, &state.unflushed, fates)))
+            .map(|outcomes| Self::with(survive(&state.durable, &state.unflushed, outcomes)))
             .collect()
     }
 
     /// An independent disk without faults, on which the currently visible state is durable.
     #[must_use]
-    pub fn copy(&self) -> SimulatedMedium {
+    pub fn copy(&self) -> SimulatedDevice {
         Self::with(self.state.borrow().visible.clone())
     }
 
@@ -222,7 +224,7 @@ impl SimulatedMedium {
         self.state.borrow().visible.inode(path)
     }
 
-    /// Like [`SimulatedMedium::read_at`], but by inode number. Returns `None` if the file is gone or the range is unreadable.
+    /// Like [`SimulatedDevice::read_at`], but by inode number. Returns `None` if the file is gone or the range is unreadable.
     #[must_use]
     pub fn read_numbered(&self, number: u64, offset: u64, into: &mut [u8]) -> Option<usize> {
         let state = self.state.borrow();
@@ -263,17 +265,17 @@ impl SimulatedMedium {
 
     /// Durably flips one bit of a file. Returns false if the file or bit does not exist.
     pub fn flip_bit(&self, path: &Path, bit: u64) -> bool {
-        self.damage(path, bit / 8, |byte| flip(byte, bit % 8))
+        self.corrupt(path, bit / 8, |byte| flip(byte, bit % 8))
     }
 
     /// Durably changes one byte of a file. Returns false if the file or byte does not exist.
-    pub fn damage(&self, path: &Path, offset: u64, mut change: impl FnMut(&mut [u8])) -> bool {
+    pub fn corrupt(&self, path: &Path, offset: u64, mut change: impl FnMut(&mut [u8])) -> bool {
         let mut state = self.state.borrow_mut();
         let Some(inode) = state.visible.inode(path) else {
             return false;
         };
         let state = &mut *state;
-        let mut damaged = false;
+        let mut is_corrupted = false;
         for contents in [&mut state.visible, &mut state.durable] {
             let Some(image) = contents.images.get_mut(&inode) else {
                 continue;
@@ -282,10 +284,10 @@ impl SimulatedMedium {
             if image.read(offset, &mut byte) == 1 {
                 change(&mut byte);
                 image.write(offset, &byte);
-                damaged = true;
+                is_corrupted = true;
             }
         }
-        damaged
+        is_corrupted
     }
 
     /// Durably sets a file's length. Returns false if the file does not exist.
@@ -325,7 +327,7 @@ impl SimulatedMedium {
     }
 }
 
-impl std::fmt::Debug for SimulatedMedium {
+impl std::fmt::Debug for SimulatedDevice {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let state = self.state.borrow();
         f.debug_struct("SimulatedMedium")
@@ -336,17 +338,17 @@ impl std::fmt::Debug for SimulatedMedium {
     }
 }
 
-/// One process's access to a [`SimulatedMedium`].
+/// One process's access to a [`SimulatedDevice`].
 pub struct SimulatedDisk {
     state: Rc<RefCell<State>>,
     process: usize,
 }
 
 impl SimulatedDisk {
-    /// The underlying medium.
+    /// The underlying device.
     #[must_use]
-    pub fn medium(&self) -> SimulatedMedium {
-        SimulatedMedium {
+    pub fn device(&self) -> SimulatedDevice {
+        SimulatedDevice {
             state: Rc::clone(&self.state),
         }
     }

@@ -61,22 +61,22 @@ fn sync_root(disk: &mut SimulatedDisk) {
 }
 
 /// The first byte of each block of a file.
-fn first_bytes(medium: &SimulatedMedium, path: &str) -> Option<Vec<u8>> {
-    let bytes = medium.read_file(Path::new(path))?;
+fn first_bytes(device: &SimulatedDevice, path: &str) -> Option<Vec<u8>> {
+    let bytes = device.read_file(Path::new(path))?;
     Some(bytes.chunks(BLOCK_BYTES).map(|block| block[0]).collect())
 }
 
 #[test]
 fn only_unsynced_writes_can_be_lost() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
     write(&mut disk, file, 0, 1).unwrap();
     run(&mut disk, Operation::Sync { file }).unwrap();
     write(&mut disk, file, 1, 2).unwrap();
-    assert_eq!(medium.at_risk(), 1);
-    let images = medium.crash_images(1000);
+    assert_eq!(device.at_risk(), 1);
+    let images = device.crash_images(1000);
     let outcomes: BTreeSet<_> = images
         .iter()
         .map(|image| first_bytes(image, A).unwrap())
@@ -95,11 +95,11 @@ fn only_unsynced_writes_can_be_lost() {
 
 #[test]
 fn a_write_is_at_risk_while_it_is_in_flight() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
-    medium.set_host(|_: &Request<'_>| Verdict {
+    device.set_fault_injector(|_: &Request<'_>| IoOutcome {
         delay: Delay::Held,
         fault: None,
     });
@@ -113,26 +113,26 @@ fn a_write_is_at_risk_while_it_is_in_flight() {
     );
     let mut completions = Vec::new();
     disk.reap(&mut completions);
-    assert!(completions.is_empty() && first_bytes(&medium, A) == Some(vec![]));
-    let outcomes: BTreeSet<_> = medium
+    assert!(completions.is_empty() && first_bytes(&device, A) == Some(vec![]));
+    let outcomes: BTreeSet<_> = device
         .crash_images(1000)
         .iter()
         .map(|image| first_bytes(image, A).unwrap())
         .collect();
     assert!(outcomes.contains(&vec![]) && outcomes.contains(&vec![7]));
-    medium.release();
+    device.release();
     disk.reap(&mut completions);
     assert_eq!(
         (completions[0].token, completions[0].result.clone()),
         (9, Ok(Outcome::Durable))
     );
-    assert_eq!(medium.at_risk(), 0);
+    assert_eq!(device.at_risk(), 0);
 }
 
 #[test]
 fn an_fsync_covers_only_writes_that_completed_before_it() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
     disk.submit(
@@ -149,18 +149,18 @@ fn an_fsync_covers_only_writes_that_completed_before_it() {
         disk.wait(&mut completions);
     }
     assert_eq!(
-        medium.at_risk(),
+        device.at_risk(),
         1,
         "an fsync must not cover a write that was still in flight"
     );
     run(&mut disk, Operation::Sync { file }).unwrap();
-    assert_eq!(medium.at_risk(), 0);
+    assert_eq!(device.at_risk(), 0);
 }
 
 #[test]
 fn namespace_changes_need_a_directory_fsync() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     run(
         &mut disk,
@@ -172,7 +172,7 @@ fn namespace_changes_need_a_directory_fsync() {
     )
     .unwrap();
     assert!(
-        medium
+        device
             .crash_images(100)
             .iter()
             .any(|image| first_bytes(image, A).is_none())
@@ -186,10 +186,10 @@ fn namespace_changes_need_a_directory_fsync() {
         },
     )
     .unwrap();
-    let names: BTreeSet<_> = medium
+    let names: BTreeSet<_> = device
         .crash_images(100)
         .iter()
-        .map(SimulatedMedium::files)
+        .map(SimulatedDevice::files)
         .collect();
     assert_eq!(
         names,
@@ -197,24 +197,24 @@ fn namespace_changes_need_a_directory_fsync() {
     );
     sync_root(&mut disk);
     run(&mut disk, Operation::Remove { path: B.into() }).unwrap();
-    let names: BTreeSet<_> = medium
+    let names: BTreeSet<_> = device
         .crash_images(100)
         .iter()
-        .map(SimulatedMedium::files)
+        .map(SimulatedDevice::files)
         .collect();
     assert_eq!(names, BTreeSet::from([vec![], vec![PathBuf::from(B)]]));
 }
 
 #[test]
 fn crash_images_cover_all_subsets_only_when_changes_are_few() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
     for at in 0..4 {
         write(&mut disk, file, at, at as u8 + 1).unwrap();
     }
-    let whole = |images: Vec<SimulatedMedium>| -> BTreeSet<Vec<u8>> {
+    let whole = |images: Vec<SimulatedDevice>| -> BTreeSet<Vec<u8>> {
         let mut bytes: Vec<_> = images
             .iter()
             .map(|i| i.read_file(Path::new(A)).unwrap())
@@ -226,42 +226,42 @@ fn crash_images_cover_all_subsets_only_when_changes_are_few() {
         bytes.iter().filter(uniform).cloned().collect()
     };
     assert_eq!(
-        whole(medium.crash_images(100_000)).len(),
+        whole(device.crash_images(100_000)).len(),
         16,
         "expected all 2^4 subsets of the four writes"
     );
     for at in 4..8 {
         write(&mut disk, file, at, at as u8 + 1).unwrap();
     }
-    let outcomes = whole(medium.crash_images(100_000));
+    let outcomes = whole(device.crash_images(100_000));
     assert_eq!(
         outcomes.len(),
         2 + 8 + 8,
         "expected images with all writes, none, all but one, and only one"
     );
-    assert_eq!(medium.crash_images(10).len(), 10);
+    assert_eq!(device.crash_images(10).len(), 10);
 }
 
 #[test]
 fn retrying_a_failed_fsync_does_not_make_the_data_durable() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
     write(&mut disk, file, 0, 3).unwrap();
-    medium.set_host(FailNth {
-        number: medium.operations(),
+    device.set_fault_injector(FailNth {
+        number: device.operations(),
         fault: Fault::Error(libc::EIO),
     });
     assert!(run(&mut disk, Operation::Sync { file }).is_err());
     run(&mut disk, Operation::Sync { file }).unwrap();
     assert_eq!(
-        first_bytes(&medium, A),
+        first_bytes(&device, A),
         Some(vec![3]),
         "the write must stay visible"
     );
     assert!(
-        medium
+        device
             .crash_images(100)
             .iter()
             .any(|image| first_bytes(image, A) == Some(vec![]))
@@ -270,20 +270,20 @@ fn retrying_a_failed_fsync_does_not_make_the_data_durable() {
 
 #[test]
 fn data_of_a_failed_fsync_does_not_overwrite_later_durable_data() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
     write(&mut disk, file, 0, 3).unwrap();
     write(&mut disk, file, 1, 4).unwrap();
-    medium.set_host(FailNth {
-        number: medium.operations(),
+    device.set_fault_injector(FailNth {
+        number: device.operations(),
         fault: Fault::Error(libc::EIO),
     });
     assert!(run(&mut disk, Operation::Sync { file }).is_err());
     write(&mut disk, file, 0, 5).unwrap();
     run(&mut disk, Operation::Sync { file }).unwrap();
-    let images = medium.crash_images(1000);
+    let images = device.crash_images(1000);
     let outcomes: BTreeSet<_> = images
         .iter()
         .map(|image| first_bytes(image, A).unwrap())
@@ -299,24 +299,24 @@ fn data_of_a_failed_fsync_does_not_overwrite_later_durable_data() {
 fn a_failed_write_can_be_partly_visible() {
     let mut written = BTreeSet::new();
     for padding in 0..20 {
-        let medium = SimulatedMedium::new();
-        let mut disk = medium.attach();
+        let device = SimulatedDevice::new();
+        let mut disk = device.attach();
         let file = open(&mut disk, A);
         sync_root(&mut disk);
         write(&mut disk, file, 0, 3).unwrap();
         for _ in 0..=padding {
             run(&mut disk, Operation::Sync { file }).unwrap();
         }
-        medium.set_host(FailNth {
-            number: medium.operations(),
+        device.set_fault_injector(FailNth {
+            number: device.operations(),
             fault: Fault::Error(libc::EIO),
         });
         assert!(write(&mut disk, file, 0, 9).is_err());
-        let seen = medium.read_file(Path::new(A)).unwrap();
+        let seen = device.read_file(Path::new(A)).unwrap();
         written.insert(seen.iter().filter(|byte| **byte == 9).count() / SECTOR_BYTES);
         drop(disk);
-        medium.lose_power(|_| Fate::Kept);
-        assert_eq!(medium.read_file(Path::new(A)), Some(seen));
+        device.lose_power(|_| CrashOutcome::Kept);
+        assert_eq!(device.read_file(Path::new(A)), Some(seen));
     }
     assert!(
         written.len() > 3,
@@ -326,9 +326,9 @@ fn a_failed_write_can_be_partly_visible() {
 
 #[test]
 fn a_full_disk_regains_space_when_a_removed_file_is_closed() {
-    let medium = SimulatedMedium::new();
-    medium.set_capacity(3 * BLOCK_BYTES as u64);
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    device.set_capacity(3 * BLOCK_BYTES as u64);
+    let mut disk = device.attach();
     let a = open(&mut disk, A);
     let b = open(&mut disk, B);
     run(
@@ -344,7 +344,7 @@ fn a_full_disk_regains_space_when_a_removed_file_is_closed() {
     write(&mut disk, b, 1, 1).unwrap();
     assert!(write(&mut disk, b, 0, 1).unwrap_err().is_no_space());
     write(&mut disk, a, 1, 1).unwrap();
-    assert_eq!(medium.used(), 3 * BLOCK_BYTES as u64);
+    assert_eq!(device.used(), 3 * BLOCK_BYTES as u64);
     run(&mut disk, Operation::Remove { path: A.into() }).unwrap();
     assert!(
         write(&mut disk, b, 0, 1).is_err(),
@@ -356,21 +356,21 @@ fn a_full_disk_regains_space_when_a_removed_file_is_closed() {
 
 #[test]
 fn lost_writes_misdirected_writes_and_bit_flips_can_be_injected() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     for at in 0..3 {
         write(&mut disk, file, at, 9).unwrap();
     }
     let mut inject = |fault, at, fill| {
-        medium.set_host(FailNth {
-            number: medium.operations(),
+        device.set_fault_injector(FailNth {
+            number: device.operations(),
             fault,
         });
         write(&mut disk, file, at, fill).unwrap();
     };
     inject(Fault::LostWrite, 0, 1);
-    assert_eq!(first_bytes(&medium, A), Some(vec![9, 9, 9]));
+    assert_eq!(first_bytes(&device, A), Some(vec![9, 9, 9]));
     inject(
         Fault::Misdirected {
             offset: 2 * BLOCK_BYTES as u64,
@@ -378,11 +378,11 @@ fn lost_writes_misdirected_writes_and_bit_flips_can_be_injected() {
         0,
         2,
     );
-    assert_eq!(first_bytes(&medium, A), Some(vec![9, 9, 2]));
+    assert_eq!(first_bytes(&device, A), Some(vec![9, 9, 2]));
     inject(Fault::FlippedBit { bit: 1 }, 1, 4);
-    assert_eq!(first_bytes(&medium, A), Some(vec![9, 6, 2]));
-    medium.set_host(FailNth {
-        number: medium.operations(),
+    assert_eq!(first_bytes(&device, A), Some(vec![9, 6, 2]));
+    device.set_fault_injector(FailNth {
+        number: device.operations(),
         fault: Fault::FlippedBit { bit: 0 },
     });
     disk.submit(
@@ -397,7 +397,7 @@ fn lost_writes_misdirected_writes_and_bit_flips_can_be_injected() {
     disk.wait(&mut completions);
     assert_eq!(completions[0].buffer.as_ref().unwrap()[0], 8);
     assert_eq!(
-        first_bytes(&medium, A),
+        first_bytes(&device, A),
         Some(vec![9, 6, 2]),
         "a bit flip in a read must not change the stored data"
     );
@@ -405,11 +405,11 @@ fn lost_writes_misdirected_writes_and_bit_flips_can_be_injected() {
 
 #[test]
 fn a_killed_process_keeps_visible_and_submitted_writes() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     write(&mut disk, file, 0, 1).unwrap();
-    medium.set_host(|_: &Request<'_>| Verdict::after(1000));
+    device.set_fault_injector(|_: &Request<'_>| IoOutcome::after(1000));
     disk.submit(
         1,
         Operation::Write {
@@ -419,23 +419,23 @@ fn a_killed_process_keeps_visible_and_submitted_writes() {
         },
     );
     drop(disk);
-    assert_eq!(first_bytes(&medium, A), Some(vec![1]));
-    medium.advance_to(1000);
-    assert_eq!(first_bytes(&medium, A), Some(vec![1, 2]));
+    assert_eq!(first_bytes(&device, A), Some(vec![1]));
+    device.advance_to(1000);
+    assert_eq!(first_bytes(&device, A), Some(vec![1, 2]));
 }
 
 #[test]
 fn injected_delays_determine_completion_order() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     let seen = Rc::new(RefCell::new(Vec::new()));
     let recorded = Rc::clone(&seen);
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         recorded
             .borrow_mut()
             .push((request.offset, request.length, request.durable));
-        Verdict::after(500 - request.offset / 100)
+        IoOutcome::after(500 - request.offset / 100)
     });
     for at in [0, 8192, 4096] {
         disk.submit(
@@ -452,25 +452,25 @@ fn injected_delays_determine_completion_order() {
         [(0, 4096, false), (8192, 4096, false), (4096, 4096, false)]
     );
     let mut completions = Vec::new();
-    assert_eq!(medium.next_due(), Some(500 - 81));
-    medium.advance_to(460);
+    assert_eq!(device.next_due(), Some(500 - 81));
+    device.advance_to(460);
     disk.reap(&mut completions);
     disk.wait(&mut completions);
     let order: Vec<u64> = completions
         .iter()
         .map(|completion| completion.token)
         .collect();
-    assert_eq!((order, medium.now()), (vec![8192, 4096, 0], 500));
+    assert_eq!((order, device.now()), (vec![8192, 4096, 0], 500));
 }
 
 #[test]
 fn power_can_fail_at_any_operation() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let file = open(&mut disk, A);
     sync_root(&mut disk);
-    medium.set_host(FailNth {
-        number: medium.operations(),
+    device.set_fault_injector(FailNth {
+        number: device.operations(),
         fault: Fault::PowerLoss,
     });
     assert!(write(&mut disk, file, 0, 1).is_err());
@@ -478,7 +478,7 @@ fn power_can_fail_at_any_operation() {
         write(&mut disk, file, 1, 2).is_err(),
         "every operation after a power loss must fail"
     );
-    let outcomes: BTreeSet<_> = medium
+    let outcomes: BTreeSet<_> = device
         .crash_images(1000)
         .iter()
         .map(|image| first_bytes(image, A).unwrap())
@@ -487,17 +487,17 @@ fn power_can_fail_at_any_operation() {
         outcomes.contains(&vec![]) && outcomes.contains(&vec![1]),
         "{outcomes:?}"
     );
-    medium.lose_power(|_| Fate::Kept);
-    assert_eq!(first_bytes(&medium, A).unwrap()[0], 1);
-    let mut disk = medium.attach();
+    device.lose_power(|_| CrashOutcome::Kept);
+    assert_eq!(first_bytes(&device, A).unwrap()[0], 1);
+    let mut disk = device.attach();
     assert!(run(&mut disk, Operation::List { path: "/".into() }).is_ok());
 }
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "one case for each error")]
 fn errors_match_the_kernel() {
-    let medium = SimulatedMedium::new();
-    let mut disk = medium.attach();
+    let device = SimulatedDevice::new();
+    let mut disk = device.attach();
     let direct = OpenOptions::read_write().create().direct();
     let opened = run(
         &mut disk,
@@ -570,7 +570,7 @@ fn errors_match_the_kernel() {
         write(&mut disk, file, 0, 1),
         Err(DiskError::NotOpen { .. })
     ));
-    medium.refuse_direct();
+    device.refuse_direct();
     let opened = run(
         &mut disk,
         Operation::Open {
@@ -585,15 +585,15 @@ fn errors_match_the_kernel() {
 #[test]
 fn the_same_seed_gives_the_same_crash() {
     let outcome = |seed| {
-        let medium = SimulatedMedium::new();
-        let mut disk = medium.attach();
+        let device = SimulatedDevice::new();
+        let mut disk = device.attach();
         let file = open(&mut disk, A);
         sync_root(&mut disk);
         for at in 0..20 {
             write(&mut disk, file, at, at as u8 + 1).unwrap();
         }
-        medium.lose_power_randomly(seed);
-        medium.read_file(Path::new(A)).unwrap()
+        device.lose_power_randomly(seed);
+        device.read_file(Path::new(A)).unwrap()
     };
     assert_eq!(outcome(1), outcome(1));
     assert_ne!(outcome(1), outcome(2));

@@ -1,4 +1,4 @@
-//! The state machine of a simulated medium: submits and performs operations.
+//! The state machine of a simulated device: submits and performs operations.
 
 mod durability;
 
@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use super::contents::{Change, Contents, NameChange, Node};
 use super::crash::Unflushed;
-use super::fault::{Delay, Fault, Faultless, Host, Request, Verdict};
+use super::fault::{Delay, Fault, FaultInjector, Faultless, IoOutcome, Request};
 use super::image::Image;
 use crate::disk::{
     Action, AlignedBuffer, BLOCK_BYTES, Completion, DiskError, FileHandle, Operation, Outcome,
@@ -18,7 +18,7 @@ use crate::disk::{
 /// The due time of an operation that is held back until the test releases it.
 const HELD: u64 = u64::MAX;
 
-/// A process attached to the medium.
+/// A process attached to the device.
 #[derive(Debug, Default)]
 pub(super) struct Process {
     pub(super) alive: bool,
@@ -46,7 +46,7 @@ struct Pending {
     fault: Option<Fault>,
 }
 
-/// The complete state of a simulated medium.
+/// The complete state of a simulated device.
 pub(super) struct State {
     /// The state that processes see.
     pub(super) visible: Contents,
@@ -56,7 +56,7 @@ pub(super) struct State {
     /// Keyed by due time, then operation number.
     pending: BTreeMap<(u64, u64), Pending>,
     pub(super) processes: Vec<Process>,
-    pub(super) host: Box<dyn Host>,
+    pub(super) injector: Box<dyn FaultInjector>,
     pub(super) now: u64,
     pub(super) operations: u64,
     pub(super) capacity: u64,
@@ -81,7 +81,7 @@ impl State {
             unflushed: Vec::new(),
             pending: BTreeMap::new(),
             processes: Vec::new(),
-            host: Box::new(Faultless),
+            injector: Box::new(Faultless),
             now: 0,
             operations: 0,
             capacity: u64::MAX,
@@ -106,7 +106,7 @@ impl State {
         self.next_inode - 1
     }
 
-    /// Accepts an operation: asks the fault injector ([`Host`]) for its delay and fault, and records its change as unsynced.
+    /// Accepts an operation: asks the [`FaultInjector`] for its delay and fault, and records its change as unsynced.
     pub(super) fn submit(&mut self, process: usize, token: u64, operation: Operation) {
         self.processes[process].outstanding += 1;
         if !self.powered {
@@ -120,12 +120,12 @@ impl State {
         };
         let number = self.operations;
         self.operations += 1;
-        let verdict = self.decide(process, number, &operation, target.as_ref());
-        let due = match verdict.delay {
+        let decision = self.decide(process, number, &operation, target.as_ref());
+        let due = match decision.delay {
             Delay::Nanoseconds(delay) => self.now.saturating_add(delay).min(HELD - 1),
             Delay::Held => HELD,
         };
-        if let Some(change) = self.change_of(&operation, target.as_ref(), verdict.fault) {
+        if let Some(change) = self.change_of(&operation, target.as_ref(), decision.fault) {
             let orphaned = false;
             self.unflushed.push(Unflushed {
                 number,
@@ -134,7 +134,7 @@ impl State {
                 orphaned,
             });
         }
-        let fault = verdict.fault;
+        let fault = decision.fault;
         self.pending.insert(
             (due, number),
             Pending {
@@ -187,7 +187,7 @@ impl State {
         number: u64,
         operation: &Operation,
         target: Option<&OpenFile>,
-    ) -> Verdict {
+    ) -> IoOutcome {
         let (action, path) = describe(operation);
         let path = target.map_or(path, |open| open.path.as_path());
         let (offset, length) = extent(operation);
@@ -202,13 +202,13 @@ impl State {
             length,
             durable,
         };
-        let mut host = mem::replace(&mut self.host, Box::new(Faultless));
-        let verdict = host.decide(&request);
-        self.host = host;
-        verdict
+        let mut injector = mem::replace(&mut self.injector, Box::new(Faultless));
+        let decision = injector.decide(&request);
+        self.injector = injector;
+        decision
     }
 
-    /// The operation's effect on the medium, including faults.
+    /// The operation's effect on the device, including faults.
     fn change_of(
         &mut self,
         operation: &Operation,

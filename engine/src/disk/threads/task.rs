@@ -62,7 +62,7 @@ pub(super) enum TaskOutput {
     Opened { file: OpenFile, length: u64 },
     /// An allocation fell back to writing zeros.
     Zeroed,
-    /// Any other success. A transfer holds its own result.
+    /// Any other success. The result of a read or write stays in its `Transfer`.
     Done,
 }
 
@@ -243,7 +243,7 @@ fn sync_directory(path: &Path) -> io::Result<()> {
         .custom_flags(libc::O_DIRECTORY)
         .open(path)?;
     match directory.sync_all() {
-        // Some file systems do not support fsync on directories, and persist names on their own schedule.
+        // Some file systems return EINVAL for fsync on a directory. There is no way to force their directory entries to disk.
         Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(()),
         other => other,
     }

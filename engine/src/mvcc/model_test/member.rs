@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::faults::{Faults, FaultyStore, FaultyView};
 use super::model::{Pair, Reply, Response};
-use super::paged::{File, blocking_read, bring_in};
+use super::paged::{File, blocking_read, load_pages};
 use super::random::Random;
 use crate::apply::{Applied, Applier, ApplyTask};
 use crate::btree::{ReadView, Reader, Store, StoreOptions, TreeId, View};
@@ -296,7 +296,7 @@ impl Member {
             );
             drop(view);
             if let Err(Stop::NeedPages(faults)) = &outcome {
-                bring_in(reader.space(), faults);
+                load_pages(reader.space(), faults);
             }
             outcome
         })

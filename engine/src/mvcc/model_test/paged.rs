@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::random::Random;
 use crate::btree::{OpenedStore, Store, StoreOptions};
-use crate::disk::{Disk, FileHandle, Operation, SimulatedDisk, SimulatedMedium};
+use crate::disk::{Disk, FileHandle, Operation, SimulatedDevice, SimulatedDisk};
 use crate::pages::{
     CheckpointJob, Generation, Outcome, PAGE_BYTES, PageFault, PageSpace, Progress,
     SimulatedSource, Stop, WritePlan, create_page_file,
@@ -24,7 +24,7 @@ fn path() -> PathBuf {
 }
 
 /// Loads the pages that an operation is missing.
-pub(super) fn bring_in(space: &PageSpace, faults: &[PageFault]) {
+pub(super) fn load_pages(space: &PageSpace, faults: &[PageFault]) {
     for fault in faults {
         assert_ne!(
             fault.generation,
@@ -32,7 +32,7 @@ pub(super) fn bring_in(space: &PageSpace, faults: &[PageFault]) {
             "{fault:?} has no expected generation"
         );
     }
-    space.bring_in(faults).unwrap();
+    space.load_pages(faults).unwrap();
 }
 
 /// Retries a read until the pages that it needs are loaded.
@@ -40,7 +40,7 @@ pub(super) fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outc
     loop {
         match read() {
             Ok(found) => return found,
-            Err(Stop::NeedPages(faults)) => bring_in(space, &faults),
+            Err(Stop::NeedPages(faults)) => load_pages(space, &faults),
             Err(stop) => panic!("{stop}"),
         }
     }
@@ -48,7 +48,7 @@ pub(super) fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outc
 
 /// A store's page file, and the log of commands since the older of the file's two checkpoints.
 pub(super) struct File {
-    medium: SimulatedMedium,
+    device: SimulatedDevice,
     disk: SimulatedDisk,
     file: FileHandle,
     options: StoreOptions,
@@ -64,16 +64,16 @@ pub(super) struct File {
 impl File {
     /// A new file, and the store in it.
     pub(super) fn new(seed: u64, cache_pages: u64, checkpoint_one_in: u64) -> (Self, Store) {
-        let medium = SimulatedMedium::new();
-        medium.make_directory(Path::new("/data"));
-        create_page_file(&mut medium.attach(), &path(), [1, 2]).unwrap();
+        let device = SimulatedDevice::new();
+        device.make_directory(Path::new("/data"));
+        create_page_file(&mut device.attach(), &path(), [1, 2]).unwrap();
         let options = StoreOptions {
             reserve_bytes: 1 << 20,
             cache_bytes: cache_pages * PAGE_BYTES as u64,
         };
-        let (disk, opened) = open(&medium, &options, u64::MAX);
+        let (disk, opened) = open(&device, &options, u64::MAX);
         let file = Self {
-            medium,
+            device,
             disk,
             file: opened.file,
             options,
@@ -103,7 +103,7 @@ impl File {
         };
         drop(store);
         let limit = if self.random.one_in(4) { older } else { newer };
-        let (disk, opened) = open(&self.medium, &self.options, limit);
+        let (disk, opened) = open(&self.device, &self.options, limit);
         (self.disk, self.file) = (disk, opened.file);
         let index = opened.checkpoint.applied_index;
         assert!(index >= older, "the file has lost checkpoint {older}");
@@ -116,7 +116,7 @@ impl File {
         match &outcome {
             Err(Stop::NeedPages(faults)) if !faults.is_empty() => {
                 store.unpin();
-                bring_in(store.space(), faults);
+                load_pages(store.space(), faults);
             }
             Err(Stop::NoSpace(_)) => {
                 self.allocate(store);
@@ -205,12 +205,12 @@ impl File {
 }
 
 fn open(
-    medium: &SimulatedMedium,
+    device: &SimulatedDevice,
     options: &StoreOptions,
     limit: u64,
 ) -> (SimulatedDisk, OpenedStore) {
-    let mut disk = medium.attach();
-    let source = SimulatedSource::new(medium, path(), RANGE_BYTES).unwrap();
+    let mut disk = device.attach();
+    let source = SimulatedSource::new(device, path(), RANGE_BYTES).unwrap();
     let opened = Store::open(&mut disk, &path(), Box::new(source), options, |summary| {
         summary.applied_index <= limit
     });

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use super::member::Member;
-use super::paged::{blocking_read, bring_in};
+use super::paged::{blocking_read, load_pages};
 use crate::btree::{Store, StoreOptions};
-use crate::disk::{Disk, SimulatedMedium};
+use crate::disk::{Disk, SimulatedDevice};
 use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, Thoroughness};
 use crate::pages::{PAGE_BYTES, PageSource, SimulatedSource, Stop};
 use crate::rows::{Budget, Step};
@@ -51,7 +51,7 @@ impl Member {
                 Ok(_) => {}
                 Err(Stop::NeedPages(faults)) => {
                     copy.unpin();
-                    bring_in(copy.space(), &faults);
+                    load_pages(copy.space(), &faults);
                 }
                 Err(stop) => panic!("{stop}"),
             }
@@ -62,8 +62,8 @@ impl Member {
     }
 
     fn copied(&self, state: State) -> Store {
-        let medium = SimulatedMedium::new();
-        let mut disk = medium.attach();
+        let device = SimulatedDevice::new();
+        let mut disk = device.attach();
         let options = BuilderOptions {
             store: StoreOptions {
                 reserve_bytes: 1 << 20,
@@ -78,7 +78,7 @@ impl Member {
         let mut builder = SnapshotBuilder::new(PathBuf::from("/copy"), 7, options);
         let mut source = |path: &Path| -> std::io::Result<Box<dyn PageSource>> {
             Ok(Box::new(SimulatedSource::new(
-                &medium,
+                &device,
                 path.into(),
                 1 << 30,
             )?))
@@ -100,7 +100,7 @@ impl Member {
                             Ok(end) => is_complete = end,
                             Err(Stop::NeedPages(faults)) => {
                                 drop(view);
-                                bring_in(reader.space(), &faults);
+                                load_pages(reader.space(), &faults);
                             }
                             Err(stop) => panic!("{stop}"),
                         }

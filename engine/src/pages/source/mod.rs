@@ -52,7 +52,7 @@ pub unsafe trait PageSource: Send + Sync + std::fmt::Debug {
         let _ = (first, count);
     }
 
-    /// Releases the memory of these pages. They are not read until they are populated again.
+    /// Releases the memory of these pages. The caller calls [`PageSource::populate`] before it reads them again.
     fn evict(&self, first: PageNumber, count: u32);
 
     /// The file's modification time, if available.

@@ -2,7 +2,7 @@
 //! The page source for a simulated disk.
 
 use super::PageSource;
-use crate::disk::SimulatedMedium;
+use crate::disk::SimulatedDevice;
 use crate::pages::fault::CorruptionKind;
 use crate::pages::identity::{PAGE_BYTES, PageNumber};
 use memmap2::{MmapOptions, MmapRaw};
@@ -13,11 +13,11 @@ use std::thread::ThreadId;
 /// Poison byte for evicted pages, which exposes reads after eviction.
 const EVICTED: u8 = 0xE5;
 
-/// A memory range into which pages of a [`SimulatedMedium`] file are copied when they are loaded. Like an mmap, it follows the file
+/// A memory range into which pages of a [`SimulatedDevice`] file are copied when they are loaded. Like an mmap, it follows the file
 /// across renames. Only the thread that created it may use it.
 pub struct SimulatedSource {
     memory: MmapRaw,
-    medium: SimulatedMedium,
+    device: SimulatedDevice,
     path: PathBuf,
     /// The inode that `path` named at creation.
     file: Option<u64>,
@@ -25,7 +25,7 @@ pub struct SimulatedSource {
     thread: ThreadId,
 }
 
-// SAFETY: the medium is not thread-safe, but every use, including drop, asserts that it runs on the thread that created the source.
+// SAFETY: the device is not thread-safe, but every use, including drop, asserts that it runs on the thread that created the source.
 unsafe impl Send for SimulatedSource {}
 // SAFETY: as above.
 unsafe impl Sync for SimulatedSource {}
@@ -44,7 +44,7 @@ impl SimulatedSource {
     ///
     /// # Errors
     /// If there is not enough address space.
-    pub fn new(medium: &SimulatedMedium, path: PathBuf, range_bytes: u64) -> std::io::Result<Self> {
+    pub fn new(device: &SimulatedDevice, path: PathBuf, range_bytes: u64) -> std::io::Result<Self> {
         let pages = (range_bytes / PAGE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as u32;
         let length = pages as usize * PAGE_BYTES;
         let memory = MmapOptions::new()
@@ -52,11 +52,11 @@ impl SimulatedSource {
             .no_reserve_swap()
             .map_anon()?
             .into();
-        let medium = medium.clone();
-        let file = medium.file_number(&path);
+        let device = device.clone();
+        let file = device.file_number(&path);
         Ok(SimulatedSource {
             memory,
-            medium,
+            device,
             path,
             file,
             pages,
@@ -113,8 +113,8 @@ unsafe impl PageSource for SimulatedSource {
         // SAFETY: pages are populated only while they are not resident.
         let memory = unsafe { self.memory(first, count) };
         let read = match self.file {
-            Some(file) => self.medium.read_numbered(file, first.offset(), memory),
-            None => self.medium.read_at(&self.path, first.offset(), memory),
+            Some(file) => self.device.read_numbered(file, first.offset(), memory),
+            None => self.device.read_at(&self.path, first.offset(), memory),
         };
         let Some(read) = read else {
             return Err(CorruptionKind::Unreadable("the file does not exist".into()));

@@ -32,7 +32,7 @@ impl Connection {
     ) -> Result<(), ConnectionError> {
         let length = frame.length;
         self.receive_window -= length as i64;
-        self.receive_owed += length as u32;
+        self.pending_window_update += length as u32;
         if self.receive_window < 0 {
             return Err(ConnectionError::flow_control(
                 "more DATA than the connection window",
@@ -250,10 +250,10 @@ impl Connection {
     pub(super) fn credit_connection(&mut self) {
         // Until the client acknowledges smaller stream windows, only the connection window limits what it sends.
         let is_held = self.receive_held || self.is_shrinking;
-        if self.receive_owed >= self.config.connection_window / 2 && !is_held {
-            self.receive_window += i64::from(self.receive_owed);
-            self.write_window_update(0, self.receive_owed);
-            self.receive_owed = 0;
+        if self.pending_window_update >= self.config.connection_window / 2 && !is_held {
+            self.receive_window += i64::from(self.pending_window_update);
+            self.write_window_update(0, self.pending_window_update);
+            self.pending_window_update = 0;
         }
     }
 
@@ -295,7 +295,7 @@ impl Connection {
         let most = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
         let wanted = i64::try_from(bytes).unwrap_or(most).min(most);
         let credit = (wanted - entry.receive_window).clamp(0, MAX_WINDOW);
-        entry.receive_owed = 0;
+        entry.pending_window_update = 0;
         self.grant(stream, credit as u32)
     }
 
@@ -303,8 +303,8 @@ impl Connection {
     pub fn grant(&mut self, stream: StreamHandle, bytes: u32) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let most = MAX_WINDOW - entry.receive_window;
-        let credit = (i64::from(bytes) + i64::from(entry.receive_owed)).min(most);
-        entry.receive_owed = 0;
+        let credit = (i64::from(bytes) + i64::from(entry.pending_window_update)).min(most);
+        entry.pending_window_update = 0;
         if credit > 0 && !entry.remote_ended {
             entry.receive_window += credit;
             self.write_window_update(stream.id(), credit as u32);
@@ -316,8 +316,8 @@ impl Connection {
     pub fn consumed(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        entry.receive_owed = entry.receive_owed.saturating_add(bytes);
-        if entry.receive_owed >= self.stream_window / 2 {
+        entry.pending_window_update = entry.pending_window_update.saturating_add(bytes);
+        if entry.pending_window_update >= self.stream_window / 2 {
             return self.grant(stream, 0);
         }
         Ok(())

@@ -194,7 +194,7 @@ impl Connection {
             starved: false,
             send_window: self.peer.initial_window,
             receive_window: i64::from(self.stream_window),
-            receive_owed: 0,
+            pending_window_update: 0,
             grant: 0,
             content_left: head.content_length(),
             head_bytes,

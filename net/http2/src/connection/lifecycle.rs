@@ -28,7 +28,7 @@ pub(super) struct Keepalive {
     strikes: u32,
     /// Whether the server has sent HEADERS or DATA since the client's last ping. Clients legitimately ping in response to those
     /// frames.
-    pub(super) sent: bool,
+    pub(super) sent_data_since_ping: bool,
     /// When output began to wait for the client, and the progress counter at that time.
     stalled: Option<(Duration, u64)>,
 }
@@ -41,7 +41,7 @@ impl Keepalive {
             own_ping: None,
             last_peer_ping: None,
             strikes: 0,
-            sent: false,
+            sent_data_since_ping: false,
             stalled: None,
         }
     }
@@ -57,7 +57,7 @@ impl Keepalive {
     /// strikes.
     fn peer_ping(&mut self, now: Duration, config: &Config, streams: usize) -> bool {
         let before = self.last_peer_ping.replace(now);
-        if std::mem::take(&mut self.sent) {
+        if std::mem::take(&mut self.sent_data_since_ping) {
             self.strikes = 0;
             return true;
         }
@@ -93,18 +93,18 @@ impl Shutdown {
 
 impl Connection {
     /// Writes the server's SETTINGS and its initial connection window update.
-    pub(super) fn announce(&mut self) {
+    pub(super) fn write_server_preface(&mut self) {
         let buffer = self.output.buffer();
-        settings::announce(
+        settings::write_server_preface(
             self.config.max_concurrent_streams,
             self.config.stream_window,
             buffer,
         );
-        if self.receive_owed > 0 {
+        if self.pending_window_update > 0 {
             buffer.extend(header(4, kind::WINDOW_UPDATE, 0, 0));
-            buffer.extend(self.receive_owed.to_be_bytes());
-            self.receive_window += i64::from(self.receive_owed);
-            self.receive_owed = 0;
+            buffer.extend(self.pending_window_update.to_be_bytes());
+            self.receive_window += i64::from(self.pending_window_update);
+            self.pending_window_update = 0;
         }
     }
 

@@ -175,7 +175,7 @@ pub struct Connection {
     last_stream: u32,
 
     receive_window: i64,
-    receive_owed: u32,
+    pending_window_update: u32,
     receive_held: bool,
     /// The receive window of a new stream, as last announced.
     stream_window: u32,
@@ -222,7 +222,7 @@ impl Connection {
             ended: Ended::default(),
             last_stream: 0,
             receive_window: 65_535,
-            receive_owed: config.connection_window - 65_535,
+            pending_window_update: config.connection_window - 65_535,
             receive_held: false,
             stream_window: config.stream_window,
             unacknowledged_settings: 1,
@@ -234,7 +234,7 @@ impl Connection {
             output: Output::default(),
             config,
         };
-        connection.announce();
+        connection.write_server_preface();
         connection
     }
 

@@ -136,7 +136,7 @@ impl Connection {
     /// Records that `frames` HEADERS or DATA frames were written.
     #[inline]
     fn sent(&mut self, frames: u32) {
-        self.keepalive.sent = true;
+        self.keepalive.sent_data_since_ping = true;
         self.scheduler.note_progress();
         self.rate_limits.control.earn(CONTROL_CREDIT * frames);
     }

@@ -56,8 +56,8 @@ pub(crate) fn load(store: &Store) -> pages::Outcome<Option<Vec<u8>>> {
 pub(crate) fn found(options: &NodeOptions, wal: &mut Wal) -> Result<Vec<Entry>, NodeError> {
     let mut founders: Vec<&MemberRecord> = options.founders.iter().collect();
     founders.sort_by_key(|founder| founder.id);
-    let entry = |(place, founder): (usize, &&MemberRecord)| Entry {
-        index: place as u64 + 1,
+    let entry = |(position, founder): (usize, &&MemberRecord)| Entry {
+        index: position as u64 + 1,
         term: FOUNDING_TERM,
         kind: EntryKind::Configuration,
         data: MemberChange {

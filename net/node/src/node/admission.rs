@@ -237,11 +237,11 @@ impl<D: Disk> Node<D> {
     /// Whether the commands may be so large that they need an exact estimate even though the disk is not known to be full.
     fn may_be_large(&self, commands: &[Bytes]) -> bool {
         // Deleting everything needs at most three times the store's size.
-        let most = Demand {
+        let upper_bound = Demand {
             bytes: 3 * self.store.used_bytes(),
             ..Demand::default()
         };
-        self.shortfall(most, self.store.reserve_pages() / 4) > 0
+        self.shortfall(upper_bound, self.store.reserve_pages() / 4) > 0
             && SpaceEstimate::may_be_large(&self.store, commands.iter().map(|command| &command[..]))
     }
 
@@ -351,16 +351,16 @@ impl<D: Disk> Node<D> {
             return Err(ProposalRefusal::AwaitsRoom);
         }
         let megabytes = |pages: u64| (pages * PAGE).div_ceil(1 << 20);
-        let (most, free) = (
+        let (upper_bound, free) = (
             megabytes(estimate.pages),
             megabytes(self.store.free_pages().saturating_sub(left)),
         );
         self.admission.refused = Some(match estimate.deleted {
             0 => format!(
-                "{DISK_FULL}: a write needs up to {most} MiB, but only {free} MiB are free; run a compaction"
+                "{DISK_FULL}: a write needs up to {upper_bound} MiB, but only {free} MiB are free; run a compaction"
             ),
             keys => format!(
-                "{DISK_FULL}: deleting {keys} keys needs up to {most} MiB, but only {free} MiB are free; delete fewer \
+                "{DISK_FULL}: deleting {keys} keys needs up to {upper_bound} MiB, but only {free} MiB are free; delete fewer \
                  keys at once, and compact"
             ),
         });

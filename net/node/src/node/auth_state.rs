@@ -10,7 +10,7 @@
 //! little-endian.
 
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, ParcelError, encode_parcel};
+use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
 use crate::reads::WaitingReads;
 use bytes::{Buf, BufMut, BytesMut};
 use reeve_engine::auth::AuthState;
@@ -94,8 +94,8 @@ impl<D: Disk> Node<D> {
         let confirmed = confirmed.max(self.raft.applied_index());
         confirmations.waiting.take_ready(confirmed, &mut turn.reads);
         let mut send = |to, kind, body: &[u8]| {
-            let (bulk, bytes) = (false, encode_parcel(kind, body));
-            turn.parcels.push(Parcel { to, bulk, bytes });
+            let (bulk, bytes) = (false, encode_node_message(kind, body));
+            turn.parcels.push(NodeMessage { to, bulk, bytes });
         };
         if std::mem::take(&mut confirmations.is_stalled)
             && !self.raft.is_leader()
@@ -117,7 +117,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    pub(super) fn take_auth_state_response(&mut self, body: &[u8]) -> Result<(), ParcelError> {
+    pub(super) fn take_auth_state_response(&mut self, body: &[u8]) -> Result<(), NodeMessageError> {
         let (index, state) = decode_response(body)?;
         let reported = &mut self.auth_confirmations.reported;
         if reported.is_none_or(|(known, _)| known < index) {
@@ -135,9 +135,11 @@ fn encode_response(applied: u64, state: AuthState) -> BytesMut {
     body
 }
 
-fn decode_response(mut body: &[u8]) -> Result<(u64, AuthState), ParcelError> {
+fn decode_response(mut body: &[u8]) -> Result<(u64, AuthState), NodeMessageError> {
     if body.len() != RESPONSE_BYTES {
-        return Err(ParcelError::Malformed("wrong length for an auth state"));
+        return Err(NodeMessageError::Malformed(
+            "wrong length for an auth state",
+        ));
     }
     let (applied, revision) = (body.get_u64_le(), body.get_u64_le());
     let enabled = body.get_u8() != 0;

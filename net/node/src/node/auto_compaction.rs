@@ -103,8 +103,8 @@ impl CompactionSchedule {
         };
         if let AutoCompaction::Periodic(age) = self.mode {
             self.samples.push_back(history.revision);
-            let most = milliseconds(age) / sample_interval + 1;
-            if self.samples.len() as u64 > most {
+            let max_samples = milliseconds(age) / sample_interval + 1;
+            if self.samples.len() as u64 > max_samples {
                 self.samples.pop_front();
             }
         }

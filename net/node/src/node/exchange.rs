@@ -80,11 +80,11 @@ impl<D: Disk> Node<D> {
         ticket: Ticket,
         entries: Result<Vec<LogEntry>, ReadError>,
     ) -> Result<(), NodeError> {
-        let place = self.log_reads.iter().position(|(open, _)| *open == ticket);
-        let Some(place) = place else {
+        let position = self.log_reads.iter().position(|(open, _)| *open == ticket);
+        let Some(position) = position else {
             return Ok(());
         };
-        let (_, purpose) = self.log_reads.swap_remove(place);
+        let (_, purpose) = self.log_reads.swap_remove(position);
         if let Err(ReadError::Truncated { .. }) = entries {
             // The WAL was truncated during the read, so the peer gets a snapshot instead.
             self.raft.entries_unavailable(purpose);

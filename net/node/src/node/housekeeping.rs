@@ -126,7 +126,7 @@ impl<D: Disk> Node<D> {
     /// The revision up to which compacted history has been swept. Dead rows in pages with mostly live rows may remain until the
     /// member is idle.
     #[must_use]
-    pub fn compaction_finished(&self) -> i64 {
+    pub fn reclaimed_revision(&self) -> i64 {
         self.housekeeping.compacted
     }
 
@@ -179,16 +179,16 @@ impl<D: Disk> Node<D> {
             return Ok(());
         };
         self.housekeeping.lacks_space = false;
-        let (begun, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
+        let (started_at, dirty_bytes) = (turn.measured.begin(), self.store.dirty_bytes());
         let step = task.step(
             &mut self.store,
             target,
             thoroughness,
             &mut Budget::new(COMPACTION_SLICE),
         );
-        if let Some(begun) = begun {
+        if let Some(started_at) = started_at {
             turn.measured
-                .note_compacted(begun, task.take_compacted_count());
+                .note_compacted(started_at, task.take_compacted_count());
         }
         if thoroughness == Thoroughness::Everything {
             self.housekeeping.swept_bytes += self.store.dirty_bytes().saturating_sub(dirty_bytes);

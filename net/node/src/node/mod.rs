@@ -355,23 +355,23 @@ impl<D: Disk> Node<D> {
         turn.token_changes
             .extend(self.pipeline.take_token_changes());
         turn.long_entries.extend(self.pipeline.take_long_entries());
-        for answered in self.pipeline.take_answers() {
-            if let Ok(Applied::LeaseRevoked { .. }) = answered.outcome {
+        for result in self.pipeline.take_results() {
+            if let Ok(Applied::LeaseRevoked { .. }) = result.outcome {
                 turn.leases_revoked += 1;
                 // The revoke of an expired lease has no request ID.
-                let has_expired = answered.request == RequestId::default();
+                let has_expired = result.request == RequestId::default();
                 turn.leases_expired += u64::from(has_expired && self.lessor.is_primary());
             }
-            if note_lease(&mut self.lessor, &answered, now_ms) {
+            if note_lease(&mut self.lessor, &result, now_ms) {
                 self.lease_requests.changed();
                 turn.work_left |= self.lease_requests.awaits_revoke();
             }
-            if answered.request.member == self.options.request_nonce {
-                if let Ok(Applied::Compacted { physical: true, .. }) = answered.outcome {
+            if result.request.member == self.options.request_nonce {
+                if let Ok(Applied::Compacted { physical: true, .. }) = result.outcome {
                     self.housekeeping.await_all();
                 }
-                self.forwarding.answered(answered.request);
-                turn.answers.push(answered);
+                self.forwarding.answered(result.request);
+                turn.answers.push(result);
             }
         }
         if !self.pipeline.is_dirty() {
@@ -388,9 +388,9 @@ impl<D: Disk> Node<D> {
         if self.pipeline.is_idle() {
             return Ok(Pause::Idle);
         }
-        let begun = turn.measured.begin();
+        let started_at = turn.measured.begin();
         let pause = self.apply_entries(now_ms, turn)?;
-        self.pipeline.report_counts(begun, &mut turn.measured);
+        self.pipeline.report_counts(started_at, &mut turn.measured);
         Ok(pause)
     }
 

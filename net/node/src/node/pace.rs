@@ -207,11 +207,11 @@ impl<D: Disk> Node<D> {
             && zip(self.deadlines(), self.pace.begun_at).all(is_ahead_of)
     }
 
-    /// The number of pages that defragmentation may visit now: `most` if no client is writing. It is throttled because moved pages
-    /// have to be written, and because puts wait while it runs.
-    pub(super) fn pages_to_move(&mut self, most: u32, now_ms: u64) -> Option<u32> {
+    /// The number of pages that defragmentation may visit now: `max_pages` if no client is writing. It is throttled because moved
+    /// pages have to be written, and because puts wait while it runs.
+    pub(super) fn pages_to_move(&mut self, max_pages: u32, now_ms: u64) -> Option<u32> {
         if !self.should_throttle(now_ms) {
-            return Some(most);
+            return Some(max_pages);
         }
         if self.is_over_move_limit(now_ms) || now_ms == self.pace.moved_ms {
             return None;
@@ -219,7 +219,7 @@ impl<D: Disk> Node<D> {
         self.pace.moved_ms = now_ms;
         // Doubled, because not every visited page is moved.
         let pages = 2 * self.options.checkpoints.pace / PAGE_BYTES as u64;
-        Some(u32::try_from(pages).map_or(most, |pages| pages.clamp(1, most)))
+        Some(u32::try_from(pages).map_or(max_pages, |pages| pages.clamp(1, max_pages)))
     }
 
     /// Whether the next truncation step may run. Truncation keeps the disk busy too, so it is throttled.

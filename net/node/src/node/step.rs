@@ -10,8 +10,8 @@ use super::snapshots::{Ack, KIND_ACK, KIND_PART, Part};
 use super::{Node, Turn};
 use crate::forwarding::Group;
 use crate::membership::{MemberChange, is_readable};
-use crate::parcel::open;
-use crate::{ParcelError, ProposalRefusal};
+use crate::node_message::open;
+use crate::{NodeMessageError, ProposalRefusal};
 use bytes::Bytes;
 use reeve_engine::command::{Command, CommandError};
 use reeve_engine::disk::Disk;
@@ -42,13 +42,13 @@ pub enum StepRefusal {
         /// The decoding error.
         source: CommandError,
     },
-    /// A parcel cannot be decoded.
-    #[error("member {from:x} sent an invalid parcel: {source}")]
+    /// A node message cannot be decoded.
+    #[error("member {from:x} sent an invalid node message: {source}")]
     Parcel {
         /// The sender.
         from: MemberId,
         /// The decoding error.
-        source: ParcelError,
+        source: NodeMessageError,
     },
     /// A forwarded membership change cannot be decoded, so no member could apply it.
     #[error("member {from:x} forwarded an invalid membership change")]
@@ -64,8 +64,8 @@ pub enum StepRefusal {
         /// The size and the limit.
         source: ProposalRefusal,
     },
-    /// A Raft snapshot message arrived. Snapshots must be sent as parcels.
-    #[error("member {from:x} sent a snapshot as a Raft message instead of as parcels")]
+    /// A Raft snapshot message arrived. Snapshots must be sent as node messages.
+    #[error("member {from:x} sent a snapshot as a Raft message instead of as node messages")]
     Snapshot {
         /// The sender.
         from: MemberId,
@@ -120,11 +120,11 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Handles a parcel (a peer message outside Raft) from the member `from`.
+    /// Handles a node message (a peer message outside Raft) from the member `from`.
     ///
     /// # Errors
-    /// [`StepRefusal`]; the parcel had no effect.
-    pub fn take_parcel(&mut self, from: MemberId, bytes: &Bytes) -> Result<(), StepRefusal> {
+    /// [`StepRefusal`]; the node message had no effect.
+    pub fn step_node_message(&mut self, from: MemberId, bytes: &Bytes) -> Result<(), StepRefusal> {
         let refuse = |source| StepRefusal::Parcel { from, source };
         let (kind, body) = open(bytes).map_err(refuse)?;
         match kind {
@@ -150,7 +150,7 @@ impl<D: Disk> Node<D> {
                 self.handle_report(from, &Report::decode_legacy(body).map_err(refuse)?);
             }
             KIND_REPORT => self.handle_report(from, &Report::decode(body).map_err(refuse)?),
-            kind => return Err(refuse(ParcelError::Kind(kind))),
+            kind => return Err(refuse(NodeMessageError::Kind(kind))),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use super::leases::LeaseResponse;
 use crate::apply::{CommandResult, LongEntry};
 use crate::measured::Measured;
 use crate::membership::MembersChanged;
-use crate::parcel::Parcel;
+use crate::node_message::NodeMessage;
 use reeve_engine::auth::TokenChange;
 use reeve_engine::command::RequestId;
 use reeve_engine::mvcc::Events;
@@ -53,8 +53,8 @@ pub struct Turn {
     /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,
     /// Messages to other members that are not Raft messages. The recipient passes them to
-    /// [`Node::take_parcel`](super::Node::take_parcel).
-    pub parcels: Vec<Parcel>,
+    /// [`Node::step_node_message`](super::Node::step_node_message).
+    pub parcels: Vec<NodeMessage>,
     /// Reads that may be served from the currently published root.
     pub reads: Vec<ReadId>,
     /// Requests that the leader rejected, or that were lost in a leader change. They will never be applied and get no result.

@@ -109,7 +109,7 @@ impl<D: Disk> Node<D> {
             log_bytes(commands),
             self.wal_space.proposed.iter().sum::<u64>(),
         );
-        let room = self.wal.segment_space();
+        let segment_space = self.wal.segment_space();
         let space = match self.wal.space() {
             // An allocation is being retried on a full disk.
             Space::Preparing if self.is_disk_full => Space::Full,
@@ -117,13 +117,19 @@ impl<D: Disk> Node<D> {
         };
         let fits = match space {
             _ if self.wal_space.open[origin as usize] > BURST_BYTES => false,
-            _ if before + bytes + reserved_log_bytes(room.segment) <= room.left => true,
+            _ if before + bytes + reserved_log_bytes(segment_space.segment)
+                <= segment_space.left =>
+            {
+                true
+            }
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
             // The allocation of the next segment may still fail.
             Space::Preparing => false,
             _ if bytes <= BURST_BYTES => !self.wal_space.awaits_large(),
             // A large command may need the whole next segment.
-            Space::Ready => before < room.left || self.wal_space.open == BytesByOrigin::default(),
+            Space::Ready => {
+                before < segment_space.left || self.wal_space.open == BytesByOrigin::default()
+            }
             Space::Full => false,
         };
         if fits {
@@ -134,7 +140,7 @@ impl<D: Disk> Node<D> {
     }
 
     fn grows_the_store(&self, commands: &[Bytes]) -> bool {
-        let room = SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..]));
-        room.is_ok_and(|room| room.purpose == SpacePurpose::Growth)
+        let space = SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..]));
+        space.is_ok_and(|space| space.purpose == SpacePurpose::Growth)
     }
 }

@@ -8,7 +8,7 @@ use reeve_raft::{ChangeKind, MemberId};
 use std::collections::BTreeSet;
 use xxhash_rust::xxh3::xxh3_64;
 
-fn differing<D: reeve_engine::disk::Disk>(node: &Node<D>) -> Vec<MemberId> {
+fn differing_members<D: reeve_engine::disk::Disk>(node: &Node<D>) -> Vec<MemberId> {
     node.differing_members().collect()
 }
 
@@ -49,15 +49,15 @@ fn members_that_agree_raise_no_alarm() {
     for _ in 0..100 {
         cluster.tick();
     }
-    let told = cluster
+    let log_lines = cluster
         .reports
         .iter()
         .filter(|line| line.contains("installed a snapshot"));
-    assert!(told.count() >= 1, "{:?}", cluster.reports);
+    assert!(log_lines.count() >= 1, "{:?}", cluster.reports);
     assert_eq!(cluster.notices, Vec::<String>::new());
     let state = cluster.node(leader).state();
     for (id, member) in &cluster.members {
-        assert_eq!(differing(&member.node), [], "{id}");
+        assert_eq!(differing_members(&member.node), [], "{id}");
         assert_eq!(member.node.state(), state, "{id}");
     }
 }
@@ -73,17 +73,17 @@ fn agree_on_format(cluster: &mut Cluster) {
     });
 }
 
-/// Encodes a parcel of `kind` whose body consists of `numbers`.
-fn encode_parcel(kind: u8, numbers: &[u64]) -> Bytes {
+/// Encodes a node message of `kind` whose body consists of `numbers`.
+fn encode_node_message(kind: u8, numbers: &[u64]) -> Bytes {
     let mut bytes = vec![1, kind, 0, 0];
     bytes.extend(numbers.iter().flat_map(|number| number.to_le_bytes()));
     bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
     bytes.into()
 }
 
-/// The parcel kind of a digest response.
+/// The node message kind of a digest response.
 const DIGEST_RESPONSE: u8 = 33;
-/// The parcel kinds of the legacy report and the current report.
+/// The node message kinds of the legacy report and the current report.
 const LEGACY_REPORT: u8 = 34;
 const REPORT: u8 = 35;
 
@@ -108,18 +108,21 @@ fn a_false_report_fences_no_member() {
                 numbers.extend(others);
             }
             numbers.push(reported);
-            let parcel = encode_parcel(kind, &numbers);
+            let node_message = encode_node_message(kind, &numbers);
             for _ in 0..2 {
-                cluster.node(reported).take_parcel(leader, &parcel).unwrap();
+                cluster
+                    .node(reported)
+                    .step_node_message(leader, &node_message)
+                    .unwrap();
             }
         }
         for _ in 0..50 {
             cluster.tick();
         }
         let contradicted = format!("member {leader:x} reported that this member differs");
-        let told = cluster.notices.iter();
-        let told = told.filter(|line| line.starts_with(&contradicted));
-        assert_eq!(told.count(), 2, "{:?}", cluster.notices);
+        let log_lines = cluster.notices.iter();
+        let log_lines = log_lines.filter(|line| line.starts_with(&contradicted));
+        assert_eq!(log_lines.count(), 2, "{:?}", cluster.notices);
         cluster.put(leader, b"a", b"2");
     }
 }
@@ -136,7 +139,7 @@ fn a_report_without_a_majority_or_from_a_follower_is_ignored() {
         let mut numbers = vec![index, 0, 0xbad, agreeing.len() as u64];
         numbers.extend_from_slice(agreeing);
         numbers.push(follower);
-        encode_parcel(REPORT, &numbers)
+        encode_node_message(REPORT, &numbers)
     };
     // Reports that must be ignored: one lists only two of five members but repeats them, one lists non-members, one lists a member
     // as both agreeing and diverged, and one is valid but comes from a follower.
@@ -144,18 +147,21 @@ fn a_report_without_a_majority_or_from_a_follower_is_ignored() {
     let non_members = report_with(&[others[0], 77, 78, 79]);
     let contradiction = report_with(&[others[0], others[1], follower]);
     let from_follower = report_with(&others);
-    for parcel in [too_few, non_members, contradiction] {
-        cluster.node(follower).take_parcel(leader, &parcel).unwrap();
+    for node_message in [too_few, non_members, contradiction] {
+        cluster
+            .node(follower)
+            .step_node_message(leader, &node_message)
+            .unwrap();
     }
     let other = *others.iter().find(|id| **id != leader).unwrap();
     let node = cluster.node(follower);
-    node.take_parcel(other, &from_follower).unwrap();
+    node.step_node_message(other, &from_follower).unwrap();
     for _ in 0..50 {
         cluster.tick();
     }
     assert_eq!(cluster.notices, Vec::<String>::new());
     for id in 1..=5 {
-        assert_eq!(differing(cluster.node(id)), [], "{id}");
+        assert_eq!(differing_members(cluster.node(id)), [], "{id}");
     }
 }
 
@@ -171,12 +177,12 @@ fn the_next_leader_raises_the_alarm_for_a_reported_member() {
     numbers.push(agreeing.len() as u64);
     numbers.extend_from_slice(&agreeing);
     numbers.push(named);
-    let report_parcel = encode_parcel(REPORT, &numbers);
+    let report_message = encode_node_message(REPORT, &numbers);
     let recipients: Vec<u64> = agreeing.into_iter().filter(|id| *id != leader).collect();
     for id in &recipients {
         cluster
             .node(*id)
-            .take_parcel(leader, &report_parcel)
+            .step_node_message(leader, &report_message)
             .unwrap();
     }
     // Partition both the leader that found the divergence and the diverged member.
@@ -201,17 +207,17 @@ mod planted {
 
     /// A cluster in which one member skips some entries. The members have not published their command formats.
     fn cluster(voters: u64, defective: impl Fn(&Cluster) -> MemberId) -> (Cluster, MemberId) {
-        plant(Cluster::new(voters, 0, 1 << 20), defective)
+        plant_bug(Cluster::new(voters, 0, 1 << 20), defective)
     }
 
     /// Like `cluster`, but the cluster version is first raised to this release's.
     fn agreed_cluster(voters: u64) -> (Cluster, MemberId) {
         let mut cluster = Cluster::new(voters, 0, 1 << 20);
         agree_on_format(&mut cluster);
-        plant(cluster, Cluster::follower)
+        plant_bug(cluster, Cluster::follower)
     }
 
-    fn plant(
+    fn plant_bug(
         mut cluster: Cluster,
         defective: impl Fn(&Cluster) -> MemberId,
     ) -> (Cluster, MemberId) {
@@ -238,21 +244,21 @@ mod planted {
         write(&mut cluster);
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         let named = format!("member {defective:x} differs from the majority of the members");
-        let told = cluster
+        let log_lines = cluster
             .notices
             .iter()
             .filter(|line| line.starts_with(&named));
-        assert_eq!(told.count(), 2, "{:?}", cluster.notices);
+        assert_eq!(log_lines.count(), 2, "{:?}", cluster.notices);
         cluster.put(leader, b"after", b"v");
         for (id, member) in &cluster.members {
             if *id != defective {
-                assert_eq!(differing(&member.node), [defective], "{id}");
+                assert_eq!(differing_members(&member.node), [defective], "{id}");
             }
         }
         // Removing the member clears the report.
         cluster.change(ChangeKind::Remove, defective);
         cluster.tick();
-        assert_eq!(differing(cluster.node(leader)), []);
+        assert_eq!(differing_members(cluster.node(leader)), []);
     }
 
     #[test]
@@ -295,7 +301,7 @@ mod planted {
         cluster.put(next, b"after", b"v");
         for id in others {
             assert_eq!(cluster.value(id, b"k\x05"), Some(b"v".to_vec()));
-            assert_eq!(differing(cluster.node(id)), [defective]);
+            assert_eq!(differing_members(cluster.node(id)), [defective]);
         }
     }
 
@@ -308,11 +314,11 @@ mod planted {
         let request = cluster.propose(id, body);
         cluster.settle();
         let answers = cluster.members.get_mut(&id).unwrap().turn.answers.drain(..);
-        let mut mine = answers.filter(|answered| answered.request == request);
-        mine.next().map(|answered| answered.outcome)
+        let mut mine = answers.filter(|result| result.request == request);
+        mine.next().map(|result| result.outcome)
     }
 
-    fn raised(cluster: &Cluster, id: MemberId) -> Vec<(u64, AlarmCause)> {
+    fn raised_alarms(cluster: &Cluster, id: MemberId) -> Vec<(u64, AlarmCause)> {
         let alarms = cluster.members[&id].node.alarms().iter();
         alarms.map(|(alarm, cause)| (alarm.member, cause)).collect()
     }
@@ -333,7 +339,7 @@ mod planted {
     }
 
     #[test]
-    fn a_diverged_member_is_fenced_despite_lost_and_duplicated_parcels() {
+    fn a_diverged_member_is_fenced_despite_lost_and_duplicated_messages() {
         for lose_one_in in [2, 3, 5] {
             let (mut cluster, defective) = agreed_cluster(5);
             cluster.may_fail = Some(defective);
@@ -386,7 +392,11 @@ mod planted {
             .filter(|id| *id != defective)
             .collect();
         let expected = [(defective, AlarmCause::Comparison)];
-        cluster.wait_until(|cluster| healthy.iter().all(|id| raised(cluster, *id) == expected));
+        cluster.wait_until(|cluster| {
+            healthy
+                .iter()
+                .all(|id| raised_alarms(cluster, *id) == expected)
+        });
         for id in &healthy {
             cluster.restart(*id);
         }
@@ -394,7 +404,7 @@ mod planted {
         let leader = cluster.leader().unwrap();
         cluster.put(leader, b"after", b"v");
         for id in &healthy {
-            assert_eq!(raised(&cluster, *id), expected, "{id}");
+            assert_eq!(raised_alarms(&cluster, *id), expected, "{id}");
         }
         let ended = propose_and_get_result(&mut cluster, leader, &change(CORRUPT, defective, true));
         assert!(matches!(ended, Some(Ok(Applied::AlarmEnded(Some(_))))));
@@ -402,7 +412,7 @@ mod planted {
             cluster.tick();
         }
         for id in &healthy {
-            assert_eq!(raised(&cluster, *id), [], "{id}");
+            assert_eq!(raised_alarms(&cluster, *id), [], "{id}");
         }
     }
 
@@ -418,7 +428,7 @@ mod planted {
         cluster.cut.insert(third);
         write(&mut cluster);
         let unknown = (0, AlarmCause::Comparison);
-        cluster.wait_until(|cluster| raised(cluster, leader) == [unknown]);
+        cluster.wait_until(|cluster| raised_alarms(cluster, leader) == [unknown]);
         let refused = propose_and_get_result(&mut cluster, leader, &write_to(b"no"));
         assert_eq!(refused, Some(Err(Refusal::Corrupt)));
         // The third member breaks the tie: the alarm with ID 0 is disarmed, and the diverged member is reported.
@@ -427,7 +437,7 @@ mod planted {
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         let named = (defective, AlarmCause::Comparison);
         for id in [leader, third] {
-            cluster.wait_until(|cluster| raised(cluster, id) == [named]);
+            cluster.wait_until(|cluster| raised_alarms(cluster, id) == [named]);
         }
         let leader = cluster.leader().unwrap();
         cluster.put(leader, b"after", b"v");
@@ -460,7 +470,7 @@ mod planted {
         let unknown = (0, AlarmCause::Comparison);
         cluster.wait_until(|cluster| {
             let leader = cluster.leader();
-            leader.is_some_and(|leader| raised(cluster, leader) == [unknown])
+            leader.is_some_and(|leader| raised_alarms(cluster, leader) == [unknown])
         });
         (cluster, defective, third)
     }
@@ -474,7 +484,7 @@ mod planted {
         cluster.wait_until(|cluster| {
             let leader = cluster.leader();
             leader.is_some_and(|leader| {
-                raised(cluster, leader) == [(defective, AlarmCause::Comparison)]
+                raised_alarms(cluster, leader) == [(defective, AlarmCause::Comparison)]
             })
         });
         let leader = cluster.leader().unwrap();
@@ -491,7 +501,7 @@ mod planted {
             cluster.tick();
         }
         assert_eq!(cluster.leader(), Some(leader));
-        assert_eq!(raised(&cluster, leader), []);
+        assert_eq!(raised_alarms(&cluster, leader), []);
         for _ in 0..10 {
             let written = propose_and_get_result(&mut cluster, leader, &write_to(b"after"));
             // A member that skips entries may not respond.
@@ -508,7 +518,7 @@ mod planted {
         for _ in 0..100 {
             cluster.tick();
         }
-        assert_eq!(differing(cluster.node(leader)), [defective]);
+        assert_eq!(differing_members(cluster.node(leader)), [defective]);
         cluster.may_fail = Some(defective);
         cluster.losing.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
@@ -530,7 +540,7 @@ mod planted {
             cluster.tick();
         }
         assert_eq!(cluster.notices, Vec::<String>::new());
-        assert_eq!(differing(cluster.node(leader)), []);
+        assert_eq!(differing_members(cluster.node(leader)), []);
     }
 
     #[test]
@@ -563,15 +573,15 @@ mod planted {
         let (mut cluster, defective) = cluster(2, Cluster::follower);
         write(&mut cluster);
         cluster.wait_until(|cluster| !cluster.notices.is_empty());
-        let told = "members differ from each other at entry ";
+        let warning = "members differ from each other at entry ";
         assert!(
-            cluster.notices[0].starts_with(told),
+            cluster.notices[0].starts_with(warning),
             "{:?}",
             cluster.notices
         );
         let leader = cluster.leader().unwrap();
         assert_ne!(leader, defective);
-        assert_eq!(differing(cluster.node(leader)), [0]);
+        assert_eq!(differing_members(cluster.node(leader)), [0]);
         cluster.put(leader, b"after", b"v");
     }
 }

@@ -3,7 +3,7 @@
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Fault, Request, Verdict};
+use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
 use std::path::Path;
 
 /// The WAL segment size. Like a real segment, it is much larger than one batch of entries.
@@ -27,8 +27,8 @@ fn a_follower_with_a_full_disk_reuses_its_wal_segments() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
     overwrite(&mut cluster, 20);
     let follower = cluster.follower();
-    let used = cluster.media[&follower].used();
-    cluster.media[&follower].set_capacity(used + 2 * SEGMENT);
+    let used = cluster.devices[&follower].used();
+    cluster.devices[&follower].set_capacity(used + 2 * SEGMENT);
     overwrite(&mut cluster, 6000);
     let logs_full_disk = |lines: &[String]| {
         lines
@@ -45,8 +45,8 @@ fn a_follower_with_a_full_disk_catches_up_when_space_is_freed() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
-    let used = cluster.media[&follower].used();
-    cluster.media[&follower].set_capacity(used + (256 << 10));
+    let used = cluster.devices[&follower].used();
+    cluster.devices[&follower].set_capacity(used + (256 << 10));
     for number in 0..1500 {
         cluster.put(leader, format!("grows {number}").as_bytes(), &[7; 900]);
         if number % 20 == 0 {
@@ -57,7 +57,7 @@ fn a_follower_with_a_full_disk_catches_up_when_space_is_freed() {
     assert_eq!(cluster.value(follower, b"grows 1499"), None);
     cluster.restart(follower);
     cluster.wait_until(|cluster| cluster.leader().is_some());
-    cluster.media[&follower].set_capacity(u64::MAX);
+    cluster.devices[&follower].set_capacity(u64::MAX);
     cluster.wait_for_agreement(&[1, 2, 3]);
     assert_eq!(cluster.value(follower, b"grows 1499"), Some(vec![7; 900]));
 }
@@ -72,8 +72,8 @@ fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
     cluster.wait_until(|cluster| cluster.leader().is_some());
     // Another process immediately takes the space that the WAL frees.
     let tick = |cluster: &mut Cluster| {
-        let medium = &cluster.media[&follower];
-        medium.set_capacity(medium.used());
+        let device = &cluster.devices[&follower];
+        device.set_capacity(device.used());
         cluster.tick();
     };
     let is_full = |cluster: &Cluster| cluster.members[&follower].node.status().no_space;
@@ -104,12 +104,12 @@ fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
 fn a_leader_with_a_full_disk_rejects_forwarded_writes_and_transfers_leadership() {
     let mut cluster = Cluster::with_segments(3, 0, 1 << 20, SEGMENT);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    cluster.media[&leader].set_host(|request: &Request<'_>| {
+    cluster.devices[&leader].set_fault_injector(|request: &Request<'_>| {
         let grows = request.action == Action::Allocate && request.path == Path::new("/pages");
         if grows {
-            Verdict::fault(Fault::NoSpace)
+            IoOutcome::fault(Fault::NoSpace)
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
     let value = vec![7; 200_000];

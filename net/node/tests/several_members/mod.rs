@@ -18,14 +18,14 @@ use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{
     Body, COMMAND_FORMAT, Compact, Encoder, Header, LeaseGrant, Put, RangeRequest, RequestId,
 };
-use reeve_engine::disk::{Disk, SimulatedDisk, SimulatedMedium};
+use reeve_engine::disk::{Disk, SimulatedDevice, SimulatedDisk};
 use reeve_engine::mvcc::{Budget, RangeTask};
 use reeve_engine::pages::{PageSpace, SimulatedSource, create_page_file};
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeError, NodeOptions, Parcel, Planted,
-    SimulatedPageFiles, SnapshotOptions, StepRefusal, Turn, recover_page_files,
+    AutoCompaction, CheckpointOptions, MemberRecord, Node, NodeError, NodeMessage, NodeOptions,
+    Planted, SimulatedPageFiles, SnapshotOptions, StepRefusal, Turn, recover_page_files,
 };
 use reeve_raft::{
     ChangeKind, ConfigurationChange, EntryKind, LogPoint, MemberId, Message, SnapshotPoint,
@@ -45,7 +45,7 @@ struct Member {
 }
 
 struct Cluster {
-    media: BTreeMap<MemberId, SimulatedMedium>,
+    devices: BTreeMap<MemberId, SimulatedDevice>,
     members: BTreeMap<MemberId, Member>,
     voters: Vec<MemberId>,
     cut: BTreeSet<MemberId>,
@@ -60,14 +60,14 @@ struct Cluster {
     sequence: u64,
     notices: Vec<String>,
     reports: Vec<String>,
-    /// One in this many parcels (peer messages outside Raft) is lost, and as many are duplicated; 0 for none.
+    /// One in this many node messages (peer messages outside Raft) is lost, and as many are duplicated; 0 for none.
     lose_one_in: u64,
-    /// Pairs of sender and parcel kind for which every parcel is lost.
+    /// Pairs of sender and node message kind for which every node message is lost.
     losing: BTreeSet<(MemberId, u8)>,
-    parcels: u64,
-    /// Whether parcels are corrupted in transit.
-    corrupts_parcels: bool,
-    corrupted_parcels: u64,
+    node_messages: u64,
+    /// Whether node messages are corrupted in transit.
+    corrupts_node_messages: bool,
+    corrupted_node_messages: u64,
     /// A member that is expected to hit a fatal error. The error stops the member instead of failing the test.
     may_fail: Option<MemberId>,
     refused: Vec<RequestId>,
@@ -122,9 +122,9 @@ fn options(cluster: &Cluster, id: MemberId, nonce: u64) -> NodeOptions {
     }
 }
 
-fn page_files(medium: &SimulatedMedium) -> SimulatedPageFiles {
+fn page_files(device: &SimulatedDevice) -> SimulatedPageFiles {
     SimulatedPageFiles {
-        medium: medium.clone(),
+        medium: device.clone(),
         path: "/pages".into(),
         range_bytes: 64 << 20,
         sizes: StoreOptions::default(),
@@ -136,8 +136,8 @@ fn start(cluster: &Cluster, id: MemberId) -> Member {
 }
 
 fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
-    let medium = &cluster.media[&id];
-    let mut disk = medium.attach();
+    let device = &cluster.devices[&id];
+    let mut disk = device.attach();
     let identity = Identity {
         cluster_id: 1,
         member_id: id,
@@ -148,11 +148,11 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
         ..WalOptions::new(identity)
     };
     let log = Wal::open(&mut disk, Path::new("/wal"), wal).unwrap();
-    if medium.read_file(Path::new("/pages")).is_none() {
+    if device.read_file(Path::new("/pages")).is_none() {
         create_page_file(&mut disk, Path::new("/pages"), [1, id]).unwrap();
     }
     recover_page_files(&mut disk, &log.wal, Path::new("/pages")).unwrap();
-    let source = SimulatedSource::new(medium, "/pages".into(), 64 << 20).unwrap();
+    let source = SimulatedSource::new(device, "/pages".into(), 64 << 20).unwrap();
     let (first, last) = (log.wal.first_index(), log.wal.last_index());
     let opened = Store::open(
         &mut disk,
@@ -169,7 +169,7 @@ fn try_start(cluster: &Cluster, id: MemberId) -> Result<Member, NodeError> {
         disk,
         log,
         opened,
-        Box::new(page_files(medium)),
+        Box::new(page_files(device)),
     )?;
     Ok(Member {
         node: started.node,
@@ -187,7 +187,7 @@ impl Cluster {
     fn with_segments(voters: u64, spares: u64, keep_entries: u64, segment_bytes: u64) -> Cluster {
         let all = 1..=voters + spares;
         let mut cluster = Cluster {
-            media: all.clone().map(|id| (id, SimulatedMedium::new())).collect(),
+            devices: all.clone().map(|id| (id, SimulatedDevice::new())).collect(),
             members: BTreeMap::new(),
             voters: (1..=voters).collect(),
             cut: BTreeSet::new(),
@@ -202,9 +202,9 @@ impl Cluster {
             reports: Vec::new(),
             lose_one_in: 0,
             losing: BTreeSet::new(),
-            parcels: 0,
-            corrupts_parcels: false,
-            corrupted_parcels: 0,
+            node_messages: 0,
+            corrupts_node_messages: false,
+            corrupted_node_messages: 0,
             may_fail: None,
             refused: Vec::new(),
             encoder: Encoder::new(),
@@ -257,14 +257,14 @@ impl Cluster {
     fn settle(&mut self) {
         loop {
             let mut messages: Vec<Message> = Vec::new();
-            let mut parcels: Vec<(MemberId, Parcel)> = Vec::new();
+            let mut node_messages: Vec<(MemberId, NodeMessage)> = Vec::new();
             let mut busy = false;
             for (id, member) in &mut self.members {
                 if self.dead.contains(id) {
                     continue;
                 }
-                let medium = &self.media[id];
-                medium.advance_to(self.now_ms * 1_000_000);
+                let device = &self.devices[id];
+                device.advance_to(self.now_ms * 1_000_000);
                 let outcome = member.node.turn(self.now_ms, &mut member.turn);
                 if self.may_fail == Some(*id) && outcome.is_err() {
                     self.dead.insert(*id);
@@ -276,27 +276,33 @@ impl Cluster {
                 }
                 let faults = std::mem::take(&mut member.turn.faults);
                 if !faults.is_empty() {
-                    member.space.bring_in(&faults).unwrap();
+                    member.space.load_pages(&faults).unwrap();
                     member.node.pages_arrived();
                     busy = true;
                 }
                 let faults = std::mem::take(&mut member.turn.background_faults);
                 if !faults.is_empty() {
-                    member.space.bring_in(&faults).unwrap();
+                    member.space.load_pages(&faults).unwrap();
                     member.node.background_pages_arrived();
                     busy = true;
                 }
-                parcels.extend(member.turn.parcels.drain(..).map(|parcel| (*id, parcel)));
+                node_messages.extend(
+                    member
+                        .turn
+                        .parcels
+                        .drain(..)
+                        .map(|node_message| (*id, node_message)),
+                );
                 busy |= member.turn.work_left;
                 // Do not wait for delayed disk operations.
-                let is_later = medium.next_due().is_some_and(|due| due > medium.now());
+                let is_later = device.next_due().is_some_and(|due| due > device.now());
                 busy |= member.node.disk().outstanding() > 0 && !is_later;
                 messages.append(&mut member.turn.messages);
                 self.notices.append(&mut member.turn.notices);
                 self.reports.append(&mut member.turn.reports);
                 self.refused.append(&mut member.turn.refused);
             }
-            busy |= !messages.is_empty() || !parcels.is_empty();
+            busy |= !messages.is_empty() || !node_messages.is_empty();
             for message in messages {
                 let reachable =
                     !self.cut.contains(&message.from) && !self.cut.contains(&message.to);
@@ -305,10 +311,10 @@ impl Cluster {
                     member.node.step(message.from, message).unwrap();
                 }
             }
-            for (from, parcel) in parcels {
-                let reachable = !self.cut.contains(&from) && !self.cut.contains(&parcel.to);
-                if reachable && !self.dead.contains(&parcel.to) {
-                    self.deliver_parcel(from, &parcel);
+            for (from, node_message) in node_messages {
+                let reachable = !self.cut.contains(&from) && !self.cut.contains(&node_message.to);
+                if reachable && !self.dead.contains(&node_message.to) {
+                    self.deliver_node_message(from, &node_message);
                 }
             }
             if !busy {
@@ -317,26 +323,32 @@ impl Cluster {
         }
     }
 
-    fn deliver_parcel(&mut self, from: MemberId, parcel: &Parcel) {
-        self.parcels += 1;
+    fn deliver_node_message(&mut self, from: MemberId, node_message: &NodeMessage) {
+        self.node_messages += 1;
         // A cheap pseudorandom sequence (Steele et al., "Fast splittable pseudorandom number generators", 2014).
-        let mixed = self.parcels.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+        let mixed = self.node_messages.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let is_chosen = |what| self.lose_one_in > 0 && mixed % self.lose_one_in == what;
-        let is_filtered = self.losing.contains(&(from, parcel.bytes[1]));
+        let is_filtered = self.losing.contains(&(from, node_message.bytes[1]));
         let (is_lost, is_repeated) = (is_chosen(0) || is_filtered, is_chosen(1));
-        let Some(member) = self.members.get_mut(&parcel.to) else {
+        let Some(member) = self.members.get_mut(&node_message.to) else {
             return;
         };
-        if self.corrupts_parcels {
-            let mut bytes = parcel.bytes.to_vec();
-            let at = self.parcels as usize % bytes.len();
+        if self.corrupts_node_messages {
+            let mut bytes = node_message.bytes.to_vec();
+            let at = self.node_messages as usize % bytes.len();
             bytes[at] ^= 16;
-            assert!(member.node.take_parcel(from, &bytes.into()).is_err());
-            self.corrupted_parcels += 1;
+            assert!(member.node.step_node_message(from, &bytes.into()).is_err());
+            self.corrupted_node_messages += 1;
         } else if !is_lost {
-            member.node.take_parcel(from, &parcel.bytes).unwrap();
+            member
+                .node
+                .step_node_message(from, &node_message.bytes)
+                .unwrap();
             if is_repeated {
-                member.node.take_parcel(from, &parcel.bytes).unwrap();
+                member
+                    .node
+                    .step_node_message(from, &node_message.bytes)
+                    .unwrap();
             }
         }
     }
@@ -378,10 +390,10 @@ impl Cluster {
         request
     }
 
-    fn take_answer(&mut self, id: MemberId, request: RequestId) -> Option<Applied> {
+    fn take_result(&mut self, id: MemberId, request: RequestId) -> Option<Applied> {
         let answers = self.members.get_mut(&id).unwrap().turn.answers.drain(..);
-        let mut mine = answers.filter(|answered| answered.request == request);
-        mine.next().map(|answered| answered.outcome.unwrap())
+        let mut mine = answers.filter(|result| result.request == request);
+        mine.next().map(|result| result.outcome.unwrap())
     }
 
     fn put(&mut self, id: MemberId, key: &[u8], value: &[u8]) -> i64 {
@@ -392,7 +404,7 @@ impl Cluster {
         });
         let request = self.propose(id, &put);
         self.settle();
-        match self.take_answer(id, request) {
+        match self.take_result(id, request) {
             Some(Applied::Put { revision, .. }) => revision,
             other => panic!("{other:?}"),
         }
@@ -434,7 +446,7 @@ impl Cluster {
         self.members.remove(&id);
         self.dead.remove(&id);
         self.may_fail = None;
-        self.media[&id].lose_power_randomly(id);
+        self.devices[&id].lose_power_randomly(id);
         let member = start(self, id);
         self.members.insert(id, member);
     }

@@ -2,17 +2,17 @@
 
 use super::Cluster;
 use reeve_engine::command::{Body, Put};
-use reeve_engine::disk::simulated::{Request, Verdict};
-use reeve_engine::disk::{Action, SimulatedMedium};
+use reeve_engine::disk::simulated::{IoOutcome, Request};
+use reeve_engine::disk::{Action, SimulatedDevice};
 use reeve_raft::MemberId;
 
 /// Makes every WAL write and fsync take this many milliseconds.
-fn slow_down(medium: &SimulatedMedium, milliseconds: u64) {
-    medium.set_host(move |request: &Request<'_>| {
+fn slow_down(device: &SimulatedDevice, milliseconds: u64) {
+    device.set_fault_injector(move |request: &Request<'_>| {
         let is_log = request.path.starts_with("/wal");
         match request.action {
-            Action::Write | Action::Sync if is_log => Verdict::after(milliseconds * 1_000_000),
-            _ => Verdict::PROMPT,
+            Action::Write | Action::Sync if is_log => IoOutcome::after(milliseconds * 1_000_000),
+            _ => IoOutcome::IMMEDIATE_SUCCESS,
         }
     });
 }
@@ -20,8 +20,8 @@ fn slow_down(medium: &SimulatedMedium, milliseconds: u64) {
 /// Writes on every tick until another member is the leader. Returns the elapsed milliseconds, or `None` if leadership has not
 /// changed after `longest_ms`.
 fn until_another_leads(cluster: &mut Cluster, old: MemberId, longest_ms: u64) -> Option<u64> {
-    let begun = cluster.now_ms;
-    while cluster.now_ms < begun + longest_ms {
+    let started_at = cluster.now_ms;
+    while cluster.now_ms < started_at + longest_ms {
         let put = Body::Put(Put {
             key: b"a",
             ..Put::default()
@@ -30,7 +30,7 @@ fn until_another_leads(cluster: &mut Cluster, old: MemberId, longest_ms: u64) ->
         let _ = cluster.node(old).propose(command);
         cluster.tick();
         if cluster.leader().is_some_and(|leader| leader != old) {
-            return Some(cluster.now_ms - begun);
+            return Some(cluster.now_ms - started_at);
         }
     }
     None
@@ -41,7 +41,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.put(leader, b"a", b"1");
-    slow_down(&cluster.media[&leader], 600);
+    slow_down(&cluster.devices[&leader], 600);
     let took = until_another_leads(&mut cluster, leader, 20_000).unwrap();
     assert!((3000..=5000).contains(&took), "{took} ms");
     assert!(
@@ -57,8 +57,8 @@ fn leadership_stays_if_all_disks_are_slow() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let leader = cluster.leader().unwrap();
     cluster.put(leader, b"a", b"1");
-    for medium in cluster.media.values() {
-        slow_down(medium, 600);
+    for device in cluster.devices.values() {
+        slow_down(device, 600);
     }
     assert_eq!(until_another_leads(&mut cluster, leader, 10_000), None);
 }
@@ -69,7 +69,7 @@ fn a_briefly_slow_disk_causes_no_transfer() {
     let leader = cluster.leader().unwrap();
     cluster.put(leader, b"a", b"1");
     for milliseconds in [600, 0, 600, 0] {
-        slow_down(&cluster.media[&leader], milliseconds);
+        slow_down(&cluster.devices[&leader], milliseconds);
         assert_eq!(until_another_leads(&mut cluster, leader, 2_000), None);
     }
 }
@@ -85,7 +85,7 @@ fn a_member_whose_wal_always_lags_still_truncates_it() {
         cluster.wait_until(|cluster| cluster.leader().is_some());
         let leader = cluster.leader().unwrap();
         let slow = if leads { leader } else { cluster.follower() };
-        slow_down(&cluster.media[&slow], 150);
+        slow_down(&cluster.devices[&slow], 150);
         assert_eq!(until_another_leads(&mut cluster, leader, 30_000), None);
         let consensus = cluster.node(slow).consensus();
         let (first, committed) = (consensus.start_point().index, consensus.commit_index());

@@ -2,7 +2,7 @@
 
 use super::*;
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Fault, Request, Verdict};
+use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
 use reeve_engine::mvcc::{HashKvTask, HashTask};
 use reeve_node::TransferStep;
 use std::cell::Cell;
@@ -46,11 +46,11 @@ impl Cluster {
         });
         let request = self.propose(leader, &compact);
         self.settle();
-        assert!(self.take_answer(leader, request).is_some());
+        assert!(self.take_result(leader, request).is_some());
     }
 
     fn snapshot_files(&self, id: MemberId) -> Vec<PathBuf> {
-        let files = self.media[&id].files();
+        let files = self.devices[&id].files();
         let is_snapshot = |path: &PathBuf| path.to_string_lossy().contains("snapshot");
         files.into_iter().filter(is_snapshot).collect()
     }
@@ -143,8 +143,8 @@ fn a_new_member_gets_a_snapshot() {
 #[test]
 fn a_full_disk_is_reported_and_the_snapshot_is_retried() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
-    let used = cluster.media[&follower].used();
-    cluster.media[&follower].set_capacity(used + (1 << 20));
+    let used = cluster.devices[&follower].used();
+    cluster.devices[&follower].set_capacity(used + (1 << 20));
     cluster.cut.clear();
     (0..100).for_each(|_| cluster.tick());
     assert!(
@@ -159,7 +159,7 @@ fn a_full_disk_is_reported_and_the_snapshot_is_retried() {
     assert_eq!(cluster.value(follower, b"before"), Some(b"1".to_vec()));
     assert!(cluster.snapshot_files(follower).is_empty());
     cluster.put(leader, b"meanwhile", b"1");
-    cluster.media[&follower].set_capacity(u64::MAX);
+    cluster.devices[&follower].set_capacity(u64::MAX);
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
 
@@ -167,8 +167,8 @@ fn a_full_disk_is_reported_and_the_snapshot_is_retried() {
 #[test]
 fn retries_back_off_while_the_disk_stays_full() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
-    let used = cluster.media[&follower].used();
-    cluster.media[&follower].set_capacity(used + (1 << 20));
+    let used = cluster.devices[&follower].used();
+    cluster.devices[&follower].set_capacity(used + (1 << 20));
     cluster.cut.clear();
     let attempts = |cluster: &Cluster| {
         let refused = |line: &&String| line.contains("cannot be stored");
@@ -183,7 +183,7 @@ fn retries_back_off_while_the_disk_stays_full() {
     cluster.node(leader).peer_unreachable(follower);
     (0..30).for_each(|_| cluster.tick());
     assert_eq!(attempts(&cluster), first_attempts + 1);
-    cluster.media[&follower].set_capacity(u64::MAX);
+    cluster.devices[&follower].set_capacity(u64::MAX);
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
 
@@ -191,14 +191,16 @@ fn retries_back_off_while_the_disk_stays_full() {
 fn an_unreadable_part_aborts_the_snapshot() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    // The parcel header (version, kind, flags), the part header (incarnation, number, term, sequence number), and a last part that
-    // claims too many trees.
-    let mut parcel = vec![1, 1, 0, 0];
-    parcel.extend([7, 8, 1, 1].into_iter().flat_map(u64::to_le_bytes));
-    parcel.extend([2, 99]);
-    let checksum = xxhash_rust::xxh3::xxh3_64(&parcel);
-    parcel.extend(checksum.to_le_bytes());
-    let taken = cluster.node(follower).take_parcel(leader, &parcel.into());
+    // The node message header (version, kind, flags), the part header (incarnation, number, term, sequence number), and a last part
+    // that claims too many trees.
+    let mut node_message = vec![1, 1, 0, 0];
+    node_message.extend([7, 8, 1, 1].into_iter().flat_map(u64::to_le_bytes));
+    node_message.extend([2, 99]);
+    let checksum = xxhash_rust::xxh3::xxh3_64(&node_message);
+    node_message.extend(checksum.to_le_bytes());
+    let taken = cluster
+        .node(follower)
+        .step_node_message(leader, &node_message.into());
     let refusal = taken.unwrap_err().to_string();
     assert!(
         refusal.contains("unexpected number of trees in the snapshot"),
@@ -211,7 +213,7 @@ fn an_unreadable_part_aborts_the_snapshot() {
         .turn
         .parcels
         .iter()
-        .filter(|parcel| parcel.bytes[1] == 2);
+        .filter(|node_message| node_message.bytes[1] == 2);
     let ack = acks.next().unwrap();
     assert_eq!(ack.to, leader);
     let mut expected = [7, 8, 0].map(u64::to_le_bytes).concat();
@@ -224,11 +226,11 @@ fn an_unreadable_part_aborts_the_snapshot() {
 fn a_corrupt_part_is_rejected() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(5);
     cluster.cut.clear();
-    cluster.corrupts_parcels = true;
+    cluster.corrupts_node_messages = true;
     (0..30).for_each(|_| cluster.tick());
-    assert!(cluster.corrupted_parcels > 0);
+    assert!(cluster.corrupted_node_messages > 0);
     assert_eq!(cluster.value(follower, b"after"), None);
-    cluster.corrupts_parcels = false;
+    cluster.corrupts_node_messages = false;
     cluster.wait_for_agreement(&[1, 2, 3]);
     assert!(cluster.members[&leader].node.consensus().is_leader());
 }
@@ -265,15 +267,15 @@ fn an_installation_survives_a_power_loss_at_any_disk_operation() {
     let mut installed = 0;
     for fatal in 0.. {
         let (mut cluster, _, follower) = with_a_follower_left_behind(12);
-        let medium = cluster.media[&follower].clone();
-        let (first, has_failed) = (medium.operations(), Rc::new(Cell::new(false)));
+        let device = cluster.devices[&follower].clone();
+        let (first, has_failed) = (device.operations(), Rc::new(Cell::new(false)));
         let failed = Rc::clone(&has_failed);
-        medium.set_host(move |request: &Request<'_>| {
+        device.set_fault_injector(move |request: &Request<'_>| {
             let fails = request.number == first + fatal;
             failed.set(failed.get() || fails);
-            Verdict {
+            IoOutcome {
                 fault: fails.then_some(Fault::PowerLoss),
-                ..Verdict::after(0)
+                ..IoOutcome::after(0)
             }
         });
         cluster.may_fail = Some(follower);
@@ -286,7 +288,7 @@ fn an_installation_survives_a_power_loss_at_any_disk_operation() {
             assert!(fatal > 20, "only {fatal} operations");
             break;
         }
-        medium.set_host(|_: &Request<'_>| Verdict::after(0));
+        device.set_fault_injector(|_: &Request<'_>| IoOutcome::after(0));
         let has_snapshot_file = !cluster.snapshot_files(follower).is_empty();
         cluster.restart(follower);
         assert!(cluster.snapshot_files(follower).is_empty());
@@ -309,12 +311,12 @@ fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
     }
     // The entries that the follower needs are still in the leader's WAL, but reads are so slow that the WAL is truncated before a
     // read completes.
-    cluster.media[&leader].set_host(|request: &Request<'_>| {
+    cluster.devices[&leader].set_fault_injector(|request: &Request<'_>| {
         let is_slow = request.action == Action::Read && request.path.starts_with("/wal");
         if is_slow {
-            Verdict::after(5_000_000_000)
+            IoOutcome::after(5_000_000_000)
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
     cluster.cut.clear();
@@ -324,7 +326,7 @@ fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
             (0..5).for_each(|_| cluster.tick());
         }
     }
-    cluster.media[&leader].set_host(|_: &Request<'_>| Verdict::PROMPT);
+    cluster.devices[&leader].set_fault_injector(|_: &Request<'_>| IoOutcome::IMMEDIATE_SUCCESS);
     cluster.wait_until(|cluster| cluster.members[&follower].node.state().revision == 241);
     let is_installed = |line: &String| line.starts_with("installed");
     assert!(cluster.reports.iter().any(is_installed));

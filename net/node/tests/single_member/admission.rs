@@ -1,14 +1,14 @@
 //! Admission on a disk that stays full: admitted commands are applied, those that do not fit are rejected, and deleting in batches
 //! frees the space.
 
-use super::full_disk::{eager, idle_for_seconds, medium_failing_when_full};
-use super::{Member, PAGES, fresh};
+use super::full_disk::{device_failing_when_full, eager_checkpoint_options, idle_for_seconds};
+use super::{Member, PAGES, new_device};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{
     self, AuthCommand, Body, Compact, DeleteRange, Header, LeaseGrant, Put, Txn,
 };
-use reeve_engine::disk::simulated::{Fault, Request, Verdict};
-use reeve_engine::disk::{Action, Disk, OpenOptions, Operation, Outcome, SimulatedMedium};
+use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
+use reeve_engine::disk::{Action, Disk, OpenOptions, Operation, Outcome, SimulatedDevice};
 use reeve_engine::pages::{PAGE_BYTES, blocking};
 use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
 use std::cell::Cell;
@@ -31,8 +31,8 @@ pub(super) fn deletion<'a>(from: &'a [u8], to: &'a [u8]) -> Body<'a> {
 }
 
 /// A member whose cache holds the trees' inner pages, which admission reads on a full disk.
-pub(super) fn start(medium: &SimulatedMedium) -> Member {
-    let mut member = Member::start_with(medium, eager());
+pub(super) fn start(device: &SimulatedDevice) -> Member {
+    let mut member = Member::start_with(device, eager_checkpoint_options());
     member.space.set_cache_bytes(16 << 20);
     member.prefetches = true;
     member.settle();
@@ -65,7 +65,7 @@ pub(super) fn propose_and_apply(
     let sequence = member.try_propose(body)?;
     for _ in 0..300 {
         member.settle();
-        if let Some(applied) = member.answer_to(sequence) {
+        if let Some(applied) = member.result_of(sequence) {
             return Ok(applied);
         }
         member.now_ms += 100;
@@ -100,17 +100,17 @@ pub(super) fn compact(member: &mut Member) {
 }
 
 /// A simulated disk on which the page file can grow until `is_full` is set.
-pub(super) fn limited(is_full: &Rc<Cell<bool>>) -> SimulatedMedium {
-    medium_failing_when_full(is_full, Action::Allocate)
+pub(super) fn device_with_limit(is_full: &Rc<Cell<bool>>) -> SimulatedDevice {
+    device_failing_when_full(is_full, Action::Allocate)
 }
 
 #[test]
 fn an_oversized_delete_is_rejected_and_smaller_ones_free_space() {
-    let medium = fresh();
-    let mut member = start(&medium);
+    let device = new_device();
+    let mut member = start(&device);
     put_keys(&mut member, 0..KEYS, 0);
     idle_for_seconds(&mut member, 3);
-    medium.set_capacity(medium.used());
+    device.set_capacity(device.used());
     fill_up(&mut member);
     member.turn.notices.clear();
     let refused = propose_and_apply(&mut member, &deletion(b"\0", b"\0"));
@@ -138,8 +138,8 @@ fn an_oversized_delete_is_rejected_and_smaller_ones_free_space() {
 #[test]
 fn the_keys_of_a_lease_stay_until_there_is_space_to_delete_them() {
     let is_full = Rc::new(Cell::new(false));
-    let mut member = start(&limited(&is_full));
-    member.answer(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 1000 }));
+    let mut member = start(&device_with_limit(&is_full));
+    member.apply_command(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 1000 }));
     put_keys(&mut member, 0..KEYS, 9);
     is_full.set(true);
     fill_up(&mut member);
@@ -157,9 +157,9 @@ fn the_keys_of_a_lease_stay_until_there_is_space_to_delete_them() {
 #[test]
 fn many_small_leases_expire_on_time_on_a_full_disk() {
     let is_full = Rc::new(Cell::new(false));
-    let mut member = start(&limited(&is_full));
+    let mut member = start(&device_with_limit(&is_full));
     for id in 1..=40 {
-        member.answer(&Body::LeaseGrant(LeaseGrant { id, ttl: 1000 }));
+        member.apply_command(&Body::LeaseGrant(LeaseGrant { id, ttl: 1000 }));
         member.propose(&Body::Put(Put {
             key: format!("held {id}").as_bytes(),
             lease: id,
@@ -179,7 +179,7 @@ fn many_small_leases_expire_on_time_on_a_full_disk() {
 #[test]
 fn a_large_value_is_rejected_without_contiguous_free_pages() {
     let is_full = Rc::new(Cell::new(false));
-    let mut member = start(&limited(&is_full));
+    let mut member = start(&device_with_limit(&is_full));
     fill(&mut member, 1100).unwrap();
     is_full.set(true);
     fill_up(&mut member);
@@ -214,7 +214,7 @@ fn a_large_value_is_rejected_without_contiguous_free_pages() {
 fn a_full_disk_admits_only_the_large_values_that_fit() {
     for (values, length) in [(1, 200_000), (40, 4200)] {
         let is_full = Rc::new(Cell::new(false));
-        let mut member = start(&limited(&is_full));
+        let mut member = start(&device_with_limit(&is_full));
         idle_for_seconds(&mut member, 2);
         is_full.set(true);
         let value = vec![7; length];
@@ -245,7 +245,7 @@ fn a_full_disk_admits_only_the_large_values_that_fit() {
 /// While the disk has space, writes wait only for the file to grow, and trigger no checkpoint.
 #[test]
 fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
-    let medium = fresh();
+    let device = new_device();
     let without_checkpoints = NodeOptions {
         checkpoints: CheckpointOptions {
             entries: u64::MAX,
@@ -253,9 +253,9 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
             log_bytes: u64::MAX,
             ..CheckpointOptions::default()
         },
-        ..eager()
+        ..eager_checkpoint_options()
     };
-    let mut member = Member::start_with(&medium, without_checkpoints);
+    let mut member = Member::start_with(&device, without_checkpoints);
     member.settle();
     let value = vec![7; 200_000];
     let mut left: Vec<u8> = (0..200).collect();
@@ -284,30 +284,30 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
     member.settle();
     assert_eq!(member.all().len(), 201);
     drop(member);
-    let again = Member::start_with(&medium, eager());
+    let again = Member::start_with(&device, eager_checkpoint_options());
     assert!(again.replayed > 200, "the burst triggered a checkpoint");
 }
 
 /// Some file systems keep the partial allocation of a failed request. A smaller request may still succeed.
 #[test]
 fn a_failed_allocation_is_released_and_retried_smaller() {
-    let medium = fresh();
-    let mut member = start(&medium);
+    let device = new_device();
+    let mut member = start(&device);
     let (refusals, truncations) = (Rc::new(Cell::new(1)), Rc::new(Cell::new(0)));
     let counts = (Rc::clone(&refusals), Rc::clone(&truncations));
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         let (refusals, truncations) = &counts;
         match request.action {
-            _ if request.path != Path::new(PAGES) => Verdict::PROMPT,
+            _ if request.path != Path::new(PAGES) => IoOutcome::IMMEDIATE_SUCCESS,
             Action::Allocate if refusals.get() > 0 => {
                 refusals.set(refusals.get() - 1);
-                Verdict::fault(Fault::NoSpace)
+                IoOutcome::fault(Fault::NoSpace)
             }
             Action::Truncate => {
                 truncations.set(truncations.get() + 1);
-                Verdict::PROMPT
+                IoOutcome::IMMEDIATE_SUCCESS
             }
-            _ => Verdict::PROMPT,
+            _ => IoOutcome::IMMEDIATE_SUCCESS,
         }
     });
     fill(&mut member, 2000).unwrap();
@@ -320,12 +320,12 @@ fn a_failed_allocation_is_released_and_retried_smaller() {
 }
 
 /// Truncates the page file so that this many free pages remain at its end, and makes the disk full.
-pub(super) fn leave_free_pages(medium: &SimulatedMedium, pages: u64) {
-    let bytes = medium.read_file(Path::new(PAGES)).unwrap();
+pub(super) fn leave_free_pages(device: &SimulatedDevice, pages: u64) {
+    let bytes = device.read_file(Path::new(PAGES)).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     let used = (last as u64 + 1).div_ceil(PAGE_BYTES as u64);
     let length = (used + pages) * PAGE_BYTES as u64;
-    let mut disk = medium.attach();
+    let mut disk = device.attach();
     let open = Operation::Open {
         path: PAGES.into(),
         options: OpenOptions::read_write(),
@@ -336,14 +336,14 @@ pub(super) fn leave_free_pages(medium: &SimulatedMedium, pages: u64) {
     blocking::perform(&mut disk, Operation::Truncate { file, length }).unwrap();
     blocking::perform(&mut disk, Operation::Sync { file }).unwrap();
     assert_eq!(disk.outstanding(), 0);
-    medium.set_capacity(medium.used());
+    device.set_capacity(device.used());
 }
 
 /// A follower can receive an entry that it has no space for. Everything except applying continues, even after a restart.
 #[test]
 fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
-    let medium = fresh();
-    let mut member = start(&medium);
+    let device = new_device();
+    let mut member = start(&device);
     put_keys(&mut member, 0..KEYS, 0);
     idle_for_seconds(&mut member, 3);
     member.propose(&deletion(b"\0", b"\0"));
@@ -351,9 +351,9 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
         member.node.turn(member.now_ms, &mut member.turn).unwrap();
     }
     drop(member);
-    leave_free_pages(&medium, 0);
+    leave_free_pages(&device, 0);
     for _ in 0..2 {
-        let mut again = Member::start_with(&medium, eager());
+        let mut again = Member::start_with(&device, eager_checkpoint_options());
         again.settle();
         idle_for_seconds(&mut again, 5);
         assert_eq!(again.all().len(), KEYS as usize);
@@ -362,10 +362,10 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
         let notices = again.turn.notices.join("\n");
         assert!(notices.contains("serializable reads continue"), "{notices}");
     }
-    let mut again = Member::start_with(&medium, eager());
+    let mut again = Member::start_with(&device, eager_checkpoint_options());
     again.settle();
     idle_for_seconds(&mut again, 5);
-    medium.set_capacity(u64::MAX);
+    device.set_capacity(u64::MAX);
     idle_for_seconds(&mut again, 5);
     assert_eq!(again.all(), []);
     assert!(!again.node.status().waits_for_room);
@@ -375,13 +375,13 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
 /// After the restart, the member has not yet tried to allocate space, and the pages that the delete touches are not in memory.
 #[test]
 fn a_large_delete_is_checked_before_the_disk_is_known_to_be_full() {
-    let medium = fresh();
-    let mut member = start(&medium);
+    let device = new_device();
+    let mut member = start(&device);
     put_keys(&mut member, 0..4 * KEYS, 0);
     idle_for_seconds(&mut member, 3);
     drop(member);
-    leave_free_pages(&medium, 1200);
-    let mut member = Member::start_with(&medium, eager());
+    leave_free_pages(&device, 1200);
+    let mut member = Member::start_with(&device, eager_checkpoint_options());
     member.settle();
     assert!(!member.node.status().no_space);
     let refused = propose_and_apply(&mut member, &deletion(b"\0", b"\0"));
@@ -394,7 +394,7 @@ fn a_large_delete_is_checked_before_the_disk_is_known_to_be_full() {
 #[test]
 fn roles_do_not_exhaust_the_reserve() {
     let is_full = Rc::new(Cell::new(false));
-    let mut member = start(&limited(&is_full));
+    let mut member = start(&device_with_limit(&is_full));
     put_keys(&mut member, 0..2 * KEYS, 0);
     is_full.set(true);
     fill_up(&mut member);

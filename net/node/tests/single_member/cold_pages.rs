@@ -1,6 +1,6 @@
 //! A store much larger than memory: page faults are batched, and background faults do not block applying.
 
-use super::{Member, fresh};
+use super::{Member, new_device};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Compact, Interval, Put};
 use reeve_engine::mvcc::{Budget, HashKvTask, WatchScan, missing_pages};
@@ -25,8 +25,8 @@ fn propose(member: &mut Member, numbers: impl Iterator<Item = u64>) {
     }
 }
 
-fn filled() -> Member {
-    let mut member = Member::start(&fresh());
+fn filled_member() -> Member {
+    let mut member = Member::start(&new_device());
     member.settle();
     for first in (0..KEYS).step_by(50) {
         propose(&mut member, first..first + 50);
@@ -47,7 +47,7 @@ fn idle_until_flushed(member: &mut Member) {
 
 #[test]
 fn page_faults_of_a_batch_are_served_together() {
-    let mut member = filled();
+    let mut member = filled_member();
     let before = member.faults;
     propose(&mut member, (0..KEYS).step_by(40));
     member.settle();
@@ -59,7 +59,7 @@ fn page_faults_of_a_batch_are_served_together() {
 
 #[test]
 fn pages_are_prefetched_during_the_wal_fsync() {
-    let mut member = filled();
+    let mut member = filled_member();
     // A recent page fault turns the prefetcher on.
     propose(&mut member, 7..8);
     member.settle();
@@ -71,7 +71,7 @@ fn pages_are_prefetched_during_the_wal_fsync() {
         "only {} pages were prefetched",
         early.len()
     );
-    member.space.bring_in(&early).unwrap();
+    member.space.load_pages(&early).unwrap();
     let before = member.faults;
     member.settle();
     assert!(member.faults - before <= 2);
@@ -79,8 +79,8 @@ fn pages_are_prefetched_during_the_wal_fsync() {
 
 #[test]
 fn startup_returns_the_commands_to_replay_for_prefetching() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
     for first in (0..KEYS).step_by(50) {
         propose(&mut member, first..first + 50);
@@ -90,7 +90,7 @@ fn startup_returns_the_commands_to_replay_for_prefetching() {
     propose(&mut member, (0..KEYS).step_by(200));
     member.settle();
     drop(member);
-    let mut member = Member::start(&medium);
+    let mut member = Member::start(&device);
     assert_eq!(member.commands.len(), 10);
     let (reader, mut pages) = (member.node.reader(), 0);
     // A page's children are known only after it is loaded.
@@ -99,7 +99,7 @@ fn startup_returns_the_commands_to_replay_for_prefetching() {
         for command in &member.commands {
             missing_pages(&reader.view(), command, &mut faults);
         }
-        member.space.bring_in(&faults).unwrap();
+        member.space.load_pages(&faults).unwrap();
         pages += faults.len();
     }
     assert!(pages > 10, "only {pages} pages were prefetched");
@@ -108,7 +108,7 @@ fn startup_returns_the_commands_to_replay_for_prefetching() {
 
 #[test]
 fn compaction_batches_its_page_faults_and_blocks_no_writes() {
-    let mut member = filled();
+    let mut member = filled_member();
     for first in (0..KEYS).step_by(50) {
         propose(&mut member, first..first + 50);
         member.settle();
@@ -125,7 +125,7 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
         member.node.turn(member.now_ms, &mut member.turn).unwrap();
         let faults = std::mem::take(&mut member.turn.faults);
         if !faults.is_empty() {
-            member.space.bring_in(&faults).unwrap();
+            member.space.load_pages(&faults).unwrap();
             member.node.pages_arrived();
         }
         if !member.turn.background_faults.is_empty() {
@@ -134,17 +134,17 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
     }
     let wanted = std::mem::take(&mut member.turn.background_faults);
     assert!(!wanted.is_empty(), "expected compaction to wait for pages");
-    assert!(member.node.compaction_finished() < revision);
+    assert!(member.node.reclaimed_revision() < revision);
     let put = Body::Put(Put {
         key: b"meanwhile",
         ..Put::default()
     });
-    assert!(matches!(member.answer(&put), Applied::Put { .. }));
-    assert!(member.node.compaction_finished() < revision);
-    member.space.bring_in(&wanted).unwrap();
+    assert!(matches!(member.apply_command(&put), Applied::Put { .. }));
+    assert!(member.node.reclaimed_revision() < revision);
+    member.space.load_pages(&wanted).unwrap();
     member.node.background_pages_arrived();
     member.settle();
-    assert_eq!(member.node.compaction_finished(), revision);
+    assert_eq!(member.node.reclaimed_revision(), revision);
     let waits = member.background_faults;
     assert!(
         waits < KEYS / 20,
@@ -154,7 +154,7 @@ fn compaction_batches_its_page_faults_and_blocks_no_writes() {
 
 #[test]
 fn reads_batch_their_page_faults() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.settle();
     // Write the values out of key order.
     for first in (0..KEYS).step_by(50) {
@@ -181,7 +181,7 @@ fn reads_batch_their_page_faults() {
     let (mut hash, mut waits) = (HashKvTask::new(0), 0);
     while let Err(Stop::NeedPages(faults)) = hash.step(&reader.view(), &mut Budget::unlimited()) {
         waits += 1;
-        member.space.bring_in(&faults).unwrap();
+        member.space.load_pages(&faults).unwrap();
     }
     assert!(waits > 0, "expected at least one page fault");
     assert!(
@@ -200,7 +200,7 @@ fn reads_batch_their_page_faults() {
         })
     {
         waits += 1;
-        member.space.bring_in(&faults).unwrap();
+        member.space.load_pages(&faults).unwrap();
     }
     assert_eq!(events, KEYS);
     assert!(waits > 0, "expected at least one page fault");

@@ -1,7 +1,7 @@
 //! A compaction may leave dead rows (compacted revisions that still take space). These tests check when a thorough sweep removes
 //! them.
 
-use super::{Member, fresh, options};
+use super::{Member, new_device, options};
 use reeve_engine::command::{Body, Compact, Put};
 use reeve_engine::mvcc::CompactTask;
 use reeve_node::{CheckpointOptions, NodeOptions};
@@ -30,8 +30,8 @@ fn put(member: &mut Member, numbers: impl Iterator<Item = u32>) {
 
 fn compact(member: &mut Member, physical: bool) {
     let revision = member.node.state().revision;
-    member.answer(&Body::Compact(Compact { revision, physical }));
-    assert_eq!(member.node.compaction_finished(), revision);
+    member.apply_command(&Body::Compact(Compact { revision, physical }));
+    assert_eq!(member.node.reclaimed_revision(), revision);
 }
 
 /// Whether dead rows remain.
@@ -43,7 +43,7 @@ fn has_dead_rows(member: &Member) -> bool {
 
 /// A member whose last compaction has left dead rows.
 fn member_with_dead_rows() -> Member {
-    leave_dead_rows(Member::start(&fresh()))
+    leave_dead_rows(Member::start(&new_device()))
 }
 
 fn leave_dead_rows(mut member: Member) -> Member {
@@ -105,7 +105,7 @@ fn a_sweep_does_not_grow_the_file_by_the_whole_history() {
     const KEYS: u32 = 20_000;
     let mut options = options();
     options.checkpoints.log_bytes = 256 << 10;
-    let mut member = Member::start_with(&fresh(), options);
+    let mut member = Member::start_with(&new_device(), options);
     member.settle();
     put(&mut member, 0..KEYS);
     put(&mut member, (0..KEYS).step_by(20));
@@ -123,7 +123,7 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
         checkpoints: CheckpointOptions::default(),
         ..options()
     };
-    let mut member = leave_dead_rows(Member::start_with(&fresh(), options));
+    let mut member = leave_dead_rows(Member::start_with(&new_device(), options));
     put(&mut member, 0..KEYS);
     let awaited = member.node.state().revision;
     let mut physical = true;
@@ -136,7 +136,7 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
             propose_put(&mut member, number);
         }
         member.take_turn();
-        if member.node.compaction_finished() >= awaited {
+        if member.node.reclaimed_revision() >= awaited {
             return member.settle();
         }
     }
@@ -154,7 +154,7 @@ fn a_second_physical_compaction_during_a_sweep_removes_all_dead_rows() {
     while member.node.state().compacted < revision {
         member.take_turn();
     }
-    assert!(member.node.compaction_finished() < revision);
+    assert!(member.node.reclaimed_revision() < revision);
     compact(&mut member, true);
     assert!(!has_dead_rows(&member));
 }
@@ -165,7 +165,7 @@ fn later_physical_compactions_do_not_delay_defragmentation() {
         checkpoints: CheckpointOptions::default(),
         ..options()
     };
-    let mut member = leave_dead_rows(Member::start_with(&fresh(), options));
+    let mut member = leave_dead_rows(Member::start_with(&new_device(), options));
     let physical = true;
     for round in 0..400 {
         // Write enough rows that no sweep finishes in one turn. Rejected puts are not retried, because waiting for space would give

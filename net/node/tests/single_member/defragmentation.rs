@@ -1,9 +1,9 @@
 //! Defragmentation shrinks the page file while the member serves, and survives interruptions.
 
-use super::{Member, PAGES, fresh, options};
+use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Compact, DeleteRange, Put};
-use reeve_engine::disk::simulated::{Delay, Fault, Request, Verdict};
-use reeve_engine::disk::{Action, SimulatedMedium};
+use reeve_engine::disk::simulated::{Delay, Fault, IoOutcome, Request};
+use reeve_engine::disk::{Action, SimulatedDevice};
 use reeve_node::CheckpointOptions;
 use std::cell::Cell;
 use std::path::Path;
@@ -34,21 +34,21 @@ fn key(number: u32) -> Vec<u8> {
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A member whose file is mostly free, and its remaining key-values.
-fn mostly_free(medium: &SimulatedMedium) -> (Member, Pairs) {
-    let mut member = Member::start(medium);
+fn mostly_free(device: &SimulatedDevice) -> (Member, Pairs) {
+    let mut member = Member::start(device);
     member.settle();
     for number in 0..PUTS {
         member.put(&key(number), &value(number));
         member.now_ms += 1;
     }
     for number in (0..PUTS).filter(|number| number % 8 != 0) {
-        member.answer(&Body::DeleteRange(DeleteRange {
+        member.apply_command(&Body::DeleteRange(DeleteRange {
             key: &key(number),
             ..DeleteRange::default()
         }));
     }
     let revision = member.node.state().revision;
-    member.answer(&Body::Compact(Compact {
+    member.apply_command(&Body::Compact(Compact {
         revision,
         physical: false,
     }));
@@ -64,8 +64,8 @@ fn idle_until_flushed(member: &mut Member) {
     }
 }
 
-fn file_bytes(medium: &SimulatedMedium) -> usize {
-    medium.read_file(Path::new(PAGES)).unwrap().len()
+fn file_bytes(device: &SimulatedDevice) -> usize {
+    device.read_file(Path::new(PAGES)).unwrap().len()
 }
 
 fn defragment(member: &mut Member) {
@@ -82,9 +82,9 @@ fn defragment(member: &mut Member) {
 
 #[test]
 fn the_file_shrinks_to_its_contents() {
-    let medium = fresh();
-    let (mut member, pairs) = mostly_free(&medium);
-    let (before, length) = (member.node.status(), file_bytes(&medium));
+    let device = new_device();
+    let (mut member, pairs) = mostly_free(&device);
+    let (before, length) = (member.node.status(), file_bytes(&device));
     assert!(before.file_bytes > 3 * before.used_bytes, "{before:?}");
     defragment(&mut member);
     let after = member.node.status();
@@ -97,9 +97,9 @@ fn the_file_shrinks_to_its_contents() {
     );
     let saved = (before.file_bytes - after.file_bytes) as usize;
     assert!(
-        file_bytes(&medium) < length - saved / 4,
+        file_bytes(&device) < length - saved / 4,
         "{}",
-        file_bytes(&medium)
+        file_bytes(&device)
     );
     assert_eq!(member.all(), pairs);
     // Writes continue normally, and can grow the file again.
@@ -108,8 +108,8 @@ fn the_file_shrinks_to_its_contents() {
     }
     let all = member.all();
     drop(member);
-    medium.lose_power_randomly(3);
-    let mut again = Member::start(&medium);
+    device.lose_power_randomly(3);
+    let mut again = Member::start(&device);
     again.settle();
     assert_eq!(again.all(), all);
 }
@@ -124,7 +124,7 @@ fn space_freed_just_before_defragmentation_is_released_too() {
         dirty_limit: 128 << 20,
         ..rare_checkpoints.checkpoints
     };
-    let mut member = Member::start_with(&fresh(), rare_checkpoints);
+    let mut member = Member::start_with(&new_device(), rare_checkpoints);
     member.settle();
     for number in 0..2000_u32 {
         let group = if number < 1750 { b'a' } else { b'b' };
@@ -141,7 +141,7 @@ fn space_freed_just_before_defragmentation_is_released_too() {
 /// Scattered free pages cannot hold a large value, however many there are.
 #[test]
 fn large_values_are_moved_although_the_free_pages_are_scattered() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.settle();
     let mut put = |group: u8, count: u32, bytes: usize| {
         for number in 0..count {
@@ -175,12 +175,12 @@ fn turns(member: &mut Member, number: u32) {
         member.node.turn(member.now_ms, &mut member.turn).unwrap();
         let faults = std::mem::take(&mut member.turn.faults);
         if !faults.is_empty() {
-            member.space.bring_in(&faults).unwrap();
+            member.space.load_pages(&faults).unwrap();
             member.node.pages_arrived();
         }
         let faults = std::mem::take(&mut member.turn.background_faults);
         if !faults.is_empty() {
-            member.space.bring_in(&faults).unwrap();
+            member.space.load_pages(&faults).unwrap();
             member.node.background_pages_arrived();
         }
     }
@@ -189,13 +189,13 @@ fn turns(member: &mut Member, number: u32) {
 /// Moved pages have to be written, but clients must not wait for those writes.
 #[test]
 fn moving_pages_on_a_slow_disk_does_not_block_clients() {
-    let medium = fresh();
-    drop(mostly_free(&medium));
+    let device = new_device();
+    drop(mostly_free(&device));
     let mut roomy = options();
     roomy.checkpoints.dirty_limit = 2560 << 10;
-    let mut member = Member::start_with(&medium, roomy);
+    let mut member = Member::start_with(&device, roomy);
     member.settle();
-    medium.set_host(|request: &Request<'_>| Verdict {
+    device.set_fault_injector(|request: &Request<'_>| IoOutcome {
         delay: if request.action == Action::Write && request.path == Path::new(PAGES) {
             Delay::Held
         } else {
@@ -216,16 +216,16 @@ fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     }));
     turns(&mut member, 10);
     let mut answers = member.turn.answers.iter();
-    assert!(answers.any(|answered| answered.request.sequence == sequence));
-    medium.release();
+    assert!(answers.any(|result| result.request.sequence == sequence));
+    device.release();
 }
 
 /// Throttling is needed because a WAL fsync waits for the writes already queued on the disk.
 #[test]
 fn defragmentation_is_throttled_while_clients_write() {
     const PACE: u64 = 16 << 10;
-    let medium = fresh();
-    drop(mostly_free(&medium));
+    let device = new_device();
+    drop(mostly_free(&device));
     let mut throttled = options();
     throttled.checkpoints = CheckpointOptions {
         dirty_bytes: 4 << 20,
@@ -235,44 +235,44 @@ fn defragmentation_is_throttled_while_clients_write() {
         pace: PACE,
         ..throttled.checkpoints
     };
-    let mut member = Member::start_with(&medium, throttled);
+    let mut member = Member::start_with(&device, throttled);
     idle_until_flushed(&mut member);
     let written = Rc::new(Cell::new(0));
     let count = Rc::clone(&written);
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         if request.action == Action::Write && request.path == Path::new(PAGES) {
             count.set(count.get() + request.length);
         }
-        Verdict::PROMPT
+        IoOutcome::IMMEDIATE_SUCCESS
     });
     member.put(b"meanwhile", b"0");
-    let begun = member.now_ms;
+    let started_at = member.now_ms;
     written.set(0);
     member.node.defragment();
     while member.node.is_defragmenting() {
         member.now_ms += 1;
-        let passed = member.now_ms - begun;
+        let passed = member.now_ms - started_at;
         member.put(b"meanwhile", b"1");
         assert!(written.get() <= passed * PACE + (2 << 20));
         assert!(passed < 20_000, "timed out");
     }
     assert!(written.get() > 3 << 20, "{} bytes", written.get());
-    assert_shortened(&member, &medium);
+    assert_shortened(&member, &device);
 }
 
 /// Asserts that the file has only a little preallocated space left.
-fn assert_shortened(member: &Member, medium: &SimulatedMedium) {
-    let (file, after) = (file_bytes(medium), member.node.status());
-    let most = after.file_bytes as usize + (18 << 20);
-    assert!(file < most, "{file} bytes, {after:?}");
+fn assert_shortened(member: &Member, device: &SimulatedDevice) {
+    let (file, after) = (file_bytes(device), member.node.status());
+    let max_bytes = after.file_bytes as usize + (18 << 20);
+    assert!(file < max_bytes, "{file} bytes, {after:?}");
 }
 
 #[test]
 fn shrinking_continues_after_the_file_needs_to_grow() {
-    let medium = fresh();
+    let device = new_device();
     let mut throttled = options();
     throttled.checkpoints.pace = 16 << 10;
-    let mut member = Member::start_with(&medium, throttled);
+    let mut member = Member::start_with(&device, throttled);
     let large = |member: &mut Member, group: u8, count: u32| {
         for number in 0..count {
             member.now_ms += 1;
@@ -300,38 +300,38 @@ fn shrinking_continues_after_the_file_needs_to_grow() {
     large(&mut member, b'b', 40);
     idle_until_flushed(&mut member);
     assert!(!member.node.is_defragmenting());
-    assert_shortened(&member, &medium);
+    assert_shortened(&member, &device);
 }
 
 /// Some file systems need space to truncate a file.
 #[test]
 fn a_failed_truncation_leaves_the_file_unchanged() {
-    let medium = fresh();
-    let (mut member, pairs) = mostly_free(&medium);
-    let length = file_bytes(&medium);
+    let device = new_device();
+    let (mut member, pairs) = mostly_free(&device);
+    let length = file_bytes(&device);
     let truncations = Rc::new(Cell::new(0));
     let count = Rc::clone(&truncations);
-    medium.set_host(move |request: &Request<'_>| match request.action {
+    device.set_fault_injector(move |request: &Request<'_>| match request.action {
         Action::Truncate => {
             count.set(count.get() + 1);
-            Verdict::fault(Fault::NoSpace)
+            IoOutcome::fault(Fault::NoSpace)
         }
-        _ => Verdict::PROMPT,
+        _ => IoOutcome::IMMEDIATE_SUCCESS,
     });
     defragment(&mut member);
     assert!(truncations.get() > 0);
-    assert_eq!(file_bytes(&medium), length);
+    assert_eq!(file_bytes(&device), length);
     assert_eq!(member.all(), pairs);
     member.put(b"after", b"1");
 }
 
 #[test]
 fn writes_continue_and_survive_a_power_loss() {
-    let original = fresh();
+    let original = new_device();
     drop(mostly_free(&original));
     for seed in 0..16 {
-        let medium = original.copy();
-        let mut member = Member::start(&medium);
+        let device = original.copy();
+        let mut member = Member::start(&device);
         member.settle();
         member.node.defragment();
         // Vary the number of turns, so that the power loss hits every stage.
@@ -343,8 +343,8 @@ fn writes_continue_and_survive_a_power_loss() {
         }
         let pairs = member.all();
         drop(member);
-        medium.lose_power_randomly(seed);
-        let mut again = Member::start(&medium);
+        device.lose_power_randomly(seed);
+        let mut again = Member::start(&device);
         again.settle();
         assert_eq!(again.all(), pairs, "seed {seed}");
     }

@@ -1,9 +1,9 @@
 //! A completely full disk: the member keeps running, and loses nothing once space is freed.
 
-use super::{Member, PAGES, fresh, options};
+use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Compact, DeleteRange};
-use reeve_engine::disk::simulated::{Fault, Request, Verdict};
-use reeve_engine::disk::{Action, SimulatedMedium};
+use reeve_engine::disk::simulated::{Fault, IoOutcome, Request};
+use reeve_engine::disk::{Action, SimulatedDevice};
 use reeve_node::CheckpointOptions;
 use std::cell::Cell;
 use std::path::Path;
@@ -18,7 +18,7 @@ pub(super) fn idle_for_seconds(member: &mut Member, seconds: u64) {
 }
 
 /// Options that start a checkpoint after any change.
-pub(super) fn eager() -> reeve_node::NodeOptions {
+pub(super) fn eager_checkpoint_options() -> reeve_node::NodeOptions {
     let mut eager = options();
     eager.checkpoints = CheckpointOptions {
         entries: 1,
@@ -31,20 +31,20 @@ pub(super) fn eager() -> reeve_node::NodeOptions {
 #[test]
 fn a_member_works_on_a_disk_that_is_full_from_the_start() {
     for entries in 0..6 {
-        let medium = fresh();
-        let mut member = Member::start_with(&medium, eager());
+        let device = new_device();
+        let mut member = Member::start_with(&device, eager_checkpoint_options());
         member.settle();
         for number in 0..entries {
             member.put(&[number], b"before");
             idle_for_seconds(&mut member, 1);
         }
-        medium.set_capacity(medium.used());
+        device.set_capacity(device.used());
         for number in 0..10 {
             member.put(&[b'f', number], b"full");
             idle_for_seconds(&mut member, 1);
         }
         drop(member);
-        let mut again = Member::start_with(&medium, eager());
+        let mut again = Member::start_with(&device, eager_checkpoint_options());
         assert_eq!(
             again.replayed, 0,
             "checkpoints must succeed on the full disk"
@@ -56,29 +56,29 @@ fn a_member_works_on_a_disk_that_is_full_from_the_start() {
 
 /// A simulated disk that fails the action `refused` on the page file with ENOSPC while `is_full` is set, as a copy-on-write file
 /// system can do even for overwrites.
-pub(super) fn medium_failing_when_full(
+pub(super) fn device_failing_when_full(
     is_full: &Rc<Cell<bool>>,
     refused: Action,
-) -> SimulatedMedium {
-    let medium = fresh();
+) -> SimulatedDevice {
+    let device = new_device();
     let is_full = Rc::clone(is_full);
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         let is_refused = request.action == refused && request.path == Path::new(PAGES);
         if is_refused && is_full.get() {
-            Verdict::fault(Fault::NoSpace)
+            IoOutcome::fault(Fault::NoSpace)
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
-    medium
+    device
 }
 
 #[test]
 fn a_checkpoint_is_retried_after_enospc() {
     for refused in [Action::Write, Action::Sync] {
         let is_full = Rc::new(Cell::new(false));
-        let medium = medium_failing_when_full(&is_full, refused);
-        let mut member = Member::start_with(&medium, eager());
+        let device = device_failing_when_full(&is_full, refused);
+        let mut member = Member::start_with(&device, eager_checkpoint_options());
         member.settle();
         for number in 0..100 {
             member.put(&[number], &[b'v'; 500]);
@@ -99,8 +99,8 @@ fn a_checkpoint_is_retried_after_enospc() {
             "the disk still counts as full"
         );
         drop(member);
-        medium.lose_power_randomly(1);
-        let mut again = Member::start_with(&medium, eager());
+        device.lose_power_randomly(1);
+        let mut again = Member::start_with(&device, eager_checkpoint_options());
         assert_eq!(again.replayed, 0, "the checkpoint was not retried");
         again.settle();
         assert_eq!(again.all().len(), 101);
@@ -110,8 +110,8 @@ fn a_checkpoint_is_retried_after_enospc() {
 #[test]
 fn a_member_shuts_down_cleanly_although_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
-    let medium = medium_failing_when_full(&is_full, Action::Write);
-    let mut member = Member::start_with(&medium, eager());
+    let device = device_failing_when_full(&is_full, Action::Write);
+    let mut member = Member::start_with(&device, eager_checkpoint_options());
     member.settle();
     is_full.set(true);
     for number in 0..100 {
@@ -121,7 +121,7 @@ fn a_member_shuts_down_cleanly_although_no_checkpoint_can_be_written() {
     member.node.seal(now_ms, &mut member.turn).unwrap();
     drop(member);
     is_full.set(false);
-    let mut again = Member::start_with(&medium, eager());
+    let mut again = Member::start_with(&device, eager_checkpoint_options());
     again.settle();
     assert_eq!(again.all().len(), 100);
 }
@@ -143,8 +143,8 @@ fn fill(member: &mut Member) -> usize {
 #[test]
 fn deletes_continue_while_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
-    let medium = medium_failing_when_full(&is_full, Action::Write);
-    let mut member = Member::start_in(&medium, eager(), 24 << 20);
+    let device = device_failing_when_full(&is_full, Action::Write);
+    let mut member = Member::start_in(&device, eager_checkpoint_options(), 24 << 20);
     member.settle();
     let mut pairs = fill(&mut member) as u32;
     idle_for_seconds(&mut member, 2);
@@ -160,7 +160,7 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
     }
     is_full.set(true);
     for number in 0..200_u32 {
-        member.answer(&Body::DeleteRange(DeleteRange {
+        member.apply_command(&Body::DeleteRange(DeleteRange {
             key: &number.to_be_bytes(),
             ..DeleteRange::default()
         }));
@@ -169,7 +169,7 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
     assert_eq!(member.all().len(), pairs as usize - 200);
     is_full.set(false);
     idle_for_seconds(&mut member, 5);
-    member.answer(&Body::DeleteRange(DeleteRange {
+    member.apply_command(&Body::DeleteRange(DeleteRange {
         key: b"after",
         ..DeleteRange::default()
     }));
@@ -178,19 +178,19 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
 /// The file cannot outgrow its mapped address range. Reaching that limit is reported and handled like a full disk.
 #[test]
 fn a_page_file_at_its_maximum_size_is_reported_and_recovers() {
-    let mut member = Member::start_in(&fresh(), eager(), 24 << 20);
+    let mut member = Member::start_in(&new_device(), eager_checkpoint_options(), 24 << 20);
     member.settle();
     let pairs = fill(&mut member);
     assert_eq!(member.all().len(), pairs);
     // Delete in batches, because the remaining space is too small to delete everything at once.
     for first in (0..pairs as u32).step_by(2000) {
-        member.answer(&Body::DeleteRange(DeleteRange {
+        member.apply_command(&Body::DeleteRange(DeleteRange {
             key: &first.to_be_bytes(),
             range_end: &(first + 2000).to_be_bytes(),
             ..DeleteRange::default()
         }));
         let revision = member.node.state().revision;
-        member.answer(&Body::Compact(Compact {
+        member.apply_command(&Body::Compact(Compact {
             revision,
             physical: false,
         }));

@@ -1,24 +1,25 @@
 //! A large checkpoint runs in many short steps (slices), so that clients are served in between.
 
-use super::{Member, PAGES, fresh, options};
+use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Put};
-use reeve_engine::disk::simulated::{Request, Verdict};
+use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_engine::disk::{Action, Disk};
 use reeve_node::{CheckpointOptions, NodeOptions};
 use std::cell::Cell;
 use std::path::Path;
 use std::rc::Rc;
 
-/// Writes a checkpoint of this many one-page values. Returns the number of turns before its first write and after its last write.
-fn turns_around_writing(values: u32) -> (usize, usize) {
-    let medium = fresh();
+/// Writes a checkpoint of this many one-page values. Returns the number of event loop iterations (`Node::turn`) before the
+/// checkpoint's first page write and after its last.
+fn turns_around_page_writes(values: u32) -> (usize, usize) {
+    let device = new_device();
     let writes = Rc::new(Cell::new(0));
     let count = Rc::clone(&writes);
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         if request.action == Action::Write && request.path == Path::new(PAGES) {
             count.set(count.get() + 1);
         }
-        Verdict::PROMPT
+        IoOutcome::IMMEDIATE_SUCCESS
     });
     let checkpoint_when_idle = NodeOptions {
         checkpoints: CheckpointOptions {
@@ -31,7 +32,7 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
         large_store_keys: u64::MAX,
         ..options()
     };
-    let mut member = Member::start_with(&medium, checkpoint_when_idle);
+    let mut member = Member::start_with(&device, checkpoint_when_idle);
     member.settle();
     writes.set(0);
     for number in 0..values {
@@ -64,7 +65,7 @@ fn turns_around_writing(values: u32) -> (usize, usize) {
 
 #[test]
 fn a_large_checkpoint_collects_and_releases_its_pages_in_slices() {
-    let (few, many) = (turns_around_writing(10), turns_around_writing(2500));
+    let (few, many) = (turns_around_page_writes(10), turns_around_page_writes(2500));
     assert!(
         many.0 >= few.0 + 2,
         "collecting more pages must take more turns: {few:?}, {many:?}"

@@ -1,6 +1,6 @@
 //! Tests of when a store migrates to the large-store layout.
 
-use super::{Member, fresh};
+use super::{Member, new_device};
 use reeve_engine::mvcc::LayoutMigrationTask;
 
 /// More than the large-store threshold of these tests.
@@ -14,7 +14,7 @@ fn is_due(member: &Member) -> bool {
 
 #[test]
 fn the_layout_migration_does_not_use_the_remaining_quota() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.node.save_space(true);
     member.settle();
     for number in 0..KEYS {

@@ -23,8 +23,8 @@ use reeve_engine::command::{
     Body, COMMAND_FORMAT, Compact, DeleteRange, Encoder, Header, LeaseGrant, Put, RangeRequest,
     RequestId,
 };
-use reeve_engine::disk::simulated::{Delay, Request, Verdict};
-use reeve_engine::disk::{Disk, SimulatedDisk, SimulatedMedium};
+use reeve_engine::disk::simulated::{Delay, IoOutcome, Request};
+use reeve_engine::disk::{Disk, SimulatedDevice, SimulatedDisk};
 use reeve_engine::mvcc::{Budget, RangeTask, Step};
 use reeve_engine::pages::{CheckpointSummary, PageSpace, SimulatedSource, Stop, create_page_file};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
@@ -107,17 +107,17 @@ struct Member {
 }
 
 impl Member {
-    fn start(medium: &SimulatedMedium) -> Member {
-        Member::start_with(medium, options())
+    fn start(device: &SimulatedDevice) -> Member {
+        Member::start_with(device, options())
     }
 
-    fn start_with(medium: &SimulatedMedium, options: NodeOptions) -> Member {
-        Member::start_in(medium, options, RANGE_BYTES)
+    fn start_with(device: &SimulatedDevice, options: NodeOptions) -> Member {
+        Member::start_in(device, options, RANGE_BYTES)
     }
 
     /// Starts a member whose page file can grow to `range_bytes`.
-    fn start_in(medium: &SimulatedMedium, options: NodeOptions, range_bytes: u64) -> Member {
-        let mut disk = medium.attach();
+    fn start_in(device: &SimulatedDevice, options: NodeOptions, range_bytes: u64) -> Member {
+        let mut disk = device.attach();
         let identity = Identity {
             cluster_id: 1,
             member_id: 1,
@@ -127,10 +127,10 @@ impl Member {
             ..WalOptions::new(identity)
         };
         let log = Wal::open(&mut disk, Path::new("/wal"), wal).unwrap();
-        let opened = open_pages(medium, &mut disk, &log.wal, range_bytes);
+        let opened = open_pages(device, &mut disk, &log.wal, range_bytes);
         let space = Arc::clone(opened.store.space());
         let page_files = Box::new(SimulatedPageFiles {
-            medium: medium.clone(),
+            medium: device.clone(),
             path: PAGES.into(),
             range_bytes: 64 << 20,
             sizes: StoreOptions::default(),
@@ -163,12 +163,12 @@ impl Member {
         self.node.turn(self.now_ms, &mut self.turn).unwrap();
         if self.prefetches {
             let faults = std::mem::take(&mut self.turn.early_faults);
-            self.space.bring_in(&faults).unwrap();
+            self.space.load_pages(&faults).unwrap();
         }
         let faults = std::mem::take(&mut self.turn.background_faults);
         if !faults.is_empty() {
             self.background_faults += 1;
-            self.space.bring_in(&faults).unwrap();
+            self.space.load_pages(&faults).unwrap();
             self.node.background_pages_arrived();
             return true;
         }
@@ -176,7 +176,7 @@ impl Member {
         if !faults.is_empty() {
             self.faults += 1;
             self.missing += faults.len() as u64;
-            self.space.bring_in(&faults).unwrap();
+            self.space.load_pages(&faults).unwrap();
             self.node.pages_arrived();
             return true;
         }
@@ -196,7 +196,7 @@ impl Member {
             }
             self.node.turn(self.now_ms, &mut self.turn).unwrap();
             let faults = std::mem::take(&mut self.turn.early_faults);
-            self.space.bring_in(&faults).unwrap();
+            self.space.load_pages(&faults).unwrap();
             self.settle();
             self.now_ms += 100;
             self.node.tick();
@@ -218,38 +218,38 @@ impl Member {
         self.node.propose(command).map(|()| self.sequence)
     }
 
-    fn answer(&mut self, body: &Body<'_>) -> Applied {
+    fn apply_command(&mut self, body: &Body<'_>) -> Applied {
         let sequence = self.propose(body);
         self.settle();
-        self.answer_to(sequence).unwrap()
+        self.result_of(sequence).unwrap()
     }
 
     /// Deletes the keys from `key` up to `range_end`, and compacts their history.
     fn delete_and_compact(&mut self, key: &[u8], range_end: &[u8]) {
-        self.answer(&Body::DeleteRange(DeleteRange {
+        self.apply_command(&Body::DeleteRange(DeleteRange {
             key,
             range_end,
             ..DeleteRange::default()
         }));
         let revision = self.node.state().revision;
-        self.answer(&Body::Compact(Compact {
+        self.apply_command(&Body::Compact(Compact {
             revision,
             physical: false,
         }));
     }
 
     /// The result of a command; `None` if it is not applied.
-    fn answer_to(&mut self, sequence: u64) -> Option<Applied> {
-        let answered = self
+    fn result_of(&mut self, sequence: u64) -> Option<Applied> {
+        let result = self
             .turn
             .answers
             .drain(..)
-            .find(|answered| answered.request.sequence == sequence);
-        answered.map(|answered| answered.outcome.unwrap())
+            .find(|result| result.request.sequence == sequence);
+        result.map(|result| result.outcome.unwrap())
     }
 
     fn put(&mut self, key: &[u8], value: &[u8]) -> i64 {
-        match self.answer(&Body::Put(Put {
+        match self.apply_command(&Body::Put(Put {
             key,
             value,
             ..Put::default()
@@ -281,7 +281,7 @@ impl Member {
                 Ok(Step::Done(_)) => return (pairs, waits),
                 Err(Stop::NeedPages(faults)) => {
                     waits += 1;
-                    self.space.bring_in(&faults).unwrap();
+                    self.space.load_pages(&faults).unwrap();
                 }
                 other => panic!("{other:?}"),
             }
@@ -290,15 +290,15 @@ impl Member {
 }
 
 fn open_pages(
-    medium: &SimulatedMedium,
+    device: &SimulatedDevice,
     disk: &mut SimulatedDisk,
     wal: &Wal,
     range_bytes: u64,
 ) -> OpenedStore {
-    if !medium.files().contains(&PathBuf::from(PAGES)) {
+    if !device.files().contains(&PathBuf::from(PAGES)) {
         create_page_file(disk, Path::new(PAGES), [1, 1]).unwrap();
     }
-    let source = SimulatedSource::new(medium, PAGES.into(), range_bytes).unwrap();
+    let source = SimulatedSource::new(device, PAGES.into(), range_bytes).unwrap();
     let options = StoreOptions {
         reserve_bytes: 1 << 20,
         cache_bytes: CACHE_BYTES,
@@ -310,13 +310,13 @@ fn open_pages(
     Store::open(disk, Path::new(PAGES), Box::new(source), &options, usable).unwrap()
 }
 
-fn fresh() -> SimulatedMedium {
-    SimulatedMedium::new()
+fn new_device() -> SimulatedDevice {
+    SimulatedDevice::new()
 }
 
 #[test]
 fn a_single_member_elects_itself_and_its_first_write_has_revision_2() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.settle();
     assert_eq!(member.put(b"a", b"1"), 2);
     assert_eq!(member.put(b"b", b"2"), 3);
@@ -332,7 +332,7 @@ fn a_single_member_elects_itself_and_its_first_write_has_revision_2() {
 
 #[test]
 fn replay_publishes_few_roots() {
-    let medium = fresh();
+    let device = new_device();
     let options = || NodeOptions {
         checkpoints: CheckpointOptions {
             log_limit: u64::MAX,
@@ -341,14 +341,14 @@ fn replay_publishes_few_roots() {
         },
         ..options()
     };
-    let mut member = Member::start_with(&medium, options());
+    let mut member = Member::start_with(&device, options());
     member.settle();
     for number in 0..9000 {
         member.put(format!("{number}").as_bytes(), b"1");
     }
     let all = member.all();
     drop(member);
-    let mut member = Member::start_with(&medium, options());
+    let mut member = Member::start_with(&device, options());
     assert!(member.replayed > 8192, "{}", member.replayed);
     member.settle();
     assert_eq!(member.all(), all);
@@ -358,7 +358,7 @@ fn replay_publishes_few_roots() {
 
 #[test]
 fn events_are_returned_only_if_requested() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.settle();
     let last = |member: &mut Member| {
         let last = member.turn.published.drain(..).next_back().unwrap();
@@ -374,15 +374,15 @@ fn events_are_returned_only_if_requested() {
 
 #[test]
 fn no_response_is_sent_before_the_wal_fsync() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
     // The simulated disk holds back every operation until `release` is called.
-    let held = Verdict {
+    let held = IoOutcome {
         delay: Delay::Held,
         fault: None,
     };
-    medium.set_host(move |_: &Request<'_>| held);
+    device.set_fault_injector(move |_: &Request<'_>| held);
     member.propose(&Body::Put(Put {
         key: b"a",
         value: b"1",
@@ -399,7 +399,7 @@ fn no_response_is_sent_before_the_wal_fsync() {
             "the put is visible before it is durable"
         );
     }
-    medium.release();
+    device.release();
     member.node.turn(0, &mut member.turn).unwrap();
     assert_eq!(member.turn.answers.len(), 1);
 }
@@ -407,8 +407,8 @@ fn no_response_is_sent_before_the_wal_fsync() {
 #[test]
 fn acknowledged_writes_survive_a_power_loss_at_any_point() {
     for seed in 0..50 {
-        let medium = fresh();
-        let mut member = Member::start(&medium);
+        let device = new_device();
+        let mut member = Member::start(&device);
         member.settle();
         let mut expected = Vec::new();
         for number in 0..=seed {
@@ -428,8 +428,8 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         }));
         member.node.turn(0, &mut member.turn).unwrap();
         drop(member);
-        medium.lose_power_randomly(seed);
-        let mut again = Member::start(&medium);
+        device.lose_power_randomly(seed);
+        let mut again = Member::start(&device);
         again.settle();
         // Discard the results of replayed commands, which have the same request IDs as new ones in this test. A real startup draws
         // a new nonce.
@@ -441,9 +441,9 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
 
 #[test]
 fn an_expired_lease_deletes_its_keys() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.settle();
-    let granted = member.answer(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
+    let granted = member.apply_command(&Body::LeaseGrant(LeaseGrant { id: 9, ttl: 5 }));
     assert_eq!(
         granted,
         Applied::LeaseGranted {
@@ -452,7 +452,7 @@ fn an_expired_lease_deletes_its_keys() {
             ttl: 5
         }
     );
-    member.answer(&Body::Put(Put {
+    member.apply_command(&Body::Put(Put {
         key: b"held",
         value: b"x",
         lease: 9,

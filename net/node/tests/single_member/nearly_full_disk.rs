@@ -1,11 +1,11 @@
 //! Bursts of writes on a nearly full disk: every admitted command has space when it is applied.
 
 use super::admission::{
-    KEYS, compact, deletion, fill, fill_up, key, leave_free_pages, limited, propose_and_apply,
-    put_keys, start,
+    KEYS, compact, deletion, device_with_limit, fill, fill_up, key, leave_free_pages,
+    propose_and_apply, put_keys, start,
 };
-use super::full_disk::{eager, idle_for_seconds};
-use super::{Member, fresh};
+use super::full_disk::{eager_checkpoint_options, idle_for_seconds};
+use super::{Member, new_device};
 use reeve_engine::command::{self, Body, DeleteRange, Put, Txn};
 use reeve_node::{CheckpointOptions, NodeOptions, ProposalRefusal};
 use std::cell::Cell;
@@ -14,7 +14,7 @@ use std::rc::Rc;
 /// A member with a full disk, little free space beyond the reserve, and keys spread over many pages.
 fn member_with_nearly_full_disk() -> Member {
     let is_full = Rc::new(Cell::new(false));
-    let mut member = start(&limited(&is_full));
+    let mut member = start(&device_with_limit(&is_full));
     put_keys(&mut member, 0..2 * KEYS, 0);
     is_full.set(true);
     fill_up(&mut member);
@@ -78,8 +78,8 @@ fn a_burst_of_puts_does_not_exhaust_the_reserve() {
 #[test]
 fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     const COUNT: u32 = 9000;
-    let medium = fresh();
-    let mut member = start(&medium);
+    let device = new_device();
+    let mut member = start(&device);
     for number in 0..COUNT {
         member.propose(&Body::Put(Put {
             key: format!("{number:04}{:900}", "").as_bytes(),
@@ -92,8 +92,8 @@ fn a_burst_of_deletes_does_not_exhaust_the_reserve_before_enospc() {
     idle_for_seconds(&mut member, 3);
     drop(member);
     // Leave just enough free pages that the file does not grow at startup.
-    leave_free_pages(&medium, 1160);
-    let mut member = Member::start_with(&medium, eager());
+    leave_free_pages(&device, 1160);
+    let mut member = Member::start_with(&device, eager_checkpoint_options());
     member.space.set_cache_bytes(64 << 20);
     member.settle();
     assert_eq!(member.all().len(), COUNT as usize);
@@ -132,7 +132,7 @@ fn a_transaction_reserves_space_for_the_pages_it_copies() {
 fn a_new_leader_leaves_space_for_entries_committed_earlier() {
     const COMMITTED: u32 = 12_000;
     let is_full = Rc::new(Cell::new(false));
-    let medium = limited(&is_full);
+    let device = device_with_limit(&is_full);
     let mut slow = NodeOptions {
         checkpoints: CheckpointOptions {
             entries: u64::MAX,
@@ -140,23 +140,23 @@ fn a_new_leader_leaves_space_for_entries_committed_earlier() {
             log_limit: u64::MAX,
             ..CheckpointOptions::default()
         },
-        ..eager()
+        ..eager_checkpoint_options()
     };
-    let mut member = Member::start_with(&medium, slow.clone());
+    let mut member = Member::start_with(&device, slow.clone());
     member.settle();
     fill(&mut member, COMMITTED).unwrap();
     drop(member);
     // Set the dirty-page limits so that one turn does not apply all committed entries.
     slow.checkpoints.dirty_limit = 64 << 20;
     slow.checkpoints.dirty_bytes = 48 << 20;
-    let mut member = Member::start_with(&medium, slow);
+    let mut member = Member::start_with(&device, slow);
     is_full.set(true);
     assert!(member.replayed > u64::from(COMMITTED));
     while !member.node.consensus().is_leader() {
         member.node.turn(0, &mut member.turn).unwrap();
         let faults = std::mem::take(&mut member.turn.faults);
         if !faults.is_empty() {
-            member.space.bring_in(&faults).unwrap();
+            member.space.load_pages(&faults).unwrap();
             member.node.pages_arrived();
         }
     }

@@ -1,9 +1,9 @@
 //! How a checkpoint shares the disk with a single client, whose puts wait for the writes already queued.
 
-use super::{Member, PAGES, fresh, options};
+use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Request, Verdict};
+use reeve_engine::disk::simulated::{IoOutcome, Request};
 use reeve_node::{CheckpointOptions, NodeOptions};
 use std::cell::RefCell;
 use std::path::Path;
@@ -16,7 +16,7 @@ const CHANGED: u64 = 8 << 20;
 
 /// The disk operations of one checkpoint.
 #[derive(Debug, Default)]
-struct Seen {
+struct DiskOperations {
     unflushed: u64,
     /// Bytes covered by each fsync of the page file.
     flushes: Vec<u64>,
@@ -36,18 +36,18 @@ fn options_with_wal_interval(log_bytes: u64, padding_bytes: u64) -> CheckpointOp
 }
 
 /// Observes the first checkpoint while a client puts one value of this size per millisecond.
-fn observe_checkpoint(value_bytes: usize, checkpoints: CheckpointOptions) -> Seen {
-    let medium = fresh();
+fn observe_checkpoint(value_bytes: usize, checkpoints: CheckpointOptions) -> DiskOperations {
+    let device = new_device();
     let paced = NodeOptions {
         checkpoints,
         large_store_keys: u64::MAX,
         ..options()
     };
-    let mut member = Member::start_with(&medium, paced);
+    let mut member = Member::start_with(&device, paced);
     member.settle();
-    let seen = Rc::new(RefCell::new(Seen::default()));
+    let seen = Rc::new(RefCell::new(DiskOperations::default()));
     let shared = Rc::clone(&seen);
-    medium.set_host(move |request: &Request<'_>| {
+    device.set_fault_injector(move |request: &Request<'_>| {
         let mut seen = shared.borrow_mut();
         match request.action {
             _ if request.path != Path::new(PAGES) => {}
@@ -59,7 +59,7 @@ fn observe_checkpoint(value_bytes: usize, checkpoints: CheckpointOptions) -> See
             }
             _ => {}
         }
-        Verdict::PROMPT
+        IoOutcome::IMMEDIATE_SUCCESS
     });
     // Each of these values takes a page.
     for number in 0..CHANGED / 8192 {

@@ -1,10 +1,10 @@
 //! The node and its page file: checkpoints, WAL truncation, page faults and disk space.
 
-use super::{Member, PAGES, fresh, options};
+use super::{Member, PAGES, new_device, options};
 use reeve_engine::apply::Applied;
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::command::{Body, DeleteRange, Put};
-use reeve_engine::disk::{Disk, SimulatedMedium};
+use reeve_engine::disk::{Disk, SimulatedDevice};
 use reeve_engine::pages::newest_applied;
 use reeve_node::CheckpointOptions;
 use std::collections::BTreeMap;
@@ -52,15 +52,15 @@ fn as_pairs(acknowledged: &Acknowledged) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn a_checkpoint_shortens_the_replay() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
     let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 4000);
     assert!(member.faults > 0, "expected at least one page fault");
     drop(member);
-    medium.lose_power_randomly(1);
-    let mut again = Member::start(&medium);
+    device.lose_power_randomly(1);
+    let mut again = Member::start(&device);
     assert!(again.replayed < 4000, "the whole WAL was replayed");
     again.settle();
     assert_eq!(again.all(), as_pairs(&expected));
@@ -68,16 +68,16 @@ fn a_checkpoint_shortens_the_replay() {
 
 #[test]
 fn a_clean_shutdown_leaves_nothing_to_replay() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
     let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 300);
     let now_ms = member.now_ms;
     member.node.seal(now_ms, &mut member.turn).unwrap();
     drop(member);
-    let applied = newest_applied(&mut medium.attach(), Path::new(PAGES)).unwrap();
-    let mut again = Member::start(&medium);
+    let applied = newest_applied(&mut device.attach(), Path::new(PAGES)).unwrap();
+    let mut again = Member::start(&device);
     assert_eq!(again.replayed, 0);
     assert_eq!(again.node.state().applied_index, applied);
     again.settle();
@@ -86,8 +86,8 @@ fn a_clean_shutdown_leaves_nothing_to_replay() {
 
 #[test]
 fn an_idle_member_writes_a_checkpoint() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
     let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 100);
@@ -96,16 +96,16 @@ fn an_idle_member_writes_a_checkpoint() {
         member.settle();
     }
     drop(member);
-    assert_eq!(Member::start(&medium).replayed, 0);
+    assert_eq!(Member::start(&device).replayed, 0);
 }
 
 /// Cuts the power repeatedly during writes, between any two operations on the WAL and the page file.
 #[test]
 fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
     for seed in 0..40 {
-        let medium = fresh();
+        let device = new_device();
         let mut expected = Acknowledged::new();
-        let mut member = Member::start(&medium);
+        let mut member = Member::start(&device);
         member.settle();
         for restart in 0..4 {
             write(
@@ -120,8 +120,8 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
                 member.node.turn(member.now_ms, &mut member.turn).unwrap();
             }
             drop(member);
-            medium.lose_power_randomly(seed * 100 + restart);
-            member = Member::start(&medium);
+            device.lose_power_randomly(seed * 100 + restart);
+            member = Member::start(&device);
             member.settle();
             member.turn.answers.clear();
             assert_eq!(
@@ -136,8 +136,8 @@ fn a_power_loss_at_any_stage_of_a_checkpoint_loses_nothing() {
 /// A revision that dirties more pages than the limit spills to the page file while it is applied.
 #[test]
 fn a_delete_larger_than_memory_spills_to_the_page_file() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
     let mut expected = Acknowledged::new();
     for number in 0..20_000_u64 {
@@ -154,7 +154,7 @@ fn a_delete_larger_than_memory_spills_to_the_page_file() {
     }
     member.settle();
     let revision = member.node.state().revision;
-    member.answer(&Body::DeleteRange(DeleteRange {
+    member.apply_command(&Body::DeleteRange(DeleteRange {
         key: b"\0",
         range_end: b"\0",
         ..DeleteRange::default()
@@ -162,15 +162,15 @@ fn a_delete_larger_than_memory_spills_to_the_page_file() {
     assert_eq!(member.node.state().revision, revision + 1);
     assert!(member.all().is_empty());
     drop(member);
-    medium.lose_power_randomly(5);
-    let mut again = Member::start(&medium);
+    device.lose_power_randomly(5);
+    let mut again = Member::start(&device);
     again.settle();
     assert!(again.all().is_empty());
     assert_eq!(again.node.state().revision, revision + 1);
 }
 
-fn overwrite_until_full(member: &mut Member, medium: &SimulatedMedium) {
-    medium.set_capacity(medium.used() + (64 << 10));
+fn overwrite_until_full(member: &mut Member, device: &SimulatedDevice) {
+    device.set_capacity(device.used() + (64 << 10));
     let mut number = 0;
     while !member.node.status().no_space {
         number += 1;
@@ -182,14 +182,14 @@ fn overwrite_until_full(member: &mut Member, medium: &SimulatedMedium) {
 
 #[test]
 fn a_full_disk_is_reported_and_deletes_free_space() {
-    let medium = fresh();
-    let mut member = Member::start(&medium);
+    let device = new_device();
+    let mut member = Member::start(&device);
     member.settle();
-    overwrite_until_full(&mut member, &medium);
+    overwrite_until_full(&mut member, &device);
     member.delete_and_compact(b"grows", b"growt");
     let revision = member.node.state().revision;
     assert!(member.all().is_empty());
-    medium.set_capacity(u64::MAX);
+    device.set_capacity(u64::MAX);
     for _ in 0..30 {
         member.now_ms += 100;
         member.settle();
@@ -211,7 +211,7 @@ fn key_metadata_rows(member: &Member) -> u64 {
 /// The layout migration needs space, and the reserve of a full disk is for deletes and compaction.
 #[test]
 fn the_layout_migration_waits_while_the_disk_is_full() {
-    let mut member = Member::start_in(&fresh(), options(), 4 << 20);
+    let mut member = Member::start_in(&new_device(), options(), 4 << 20);
     member.settle();
     // Write all keys before the next check of the store's size.
     for number in 0..40 {
@@ -254,7 +254,7 @@ fn the_layout_migration_waits_while_the_disk_is_full() {
 /// their usual triggers, or the reserve would run out first.
 #[test]
 fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
-    let medium = fresh();
+    let device = new_device();
     let mut large = options();
     large.checkpoints = CheckpointOptions {
         entries: 5000,
@@ -262,7 +262,7 @@ fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
         log_bytes: 4 << 20,
         ..CheckpointOptions::default()
     };
-    let mut member = Member::start_with(&medium, large);
+    let mut member = Member::start_with(&device, large);
     member.settle();
     // About eight keys fill a page.
     let key = |number: u64| format!("{number:05} {}", "long".repeat(200)).into_bytes();
@@ -280,10 +280,10 @@ fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
         member.now_ms += 100;
         member.settle();
     }
-    overwrite_until_full(&mut member, &medium);
+    overwrite_until_full(&mut member, &device);
     member.turn.answers.clear();
     for number in (0..10_400).step_by(8) {
-        let deleted = member.answer(&Body::DeleteRange(DeleteRange {
+        let deleted = member.apply_command(&Body::DeleteRange(DeleteRange {
             key: &key(number),
             ..DeleteRange::default()
         }));
@@ -295,20 +295,20 @@ fn small_deletes_on_a_full_disk_do_not_exhaust_the_reserve() {
 /// The WAL needs space too. On a full disk it reuses the segments that checkpoints free.
 #[test]
 fn the_wal_reuses_its_segments_on_a_full_disk() {
-    let medium = fresh();
+    let device = new_device();
     let mut large = options();
     large.checkpoints = CheckpointOptions {
         entries: u64::MAX,
         log_bytes: 8 << 20,
         ..CheckpointOptions::default()
     };
-    let mut member = Member::start_with(&medium, large);
+    let mut member = Member::start_with(&device, large);
     member.settle();
-    overwrite_until_full(&mut member, &medium);
+    overwrite_until_full(&mut member, &device);
     member.turn.answers.clear();
     let missing = vec![b'm'; 900];
     for _ in 0..6000 {
-        member.answer(&Body::DeleteRange(DeleteRange {
+        member.apply_command(&Body::DeleteRange(DeleteRange {
             key: &missing,
             ..DeleteRange::default()
         }));
@@ -319,7 +319,7 @@ fn the_wal_reuses_its_segments_on_a_full_disk() {
 /// Readers already see every acknowledged write, so reads need not wait while applying waits for pages.
 #[test]
 fn reads_stay_valid_while_an_entry_waits_for_pages() {
-    let mut member = Member::start(&fresh());
+    let mut member = Member::start(&new_device());
     member.settle();
     let mut expected = Acknowledged::new();
     write(&mut member, &mut expected, 0, 3000);
@@ -339,7 +339,7 @@ fn reads_stay_valid_while_an_entry_waits_for_pages() {
             let faults = std::mem::take(&mut member.turn.faults);
             if !faults.is_empty() {
                 waits += 1;
-                member.space.bring_in(&faults).unwrap();
+                member.space.load_pages(&faults).unwrap();
                 member.node.pages_arrived();
             } else if !member.turn.work_left && member.node.disk().outstanding() == 0 {
                 break;
@@ -351,14 +351,14 @@ fn reads_stay_valid_while_an_entry_waits_for_pages() {
 
 /// The number of entries replayed after 1,000 puts of this size, which is too few to reach a regular checkpoint trigger.
 fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
-    let medium = fresh();
+    let device = new_device();
     let mut options = options();
     options.checkpoints = CheckpointOptions {
         settled_bytes: 256 << 10,
         log_bytes: 6 << 20,
         ..CheckpointOptions::default()
     };
-    let mut member = Member::start_with(&medium, options);
+    let mut member = Member::start_with(&device, options);
     member.settle();
     for number in 0..1000 {
         member.propose(&Body::Put(Put {
@@ -369,7 +369,7 @@ fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
         member.settle();
     }
     drop(member);
-    Member::start(&medium).replayed
+    Member::start(&device).replayed
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Only the member that responds to a client reads the pages needed for the response.
 
-use super::{Member, NONCE, fresh};
+use super::{Member, NONCE, new_device};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{
     Body, DeleteRange, Header, Operation, Put, RangeRequest, RequestId, Txn,
@@ -23,14 +23,14 @@ fn apply(member: &mut Member, nonce: u64, body: &Body<'_>) -> (Option<Applied>, 
     let before = member.missing;
     member.node.propose(command).unwrap();
     member.settle();
-    let answered = member.turn.answers.drain(..).next();
-    let outcome = answered.map(|answered| answered.outcome.unwrap());
+    let result = member.turn.answers.drain(..).next();
+    let outcome = result.map(|result| result.outcome.unwrap());
     (outcome, member.missing - before)
 }
 
 /// A member with many more pages than its memory holds.
-fn filled() -> Member {
-    let mut member = Member::start(&fresh());
+fn filled_member() -> Member {
+    let mut member = Member::start(&new_device());
     member.settle();
     for number in 0..300 {
         let key = format!("key {number:03}");
@@ -45,7 +45,7 @@ fn filled() -> Member {
 
 #[test]
 fn only_the_proposing_member_reads_the_ranges_of_a_transaction() {
-    let mut member = filled();
+    let mut member = filled_member();
     let (key, range_end) = EVERYTHING;
     let write_and_read = Body::Txn(Txn {
         success: vec![
@@ -62,14 +62,14 @@ fn only_the_proposing_member_reads_the_ranges_of_a_transaction() {
         ],
         ..Txn::default()
     });
-    let (answer, faults) = apply(&mut member, NONCE, &write_and_read);
-    let Some(Applied::Txn { result, .. }) = answer else {
-        panic!("{answer:?}");
+    let (response, faults) = apply(&mut member, NONCE, &write_and_read);
+    let Some(Applied::Txn { result, .. }) = response else {
+        panic!("{response:?}");
     };
     assert_eq!(result.results.len(), 2);
     assert!(faults > 100, "expected many page faults, got {faults}");
-    let (answer, faults) = apply(&mut member, NONCE + 1, &write_and_read);
-    assert_eq!(answer, None);
+    let (response, faults) = apply(&mut member, NONCE + 1, &write_and_read);
+    assert_eq!(response, None);
     assert!(
         faults < 50,
         "{faults} page faults for a response that no client awaits"
@@ -84,10 +84,12 @@ fn only_the_proposing_member_reads_deleted_key_values() {
         range_end,
         prev_kv: true,
     });
-    let (answer, with_values) = apply(&mut filled(), NONCE, &delete);
-    assert!(matches!(answer, Some(Applied::DeleteRange { previous, .. }) if previous.len() == 300));
-    let (answer, without) = apply(&mut filled(), NONCE + 1, &delete);
-    assert_eq!(answer, None);
+    let (response, with_values) = apply(&mut filled_member(), NONCE, &delete);
+    assert!(
+        matches!(response, Some(Applied::DeleteRange { previous, .. }) if previous.len() == 300)
+    );
+    let (response, without) = apply(&mut filled_member(), NONCE + 1, &delete);
+    assert_eq!(response, None);
     assert!(
         without + 100 < with_values,
         "{without} page faults without a client, {with_values} with one"

@@ -1,9 +1,9 @@
 //! WAL back-pressure, and the length of the replay at startup.
 
-use super::{Member, fresh, options};
+use super::{Member, new_device, options};
 use reeve_engine::command::{Body, LeaseGrant, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Delay, Fault, Faultless, Request, Verdict};
+use reeve_engine::disk::simulated::{Delay, Fault, Faultless, IoOutcome, Request};
 use reeve_node::{NodeOptions, ProposalRefusal};
 
 fn put(value: &[u8]) -> Body<'_> {
@@ -25,7 +25,7 @@ fn high_dirty_limits() -> NodeOptions {
 
 #[test]
 fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
-    let mut member = Member::start_with(&fresh(), high_dirty_limits());
+    let mut member = Member::start_with(&new_device(), high_dirty_limits());
     member.settle();
     let value = vec![7; 400 << 10];
     // Let the page file grow enough for the whole burst.
@@ -36,7 +36,7 @@ fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
     for _ in 0..10 {
         member.put(b"checkpoints", &value);
     }
-    member.answer(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 2 }));
+    member.apply_command(&Body::LeaseGrant(LeaseGrant { id: 7, ttl: 2 }));
     let (mut admitted, before) = (0, member.node.consensus().last_point().index);
     let refusal = loop {
         match member.propose_once(&put(&value)) {
@@ -60,18 +60,18 @@ fn a_burst_is_held_back_and_woken_when_the_wal_catches_up() {
 
 #[test]
 fn a_write_that_exceeds_the_last_segment_is_rejected() {
-    let medium = fresh();
+    let device = new_device();
     let mut options = high_dirty_limits();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
-    let mut member = Member::start_with(&medium, options);
+    let mut member = Member::start_with(&device, options);
     member.settle();
-    medium.set_capacity(medium.used());
+    device.set_capacity(device.used());
     let value = vec![7; 100 << 10];
     let mut admitted = 0;
     while let Ok(sequence) = member.try_propose(&put(&value)) {
         member.settle();
         assert!(
-            member.answer_to(sequence).is_some(),
+            member.result_of(sequence).is_some(),
             "put {admitted} was admitted but not applied"
         );
         admitted += 1;
@@ -89,9 +89,9 @@ fn a_write_that_exceeds_the_last_segment_is_rejected() {
 
 #[test]
 fn repeated_kills_do_not_lengthen_the_replay() {
-    let medium = fresh();
+    let device = new_device();
     for _ in 0..8 {
-        let mut member = Member::start_with(&medium, high_dirty_limits());
+        let mut member = Member::start_with(&device, high_dirty_limits());
         // A checkpoint is due after ten of these puts.
         assert!(member.replayed < 25, "{}", member.replayed);
         member.settle();
@@ -103,19 +103,19 @@ fn repeated_kills_do_not_lengthen_the_replay() {
 
 #[test]
 fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
-    let medium = fresh();
+    let device = new_device();
     let mut options = high_dirty_limits();
     (options.checkpoints.log_bytes, options.checkpoints.log_limit) = (1 << 30, 1 << 30);
-    let mut member = Member::start_with(&medium, options);
+    let mut member = Member::start_with(&device, options);
     member.settle();
-    medium.set_host(|request: &Request<'_>| {
+    device.set_fault_injector(|request: &Request<'_>| {
         if request.action == Action::Allocate && request.path.starts_with("/wal") {
-            Verdict {
+            IoOutcome {
                 delay: Delay::Held,
                 fault: Some(Fault::NoSpace),
             }
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
     let value = vec![7; 100 << 10];
@@ -127,15 +127,15 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
         // The member does not become idle while the allocation is pending.
         (0..200).for_each(|_| _ = member.take_turn());
         assert!(
-            member.answer_to(sequence).is_some(),
+            member.result_of(sequence).is_some(),
             "the put was admitted but not applied"
         );
     };
     assert_eq!(refusal, ProposalRefusal::AwaitsRoom);
     member.turn.room_settled = false;
-    medium.set_capacity(medium.used());
-    medium.set_host(Faultless);
-    medium.release();
+    device.set_capacity(device.used());
+    device.set_fault_injector(Faultless);
+    device.release();
     member.settle();
     assert!(member.turn.room_settled);
     assert_eq!(
@@ -147,14 +147,14 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
 #[test]
 fn exempt_padding_reduces_checkpoints_for_a_single_client() {
     let replayed = |padding_bytes, puts, value: &[u8]| {
-        let medium = fresh();
+        let device = new_device();
         let mut options = high_dirty_limits();
         options.checkpoints.padding_bytes = padding_bytes;
-        let mut member = Member::start_with(&medium, options);
+        let mut member = Member::start_with(&device, options);
         member.settle();
         (0..puts).for_each(|_| _ = member.put(b"key", value));
         drop(member);
-        Member::start_with(&medium, high_dirty_limits()).replayed
+        Member::start_with(&device, high_dirty_limits()).replayed
     };
     // Each put takes one block, and 256 blocks trigger a checkpoint.
     assert!(replayed(0, 700, b"small") < 256);

@@ -1,9 +1,9 @@
 //! Back-pressure on clients that send large values faster than the page file accepts them.
 
-use super::{Member, PAGES, fresh, options};
+use super::{Member, PAGES, new_device, options};
 use reeve_engine::command::{Body, Put};
 use reeve_engine::disk::Action;
-use reeve_engine::disk::simulated::{Delay, Request, Verdict};
+use reeve_engine::disk::simulated::{Delay, IoOutcome, Request};
 use reeve_node::{CheckpointOptions, NodeOptions};
 use std::path::Path;
 
@@ -13,7 +13,7 @@ const SETTLED_BYTES: u64 = 1 << 20;
 
 #[test]
 fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
-    let medium = fresh();
+    let device = new_device();
     let options = NodeOptions {
         checkpoints: CheckpointOptions {
             settled_bytes: SETTLED_BYTES,
@@ -22,16 +22,16 @@ fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
         large_store_keys: u64::MAX,
         ..options()
     };
-    let mut member = Member::start_with(&medium, options);
+    let mut member = Member::start_with(&device, options);
     member.settle();
-    medium.set_host(|request: &Request<'_>| {
+    device.set_fault_injector(|request: &Request<'_>| {
         if request.action == Action::Write && request.path == Path::new(PAGES) {
-            Verdict {
+            IoOutcome {
                 delay: Delay::Held,
                 fault: None,
             }
         } else {
-            Verdict::PROMPT
+            IoOutcome::IMMEDIATE_SUCCESS
         }
     });
     let first_revision = member.node.state().revision;
@@ -57,8 +57,8 @@ fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
     let bytes = applied(&member) * VALUE_BYTES;
     assert!(bytes < 5 * SETTLED_BYTES, "{bytes} bytes were applied");
 
-    medium.set_host(|_: &Request<'_>| Verdict::PROMPT);
-    medium.release();
+    device.set_fault_injector(|_: &Request<'_>| IoOutcome::IMMEDIATE_SUCCESS);
+    device.release();
     member.settle();
     assert_eq!(applied(&member), PUTS);
 }

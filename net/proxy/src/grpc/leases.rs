@@ -147,8 +147,8 @@ impl Renewals {
                 waiting.entry(lease).or_default().push(slot);
             }
             match self.exchange(&call, &mut renewals, &mut waiting).await {
-                Ended::Idle => break,
-                Ended::Failed(status, has_served) => {
+                EndReason::Idle => break,
+                EndReason::Failed(status, has_served) => {
                     attempts = if has_served { 1 } else { attempts + 1 };
                     let retryable = [Code::Unavailable, Code::Cancelled, Code::Unknown];
                     let is_final = !retryable.contains(&status.code());
@@ -176,7 +176,7 @@ impl Renewals {
         call: &Call,
         renewals: &mut Requests,
         waiting: &mut HashMap<i64, Vec<ResponseSlot>>,
-    ) -> Ended {
+    ) -> EndReason {
         let (requests, receiver) = mpsc::unbounded_channel();
         // This channel is unbounded, but each request holds a response slot, and those are limited.
         let send_renewal = |lease| {
@@ -187,12 +187,12 @@ impl Renewals {
         let requested = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
         let (member, mut responses) = match self.cluster.stream(call, requested).await {
             Ok(opened) => opened,
-            Err(status) => return Ended::Failed(status, false),
+            Err(status) => return EndReason::Failed(status, false),
         };
         let (mut has_served, mut last_response) = (false, Instant::now());
         let failed = |status: Status, has_served| {
             self.cluster.record_failure(&member, &status);
-            Ended::Failed(Status::new(status.code(), status.message()), has_served)
+            EndReason::Failed(Status::new(status.code(), status.message()), has_served)
         };
         loop {
             let limit = if waiting.is_empty() {
@@ -225,11 +225,11 @@ impl Renewals {
                         }
                         slots.push(slot);
                     }
-                    None => return Ended::Idle,
+                    None => return EndReason::Idle,
                 },
                 () = sleep_until(last_response + limit) => {
                     if waiting.is_empty() {
-                        return Ended::Idle;
+                        return EndReason::Idle;
                     }
                     return failed(Status::unavailable("the server is not responding"), has_served);
                 }
@@ -239,7 +239,7 @@ impl Renewals {
 }
 
 /// Why an upstream stream ended.
-enum Ended {
+enum EndReason {
     Idle,
     /// The error, and whether the stream had delivered any response.
     Failed(Status, bool),

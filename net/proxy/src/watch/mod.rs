@@ -283,9 +283,9 @@ impl Watches {
             let status = match stream.await {
                 Ok((member, stream)) => {
                     let (status, has_served) = match self.forward(&group, number, stream).await {
-                        Ended::Unneeded => break,
-                        Ended::Reopen => continue,
-                        Ended::Failed(status, has_served) => (status, has_served),
+                        EndReason::Unneeded => break,
+                        EndReason::Reopen => continue,
+                        EndReason::Failed(status, has_served) => (status, has_served),
                     };
                     self.cluster.record_failure(&member, &status);
                     if has_served {
@@ -316,19 +316,24 @@ impl Watches {
     }
 
     /// Delivers the responses of one upstream stream.
-    async fn forward(&self, group: &Group, number: u64, mut stream: Streaming<Message>) -> Ended {
+    async fn forward(
+        &self,
+        group: &Group,
+        number: u64,
+        mut stream: Streaming<Message>,
+    ) -> EndReason {
         let (mut has_served, mut was_probed) = (false, false);
         loop {
             let message = match timeout(IDLE_TIMEOUT, stream.message()).await {
                 Ok(Ok(Some(message))) => message,
                 Ok(Ok(None)) => {
                     let status = Status::unavailable("the server ended the stream");
-                    return Ended::Failed(status, has_served);
+                    return EndReason::Failed(status, has_served);
                 }
-                Ok(Err(status)) => return Ended::Failed(status, has_served),
+                Ok(Err(status)) => return EndReason::Failed(status, has_served),
                 Err(_) if was_probed => {
                     let status = Status::unavailable("the server is not responding");
-                    return Ended::Failed(status, has_served);
+                    return EndReason::Failed(status, has_served);
                 }
                 Err(_) => {
                     group.probe(number);
@@ -340,7 +345,7 @@ impl Watches {
             let mut response = match WatchResponse::decode(message.into_bytes()) {
                 Ok(response) => response,
                 Err(error) => {
-                    return Ended::Failed(Status::unavailable(error.to_string()), has_served);
+                    return EndReason::Failed(Status::unavailable(error.to_string()), has_served);
                 }
             };
             has_served = true;
@@ -355,15 +360,15 @@ impl Watches {
                 .fetch_add(coalesced as u64, Ordering::Relaxed);
             match then {
                 NextStep::Continue => {}
-                NextStep::Reopen => return Ended::Reopen,
-                NextStep::End => return Ended::Unneeded,
+                NextStep::Reopen => return EndReason::Reopen,
+                NextStep::End => return EndReason::Unneeded,
             }
         }
     }
 }
 
 /// Why an upstream stream ended.
-enum Ended {
+enum EndReason {
     /// Its watchers are gone or have moved to another feed.
     Unneeded,
     /// The remaining watchers need a new stream, with other credentials or a later start revision.

@@ -49,11 +49,11 @@ answers!(
 );
 
 /// The clients of the two proxies: Reeve's first, then etcd's.
-struct Both {
+struct BothClients {
     clients: [Client; 2],
 }
 
-impl Both {
+impl BothClients {
     async fn call<T: HasHeader>(
         &self,
         path: &'static str,
@@ -210,7 +210,7 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
 
 /// Sends random requests of all kinds. If `nests` is set, transactions may be nested and all reads are linearizable, because writes
 /// in nested transactions do not invalidate the cache of etcd's proxy.
-async fn random_requests(both: &Both, random: &mut Rng, count: usize, nests: bool) {
+async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nests: bool) {
     for _ in 0..count {
         let revision_request = RangeRequest {
             key: "a".into(),
@@ -256,7 +256,7 @@ async fn random_requests(both: &Both, random: &mut Rng, count: usize, nests: boo
     }
 }
 
-async fn leases(both: &Both) {
+async fn leases(both: &BothClients) {
     let grant = LeaseGrantRequest {
         ttl: 500,
         id: LEASE,
@@ -310,7 +310,7 @@ async fn leases(both: &Both) {
         .await;
 }
 
-async fn refusals(both: &Both) {
+async fn refusals(both: &BothClients) {
     let name = || "nobody".to_owned();
     both.refuse(
         auth_methods::AUTHENTICATE,
@@ -388,7 +388,7 @@ fn responses_match_etcds_proxy() {
             std::net::TcpStream::connect(&their_address).ok()
         });
         run(async {
-            let both = Both {
+            let both = BothClients {
                 clients: [Client::new(&our_address), Client::new(&their_address)],
             };
             random_requests(&both, &mut random, 200, !namespace.ends_with('=')).await;

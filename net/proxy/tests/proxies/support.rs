@@ -176,24 +176,24 @@ impl Etcd {
 
 /// A codec that passes messages through as bytes.
 #[derive(Clone, Copy)]
-struct Plain;
+struct BytesCodec;
 
-impl Codec for Plain {
+impl Codec for BytesCodec {
     type Encode = Bytes;
     type Decode = Bytes;
-    type Encoder = Plain;
-    type Decoder = Plain;
+    type Encoder = BytesCodec;
+    type Decoder = BytesCodec;
 
-    fn encoder(&mut self) -> Plain {
-        Plain
+    fn encoder(&mut self) -> BytesCodec {
+        BytesCodec
     }
 
-    fn decoder(&mut self) -> Plain {
-        Plain
+    fn decoder(&mut self) -> BytesCodec {
+        BytesCodec
     }
 }
 
-impl Encoder for Plain {
+impl Encoder for BytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -203,7 +203,7 @@ impl Encoder for Plain {
     }
 }
 
-impl Decoder for Plain {
+impl Decoder for BytesCodec {
     type Item = Bytes;
     type Error = Status;
 
@@ -257,7 +257,7 @@ impl Client {
         let response = self
             .grpc()
             .await
-            .unary(request, PathAndQuery::from_static(path), Plain)
+            .unary(request, PathAndQuery::from_static(path), BytesCodec)
             .await;
         Ok(T::decode(response?.into_inner()).unwrap())
     }
@@ -271,7 +271,7 @@ impl Client {
         let response = self
             .grpc()
             .await
-            .streaming(request, PathAndQuery::from_static(path), Plain)
+            .streaming(request, PathAndQuery::from_static(path), BytesCodec)
             .await;
         Ok(response?.into_inner())
     }

@@ -38,10 +38,10 @@ impl Profile {
     }
 
     /// Sets the start time, the duration, and the sampling period in units of the last value type.
-    pub(super) fn set_time(&mut self, began: SystemTime, took: Duration, period: i64) {
-        let began = began.duration_since(SystemTime::UNIX_EPOCH);
+    pub(super) fn set_time(&mut self, started_at: SystemTime, took: Duration, period: i64) {
+        let started_at = started_at.duration_since(SystemTime::UNIX_EPOCH);
         let nanoseconds = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
-        self.proto.began = nanoseconds(began.unwrap_or_default());
+        self.proto.started_at = nanoseconds(started_at.unwrap_or_default());
         self.proto.took = nanoseconds(took);
         self.proto.period_type = self.proto.values.last().copied();
         self.proto.period = period;
@@ -129,7 +129,7 @@ struct ProfileProto {
     #[prost(string, repeated, tag = "6")]
     strings: Vec<String>,
     #[prost(int64, tag = "9")]
-    began: i64,
+    started_at: i64,
     #[prost(int64, tag = "10")]
     took: i64,
     #[prost(message, optional, tag = "11")]

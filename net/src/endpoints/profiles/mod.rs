@@ -24,7 +24,7 @@ pub(crate) fn takes_long(request: &Request) -> bool {
 }
 
 /// Handles a request under `/debug/pprof`; `None` for other paths.
-pub(super) async fn answer(request: &Request) -> Option<Response> {
+pub(super) async fn respond(request: &Request) -> Option<Response> {
     let name = request.path.strip_prefix(ROOT)?;
     Some(match name {
         "" | "/" => Response::new(200, "text/html; charset=utf-8", index()),
@@ -114,10 +114,10 @@ mod tests {
     fn get(target: &str) -> Option<(u16, String)> {
         let text = format!("GET {target} HTTP/1.1\r\nHost: a\r\n\r\n");
         let request = Request::parse(text.as_bytes()).unwrap().0;
-        let answer = block_on(answer(&request))?;
+        let response = block_on(respond(&request))?;
         Some((
-            answer.status,
-            String::from_utf8_lossy(&answer.body).into_owned(),
+            response.status,
+            String::from_utf8_lossy(&response.body).into_owned(),
         ))
     }
 
@@ -131,9 +131,9 @@ mod tests {
             ("/debug/pprof/nothing", 404, "404 page not found"),
             ("/debug/pprof/goroutine?debug=2", 200, "threads: "),
         ] {
-            let answer = get(path).unwrap();
-            assert_eq!(answer.0, status, "{path}");
-            assert!(answer.1.contains(text), "{path}: {}", answer.1);
+            let response = get(path).unwrap();
+            assert_eq!(response.0, status, "{path}");
+            assert!(response.1.contains(text), "{path}: {}", response.1);
         }
     }
 }

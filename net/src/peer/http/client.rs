@@ -110,7 +110,7 @@ impl PeerClient {
             "{method} {path} HTTP/1.0\r\nHost: {}\r\n{headers}{length}\r\n{body}",
             host(url)
         );
-        let stream = Timed::connect(url, deadline).map_err(unreachable)?;
+        let stream = DeadlineStream::connect(url, deadline).map_err(unreachable)?;
         let bytes = if url.is_secure() {
             let session = self.credentials.client_session(url);
             let session = session.map_err(|why| PeerClientError::Unusable {
@@ -166,7 +166,7 @@ fn time_left(deadline: Instant) -> io::Result<Duration> {
 }
 
 /// A stream whose operations fail after a deadline.
-struct Timed {
+struct DeadlineStream {
     stream: TimedStream,
     deadline: Instant,
 }
@@ -176,14 +176,14 @@ enum TimedStream {
     Unix(UnixStream),
 }
 
-impl Timed {
-    fn connect(url: &Url, deadline: Instant) -> io::Result<Timed> {
+impl DeadlineStream {
+    fn connect(url: &Url, deadline: Instant) -> io::Result<DeadlineStream> {
         let stream = if url.is_unix() {
             TimedStream::Unix(UnixStream::connect(&url.path)?)
         } else {
             TimedStream::Tcp(connect(url, deadline)?)
         };
-        Ok(Timed { stream, deadline })
+        Ok(DeadlineStream { stream, deadline })
     }
 
     fn limit(&self) -> io::Result<()> {
@@ -209,7 +209,7 @@ fn timed_out(error: io::Error) -> io::Error {
     }
 }
 
-impl Read for Timed {
+impl Read for DeadlineStream {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         self.limit()?;
         let read = match &mut self.stream {
@@ -220,7 +220,7 @@ impl Read for Timed {
     }
 }
 
-impl Write for Timed {
+impl Write for DeadlineStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.limit()?;
         let written = match &mut self.stream {
@@ -236,7 +236,7 @@ impl Write for Timed {
 }
 
 fn exchange_encrypted(
-    mut stream: Timed,
+    mut stream: DeadlineStream,
     session: ClientSession,
     request: &str,
 ) -> io::Result<Vec<u8>> {

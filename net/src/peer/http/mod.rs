@@ -108,12 +108,12 @@ pub(crate) fn forwarded_promotion(id: u64, check_only: bool) -> String {
 
 const JSON: &str = "application/json";
 
-async fn answer(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Response {
+async fn respond(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Response {
     let response = match request.path.as_str() {
         "/members" => only("GET", request, members(source)).await,
         "/members/hashkv" => only("GET", request, hash(source, request, body)).await,
         REPORT => only("GET", request, report(source)).await,
-        "/version" => only("GET", request, async { source.versions().answer() }).await,
+        "/version" => only("GET", request, async { source.versions().respond() }).await,
         "/downgrade/enabled" => only("GET", request, downgrade(source)).await,
         path => match path.strip_prefix(PROMOTE) {
             Some(id) => only("POST", request, promote(source, request, id)).await,

@@ -1,6 +1,6 @@
 //! Serving HTTP on the peer port.
 
-use super::{PeerSource, answer};
+use super::{PeerSource, respond};
 use crate::http::{BodyStream, Connection, Handler, HandlerFuture, Request, Response, serve};
 use crate::peer::HttpHandler;
 use crate::reactor;
@@ -53,7 +53,7 @@ impl Handler for Requests {
     ) -> HandlerFuture<'a, Response> {
         Box::pin(async move {
             match request.read_body(body).await {
-                Some(body) => answer(&*self.0, request, &body).await,
+                Some(body) => respond(&*self.0, request, &body).await,
                 None => Response::error(413, "request body too large"),
             }
         })

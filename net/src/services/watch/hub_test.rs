@@ -98,7 +98,7 @@ fn a_new_watch_waits_for_the_page_with_the_current_revision() {
         !hub.handle.events.is_watched(),
         "no watcher may be registered yet"
     );
-    store.space().bring_in(&faults).unwrap();
+    store.space().load_pages(&faults).unwrap();
     assert_eq!(hub.register_watcher(&mut state).unwrap(), REVISION);
     assert_eq!(state.revision, REVISION);
     assert!(hub.handle.events.is_watched());

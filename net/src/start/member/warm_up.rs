@@ -146,7 +146,7 @@ fn prefetch_batch(reader: &Reader, keys: &[Bytes]) -> Option<usize> {
         if faults.is_empty() {
             break;
         }
-        reader.space().bring_in(&faults).ok()?;
+        reader.space().load_pages(&faults).ok()?;
         faults.clear();
         let view = reader.view();
         waiting.retain(|key| misses(&view, key, &mut faults));

@@ -67,8 +67,8 @@ impl Generator {
     }
 
     /// Updates the tracked state from a response.
-    pub(super) fn learn(&mut self, call: &Call, answer: &Outcome) {
-        let Ok(reply) = answer else { return };
+    pub(super) fn learn(&mut self, call: &Call, outcome: &Outcome) {
+        let Ok(reply) = outcome else { return };
         let header = match (call, reply) {
             (_, Reply::Put(response)) => &response.header,
             (_, Reply::DeleteRange(response)) => &response.header,
@@ -354,18 +354,18 @@ impl Generator {
     }
 
     fn transaction(&mut self, depth: u64) -> TxnRequest {
-        let most = if self.random.chance(2) { 140 } else { 4 };
-        let compare = (0..self.random.below(most))
+        let max_count = if self.random.chance(2) { 140 } else { 4 };
+        let compare = (0..self.random.below(max_count))
             .map(|_| self.compare())
             .collect();
-        let mut branch = |most: u64| -> Vec<RequestOp> {
-            (0..self.random.below(most))
+        let mut branch = |max_count: u64| -> Vec<RequestOp> {
+            (0..self.random.below(max_count))
                 .map(|_| self.operation(depth))
                 .collect()
         };
         TxnRequest {
             compare,
-            success: branch(most + 1),
+            success: branch(max_count + 1),
             failure: branch(4),
         }
     }

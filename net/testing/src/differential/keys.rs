@@ -71,12 +71,12 @@ impl Side {
     async fn response(&mut self, member: usize, call: &Call, as_json: bool) -> Outcome {
         self.servers.select(member);
         let (client, identity) = &mut self.members[member];
-        let answer = if as_json {
+        let response = if as_json {
             call.send_as_json(client, &mut self.servers).await
         } else {
             call.send(client).await
         };
-        normalize::outcome(call, answer, identity)
+        normalize::outcome(call, response, identity)
     }
 
     async fn catch_up(
@@ -96,7 +96,7 @@ impl Side {
 }
 
 /// The two clusters being compared, and a record of recent requests.
-struct Pair {
+struct ClusterPair {
     etcd: Side,
     own: Side,
     /// Chooses the member for each request.
@@ -106,9 +106,9 @@ struct Pair {
     last: VecDeque<String>,
 }
 
-impl Pair {
-    async fn new(setup: &Setup, oracle: &Oracle, seed: u64) -> Pair {
-        Pair {
+impl ClusterPair {
+    async fn new(setup: &Setup, oracle: &Oracle, seed: u64) -> ClusterPair {
+        ClusterPair {
             etcd: Side::new(setup, oracle.etcd()).await,
             own: Side::new(setup, under_test()).await,
             random: Random::new(seed),
@@ -124,10 +124,10 @@ impl Pair {
 
     /// Sends a request to both clusters, counts it, asserts that the responses are equal, and returns the response.
     async fn send(&mut self, call: &Call) -> Outcome {
-        let answer = self.request(call).await;
-        let error = answer.as_ref().err().map(|(_, text)| text.as_str());
+        let response = self.request(call).await;
+        let error = response.as_ref().err().map(|(_, text)| text.as_str());
         self.tally.count(call.path(), error);
-        answer
+        response
     }
 
     async fn request(&mut self, call: &Call) -> Outcome {
@@ -180,8 +180,8 @@ impl Pair {
     }
 
     /// Restarts both clusters.
-    async fn restart(self, is_clean: bool) -> Pair {
-        Pair {
+    async fn restart(self, is_clean: bool) -> ClusterPair {
+        ClusterPair {
             etcd: self.etcd.restart(is_clean).await,
             own: self.own.restart(is_clean).await,
             ..self
@@ -202,14 +202,14 @@ pub fn test(setup: &Setup) {
     let Some(oracle) = Oracle::find("differential::keys") else {
         return;
     };
-    let mut random = Random::announced("differential::keys");
+    let mut random = Random::with_logged_seed("differential::keys");
     let seed = random.next();
     run(compare(setup, &oracle, seed, setup.requests));
 }
 
 async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
     let mut generator = Generator::new(seed);
-    let mut pair = Pair::new(setup, oracle, seed).await;
+    let mut pair = ClusterPair::new(setup, oracle, seed).await;
     let mut watches = 0;
     for number in 1..=requests {
         let call = generator.call();
@@ -217,8 +217,8 @@ async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
             // Drain the watches first: a compaction would remove previous values that a lagging watch has yet to deliver.
             pair.drain(generator.revision).await;
         }
-        let answer = pair.send(&call).await;
-        generator.learn(&call, &answer);
+        let response = pair.send(&call).await;
+        generator.learn(&call, &response);
         if number % 200 == 0 {
             pair.drain(generator.revision).await;
         }

@@ -40,7 +40,7 @@ pub trait Members {
     fn servers(&mut self) -> &mut [Server];
 
     /// Restarts the members after all have exited.
-    fn start_again(&mut self);
+    fn restart(&mut self);
 
     /// Waits until membership changes are accepted and all members know the cluster version.
     fn settle(&mut self) {}

@@ -71,8 +71,8 @@ pub(super) fn mask_header(header: &mut ResponseHeader, identity: &Identity) {
 
 fn members(response: &mut MemberListResponse, identity: &Identity) {
     for member in &mut response.members {
-        let place = identity.members.iter().position(|id| *id == member.id);
-        member.id = place.expect("a known member ID") as u64;
+        let position = identity.members.iter().position(|id| *id == member.id);
+        member.id = position.expect("a known member ID") as u64;
         for url in member.peer_ur_ls.iter_mut().chain(&mut member.client_ur_ls) {
             let (host, _port) = url.rsplit_once(':').expect("a port");
             *url = host.to_string();

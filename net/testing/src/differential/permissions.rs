@@ -56,18 +56,18 @@ impl Side {
     /// Logs every user in at one member, and uses the tokens for all members.
     async fn log_in(&mut self, member: usize) {
         self.servers.select(member);
-        for (place, name) in USERS.iter().enumerate().skip(1) {
+        for (position, name) in USERS.iter().enumerate().skip(1) {
             let request = AuthenticateRequest {
                 name: (*name).to_owned(),
                 password: PASSWORD.to_owned(),
             };
             let path = auth_methods::AUTHENTICATE;
             let anonymous = &mut self.members[member].anonymous;
-            let answer = anonymous.call(path, &request).await;
-            let answer: AuthenticateResponse = answer.expect("a token for the right password");
+            let response = anonymous.call(path, &request).await;
+            let response: AuthenticateResponse = response.expect("a token for the right password");
             for member in &mut self.members {
                 let client = member.anonymous.clone();
-                member.users[place] = client.with("token", answer.token.clone());
+                member.users[position] = client.with("token", response.token.clone());
             }
         }
     }
@@ -212,7 +212,7 @@ pub fn test(setup: &Setup) {
     let Some(oracle) = Oracle::find("differential::permissions") else {
         return;
     };
-    let mut random = Random::announced("differential::permissions");
+    let mut random = Random::with_logged_seed("differential::permissions");
     run(compare(setup, &oracle, &mut random, setup.requests));
 }
 

@@ -41,7 +41,7 @@ impl Servers {
                 server.kill();
             }
         }
-        self.members.start_again();
+        self.members.restart();
         Servers::connect(self.members, self.routes)
     }
 

@@ -20,7 +20,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct Transcript {
     steps: Vec<StepOutput>,
     /// Script errors: background commands that timed out, or printed more or fewer lines than the script awaited.
-    pub mistakes: Vec<String>,
+    pub script_errors: Vec<String>,
 }
 
 /// One step and its masked output.
@@ -163,7 +163,7 @@ struct Run<S> {
     background: BTreeMap<String, Background>,
     /// The line count last awaited for each background command.
     awaited: BTreeMap<String, usize>,
-    mistakes: Vec<String>,
+    script_errors: Vec<String>,
     /// The unmasked output of the last command, from which a `>` step captures a value.
     last: String,
     /// Dropping this stops the servers.
@@ -182,7 +182,7 @@ pub fn run(script: &Script, subject: impl Subject, etcdctl: PathBuf) -> Transcri
         names: subject.names(),
         background: BTreeMap::new(),
         awaited: BTreeMap::new(),
-        mistakes: Vec::new(),
+        script_errors: Vec::new(),
         last: String::new(),
         subject,
     };
@@ -202,7 +202,7 @@ pub fn run(script: &Script, subject: impl Subject, etcdctl: PathBuf) -> Transcri
     };
     Transcript {
         steps: steps.into_iter().map(output).collect(),
-        mistakes: run.mistakes.clone(),
+        script_errors: run.script_errors.clone(),
     }
 }
 
@@ -235,7 +235,7 @@ impl<S: Subject> Run<S> {
                         "line {}: the lines were not printed: {}",
                         step.line, step.text
                     );
-                    self.mistakes.push(mistake);
+                    self.script_errors.push(mistake);
                 }
                 self.awaited.insert(name.clone(), *lines);
             }
@@ -252,7 +252,7 @@ impl<S: Subject> Run<S> {
                         "line {}: the command did not exit: {}",
                         step.line, step.text
                     );
-                    self.mistakes.push(mistake);
+                    self.script_errors.push(mistake);
                 }
                 return Some(finished);
             }
@@ -276,7 +276,7 @@ impl<S: Subject> Run<S> {
             .split_inclusive(|byte| *byte == b'\n')
             .count();
         if awaited != printed {
-            self.mistakes.push(format!(
+            self.script_errors.push(format!(
                 "line {line}: {awaited} lines of {name} were waited for, and it has printed {printed}"
             ));
         }

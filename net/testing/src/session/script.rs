@@ -36,7 +36,7 @@ impl Script {
         let mut steps: Vec<Step> = Vec::new();
         for (index, text) in text.lines().enumerate() {
             let line = index + 1;
-            let place = || format!("{}:{line}: {text}", path.display());
+            let location = || format!("{}:{line}: {text}", path.display());
             let (mark, rest) = text.split_at(text.len().min(1));
             let rest = rest.strip_prefix(' ').unwrap_or(rest);
             match mark {
@@ -46,12 +46,13 @@ impl Script {
                         input.push_str(rest);
                         input.push('\n');
                     }
-                    _ => panic!("{}: no command takes this input", place()),
+                    _ => panic!("{}: no command takes this input", location()),
                 },
                 _ => steps.push(Step {
                     line,
                     text: text.to_string(),
-                    action: action(mark, rest).unwrap_or_else(|| panic!("{}: not a step", place())),
+                    action: action(mark, rest)
+                        .unwrap_or_else(|| panic!("{}: not a step", location())),
                 }),
             }
         }

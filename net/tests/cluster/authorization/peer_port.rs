@@ -19,13 +19,13 @@ async fn is_learner(client: &mut Client, id: u64) -> bool {
 fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
     let _permit = scheduler::shared();
     let mut cluster = Plan::new(2)
-        .directly()
+        .without_proxies()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
     let follower = cluster.follower();
     let endpoint = cluster.members[follower].endpoint();
     let launch = new_member(&cluster, 2);
     let id = add(&endpoint, launch.peer_listen_port(), true).id;
-    cluster.adopt(launch);
+    cluster.start_member(launch);
     let peer_port = |member: usize| format!("127.0.0.1:{}", cluster.members[member].peer_port());
     run(async {
         let mut client = Client::connect(&endpoint).await;

@@ -115,7 +115,7 @@ async fn cluster_state(root: &mut Client) -> String {
 
 /// Writes through the leader until the follower has stopped applying.
 async fn fill_disk(disk: &SmallDisk, leader: &mut Client, follower: &mut Client) {
-    disk.leave(1);
+    disk.fill_until_free(1);
     let value = incompressible(1 << 20);
     for _ in 0..30 {
         for _ in 0..16 {
@@ -225,7 +225,7 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
             None => launch,
         }
     });
-    cluster.lead(LEADER);
+    cluster.make_leader(LEADER);
     run(async {
         let mut healthy = Client::connect(&cluster.members[2].endpoint()).await;
         let header = healthy.get(b"key").await.expect("a read").header;

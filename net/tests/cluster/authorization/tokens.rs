@@ -14,7 +14,7 @@ const TOKEN_TTL: Duration = Duration::from_secs(2);
 fn start(members: usize) -> Cluster {
     let ttl = format!("--auth-token-ttl={}", TOKEN_TTL.as_secs());
     Plan::new(members)
-        .directly()
+        .without_proxies()
         .start_with(|_, launch| launch.argument(&ttl))
 }
 
@@ -49,7 +49,7 @@ fn wal_replay_does_not_issue_an_expired_token_again() {
     let endpoint = cluster.members[0].endpoint();
     let token = run(expired_token(&endpoint));
     cluster.kill(0);
-    cluster.start_again(0);
+    cluster.restart(0);
     run(assert_refused(&endpoint, &token));
     run(assert_login_works(&endpoint));
 }
@@ -65,7 +65,7 @@ fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
     let endpoints = cluster.endpoints();
     cluster.kill(follower);
     let token = run(expired_token(&endpoints[leader]));
-    cluster.start_again(follower);
+    cluster.restart(follower);
     run(assert_refused(&endpoints[follower], &token));
     run(assert_login_works(&endpoints[follower]));
 }

@@ -9,7 +9,7 @@ use reeve_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, MemberRemoveRequest, MemberRemoveResponse, cluster_methods,
 };
 
-use crate::members::{self, Cluster, Plan, forms_clusters, name};
+use crate::members::{self, Cluster, Plan, name, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::EXIT_CORRUPT;
@@ -49,15 +49,15 @@ fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
     let others: Vec<usize> = (0..cluster.members.len())
         .filter(|member| *member != emptied)
         .collect();
-    cluster.lead(others[0]);
+    cluster.make_leader(others[0]);
     cluster.kill(emptied);
     let folder = cluster.members[emptied].data_dir().to_path_buf();
     fs::remove_dir_all(folder).expect("data dir removal");
     let before = LeaderView::of(cluster, &others);
-    let refusal = cluster.members[emptied].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = cluster.members[emptied].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for fragment in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
     }
     run(async {
         let mut client = Client::connect(&cluster.members[others[0]].endpoint()).await;
@@ -71,16 +71,16 @@ fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
 fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
     let test = "a_member_that_lost_its_data_cannot_restart_with_its_old_id";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     // Disable the check that members must be connected for five seconds before a membership change.
     let mut cluster = Plan::new(3)
-        .directly()
+        .without_proxies()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
     let launch = members::new_member(&cluster, &name(3), ports::free(), ports::free());
     let added = add(&cluster, launch.peer_listen_port());
-    let new_member = cluster.adopt(launch);
+    let new_member = cluster.start_member(launch);
     assert_eq!(identifiers(&cluster).1[new_member], added);
     assert_cannot_rejoin(&mut cluster, new_member);
     // With a new ID, the member can join with the same flags. The ID is derived from the time of the add, in whole seconds.
@@ -88,7 +88,7 @@ fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
     thread::sleep(Duration::from_secs(1));
     let again = add(&cluster, cluster.members[new_member].peer_port());
     assert_ne!(again, added);
-    cluster.start_again(new_member);
+    cluster.restart(new_member);
     assert_eq!(identifiers(&cluster).1[new_member], again);
     assert_cannot_rejoin(&mut cluster, 2);
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use reeve_api::etcdserverpb::{MemberRemoveRequest, MemberRemoveResponse, cluster_methods};
 use reeve_peer::Refusal;
 
-use crate::members::{Cluster, Plan, forms_clusters};
+use crate::members::{Cluster, Plan, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{Oracle, only_for_reeve};
 use reeve_testing::server::{Launch, Membership, Server};
@@ -64,7 +64,7 @@ fn assert_refused(cluster: &mut Cluster, impostor: Launch, words: &[&str]) -> Se
 #[test]
 fn a_different_cluster_token_is_rejected() {
     let _permit = scheduler::shared();
-    if !forms_clusters("a_different_cluster_token_is_rejected")
+    if !server_supports_clustering("a_different_cluster_token_is_rejected")
         || !only_for_reeve("a_different_cluster_token_is_rejected")
     {
         return;
@@ -74,10 +74,10 @@ fn a_different_cluster_token_is_rejected() {
     let impostor = launch
         .data_dir(folder.path().join("data"))
         .argument("--initial-cluster-token=another");
-    let refused = impostor.refused().stderr;
+    let refused = impostor.run_until_exit().stderr;
     assert!(refused.contains("already serving as cluster"), "{refused}");
     // The real member can still rejoin.
-    cluster.start_again(2);
+    cluster.restart(2);
     assert_eq!(LeaderView::of(&cluster, &[2]).0.len(), 1);
 }
 
@@ -85,7 +85,7 @@ fn a_different_cluster_token_is_rejected() {
 fn the_data_directory_of_another_cluster() {
     let _permit = scheduler::shared();
     let test = "the_data_directory_of_another_cluster";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     let mut other = Launch::under_test().start();
@@ -99,7 +99,7 @@ fn the_data_directory_of_another_cluster() {
 fn a_copied_data_directory() {
     let _permit = scheduler::shared();
     let test = "a_copied_data_directory";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     let (mut cluster, launch) = two_of_three();
@@ -107,7 +107,7 @@ fn a_copied_data_directory() {
     let folder = empty_folder();
     let copy = folder.path().join("data");
     copy_folder(cluster.members[1].data_dir(), &copy);
-    cluster.start_again(1);
+    cluster.restart(1);
     cluster.leader_other_than(Some(2));
     let before = LeaderView::of(&cluster, &[0, 1]);
     // The second member runs twice: at its own address and at the third member's.
@@ -129,7 +129,7 @@ fn copy_folder(from: &Path, to: &Path) {
 #[test]
 fn invalid_handshakes_are_rejected() {
     let _permit = scheduler::shared();
-    if !forms_clusters("invalid_handshakes_are_rejected")
+    if !server_supports_clustering("invalid_handshakes_are_rejected")
         || !only_for_reeve("invalid_handshakes_are_rejected")
     {
         return;
@@ -178,7 +178,7 @@ fn invalid_handshakes_are_rejected() {
 fn two_members_with_one_name_or_url() {
     let _permit = scheduler::shared();
     let test = "two_members_with_one_name_or_url";
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let launch = |launch: Launch, other: &str| {
@@ -193,11 +193,11 @@ fn two_members_with_one_name_or_url() {
         ("m2=http://127.0.0.1:1", "duplicate url"),
         ("m1=http://127.0.0.1:2", "--initial-advertise-peer-urls"),
     ] {
-        let refusal = launch(Launch::under_test(), other).refused();
-        assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
+        let exit = launch(Launch::under_test(), other).run_until_exit();
+        assert!(exit.stderr.contains(text), "{}", exit.stderr);
         if let Some(oracle) = Oracle::find(test) {
-            let expected = launch(Launch::program(oracle.etcd()), other).refused();
-            assert_eq!(refusal.code, expected.code, "{}", refusal.stderr);
+            let expected = launch(Launch::program(oracle.etcd()), other).run_until_exit();
+            assert_eq!(exit.code, expected.code, "{}", exit.stderr);
         }
     }
 }
@@ -227,33 +227,33 @@ fn remove(cluster: &Cluster, id: u64) {
 fn a_removed_member_that_returns() {
     let _permit = scheduler::shared();
     let test = "a_removed_member_that_returns";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     let (mut cluster, removed) = two_of_three_with_missing_id();
     remove(&cluster, removed);
     let before = LeaderView::of(&cluster, &[0, 1]);
     // The member was down during its removal, so it can learn of it only from its peers.
-    cluster.spawn_again(2);
+    cluster.respawn(2);
     let text = "permanently removed from the cluster";
     assert_logs(&cluster.members[2], &[text]);
     // The removed member exits after the first peer rejects it, possibly before it has dialed the second peer.
     let sends = |member: usize| {
-        let lines = cluster.members[member].stderr.so_far();
+        let lines = cluster.members[member].stderr.lines_so_far();
         lines.iter().any(|line| line.contains(text))
     };
-    let end = Instant::now() + super::LOG_TIMEOUT;
+    let deadline = Instant::now() + super::LOG_TIMEOUT;
     while !sends(0) && !sends(1) {
-        assert!(Instant::now() < end, "no peer logged the removal");
+        assert!(Instant::now() < deadline, "no peer logged the removal");
         std::thread::sleep(Duration::from_millis(10));
     }
-    let end = cluster.members[2].refusal();
-    assert_eq!(end.code, Some(0), "{}", end.stderr);
+    let exit = cluster.members[2].wait_for_exit();
+    assert_eq!(exit.code, Some(0), "{}", exit.stderr);
     assert!(
-        end.stderr
+        exit.stderr
             .contains("data-dir used by this member must be removed"),
         "{}",
-        end.stderr
+        exit.stderr
     );
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
 }

@@ -28,7 +28,7 @@ pub fn assert_logs(server: &Server, words: &[&str]) {
     assert!(
         logged,
         "nothing with {words:?} in:\n{}",
-        server.stderr.so_far().concat()
+        server.stderr.lines_so_far().concat()
     );
 }
 
@@ -40,24 +40,30 @@ impl LeaderView {
     /// Queries these members, all of which must respond.
     pub fn of(cluster: &Cluster, members: &[usize]) -> LeaderView {
         let endpoints = cluster.endpoints();
-        let asked: Vec<String> = members.iter().map(|at| endpoints[*at].clone()).collect();
+        let queried_endpoints: Vec<String> =
+            members.iter().map(|at| endpoints[*at].clone()).collect();
         let leader_view = |status: StatusResponse| (status.leader, status.raft_term);
-        LeaderView(responses(&asked).into_iter().map(leader_view).collect())
+        LeaderView(
+            responses(&queried_endpoints)
+                .into_iter()
+                .map(leader_view)
+                .collect(),
+        )
     }
 }
 
 /// The status of each endpoint. Retries, because a busy member may be slow to respond.
-fn responses(asked: &[String]) -> Vec<StatusResponse> {
+fn responses(queried_endpoints: &[String]) -> Vec<StatusResponse> {
     let end = Instant::now() + LOG_TIMEOUT;
     loop {
-        let responses = run(statuses(asked));
+        let responses = run(statuses(queried_endpoints));
         let all: Option<Vec<StatusResponse>> = responses.iter().cloned().collect();
         if let Some(all) = all {
             return all;
         }
         assert!(
             Instant::now() < end,
-            "no status from some of {asked:?}: {responses:?}"
+            "no status from some of {queried_endpoints:?}: {responses:?}"
         );
     }
 }

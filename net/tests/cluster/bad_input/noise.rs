@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use reeve_peer::{FrameKind, MAGIC, Output};
 
-use crate::history::{Workload, assert_sound};
-use crate::members::{Cluster, Plan, forms_clusters};
+use crate::history::{Workload, assert_consistent};
+use crate::members::{Cluster, Plan, server_supports_clustering};
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
-use reeve_testing::{notice, process, scheduler, setting};
+use reeve_testing::{env_number, notice, process, scheduler};
 
 use super::raw_peer::{RawPeer, hello};
 use super::{LeaderView, assert_logs, identifiers};
@@ -27,10 +27,10 @@ const IDLE_CONNECTIONS: usize = 3000;
 /// Runs `noise` against a cluster under load, and checks that clients are not affected.
 fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mut Random)) {
     let _permit = scheduler::shared();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut plan = Plan::new(3);
     plan.through_network = false;
     let mut cluster = plan.start();
@@ -53,7 +53,7 @@ fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mu
             "{before} bytes before, {after} after"
         );
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn garbage_at_the_peer_port() {
         let mut handshake_bytes = Output::default();
         hello(id, members[1], members[0]).push(&mut handshake_bytes);
         let handshake_bytes = handshake_bytes.to_vec();
-        let rounds = setting("REEVE_GARBAGE", 200);
+        let rounds = env_number("REEVE_GARBAGE", 200);
         for round in 0..rounds {
             let member = &cluster.members[(round % 3) as usize];
             let mut raw_peer = RawPeer::connect(member.peer_port());
@@ -91,7 +91,7 @@ fn garbage_at_the_peer_port() {
 #[test]
 fn idle_peer_connections() {
     assert_clients_unaffected_by("idle_peer_connections", |cluster, _| {
-        process::allow_many_files();
+        process::raise_open_file_limit();
         let silent: Vec<RawPeer> = (0..900)
             .map(|number| RawPeer::connect(cluster.members[number % 3].peer_port()))
             .collect();
@@ -103,11 +103,11 @@ fn idle_peer_connections() {
 /// Opens more connections than a member serves concurrently. Each connection sends one element of `sends`. A restarting member must
 /// still reach the others.
 fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8]]) {
-    let _permit = scheduler::alone();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    let _permit = scheduler::exclusive();
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    process::allow_many_files();
+    process::raise_open_file_limit();
     let mut plan = Plan::new(3);
     plan.through_network = false;
     let mut cluster = plan.start();
@@ -142,7 +142,7 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
     let _ = all_are_there.recv_timeout(Duration::from_secs(3));
     std::thread::sleep(Duration::from_secs(1));
     // The member becomes ready only when it is connected in both directions.
-    cluster.start_again(2);
+    cluster.restart(2);
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
     assert_eq!(LeaderView::of(&cluster, &[2]).0[0], before.0[0]);
     stop.store(true, Ordering::Relaxed);
@@ -169,10 +169,10 @@ type Misbehaviour = Box<dyn Fn(&mut RawPeer, &mut Random)>;
 fn protocol_violations_close_the_peer_connection() {
     let test = "protocol_violations_close_the_peer_connection";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut plan = Plan::new(3);
     plan.through_network = false;
     let mut cluster = plan.start();
@@ -225,7 +225,7 @@ fn protocol_violations_close_the_peer_connection() {
         );
     }
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
-    cluster.start_again(2);
+    cluster.restart(2);
     assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]).0[0], before.0[0]);
     notice(&format!(
         "{test}: every connection was closed, and the reason was logged"

@@ -48,8 +48,8 @@ impl RawPeer {
         let mut output = Output::default();
         hello.push(&mut output);
         raw_peer.send(&output.to_vec());
-        let answer = raw_peer.response(hello);
-        (raw_peer, answer)
+        let response = raw_peer.response(hello);
+        (raw_peer, response)
     }
 
     /// Sends raw bytes. Returns `false` if the write fails.

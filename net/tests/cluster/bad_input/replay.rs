@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use reeve_raft::{Body, LogPoint, Message};
 
-use crate::history::{Workload, assert_sound};
-use crate::members::{Plan, forms_clusters};
+use crate::history::{Workload, assert_consistent};
+use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::{notice, scheduler};
@@ -55,10 +55,10 @@ fn old_term_messages(from: u64, to: u64) -> Vec<Message> {
 fn messages_of_old_terms() {
     let _permit = scheduler::shared();
     let test = "messages_of_old_terms";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut plan = Plan::new(3);
     plan.through_network = false;
     let mut cluster = plan.start();
@@ -83,8 +83,8 @@ fn messages_of_old_terms() {
     }
     assert!(workload.await_writes(20, super::LOG_TIMEOUT));
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
-    cluster.start_again(2);
-    assert_sound(test, &workload.finish(), &cluster);
+    cluster.restart(2);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Records the members' peer traffic and replays it to the original recipients, while all members are running.
@@ -92,10 +92,10 @@ fn messages_of_old_terms() {
 fn replayed_peer_connections() {
     let _permit = scheduler::shared();
     let test = "replayed_peer_connections";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
     assert!(workload.await_writes(50, super::LOG_TIMEOUT));
@@ -104,7 +104,7 @@ fn replayed_peer_connections() {
     let leader = cluster.leader();
     cluster.kill(leader);
     cluster.leader_other_than(Some(leader));
-    cluster.start_again(leader);
+    cluster.restart(leader);
     assert!(workload.await_writes(50, super::LOG_TIMEOUT));
     let recorded = cluster.network().recorder().recorded();
     assert!(!recorded.is_empty(), "nothing was recorded");
@@ -116,6 +116,6 @@ fn replayed_peer_connections() {
     }
     assert!(workload.await_writes(50, super::LOG_TIMEOUT));
     cluster.assert_all_running();
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
     notice(&format!("{test}: {} links replayed", recorded.len()));
 }

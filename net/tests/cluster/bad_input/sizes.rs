@@ -4,7 +4,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::kv_methods;
 use reeve_testing::random::incompressible;
 
-use crate::members::{Plan, forms_clusters};
+use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::{run, scheduler};
@@ -27,18 +27,18 @@ const REFUSAL: &str = "etcdserver: request is too large";
 fn requests_too_large_for_a_raft_entry_are_rejected() {
     let test = "requests_too_large_for_a_raft_entry_are_rejected";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start_with(|_, launch| {
+    let mut cluster = Plan::new(3).without_proxies().start_with(|_, launch| {
         launch
             .argument(format!("--max-request-bytes={LARGEST}"))
             .argument(format!("--max-txn-ops={COMPARES}"))
     });
     let leader = cluster.leader();
     let value = incompressible(LARGEST - 1000);
-    for asked in [leader, (leader + 1) % 3] {
-        let endpoint = cluster.members[asked].endpoint();
+    for member in [leader, (leader + 1) % 3] {
+        let endpoint = cluster.members[member].endpoint();
         run(async {
             let mut client = Client::connect(&endpoint).await;
             let longer = vec![b'x'; LARGEST];

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use reeve_api::etcdserverpb::{
     MemberListRequest, MemberListResponse, RangeRequest, RangeResponse, cluster_methods, kv_methods,
 };
-use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
 use reeve_testing::server::{EXIT_CORRUPT, Launch, Membership, Server};
@@ -108,7 +108,7 @@ fn bootstrap_cluster(
         let met = client.get(b"met").await.expect("a get");
         assert_eq!(met.kvs[0].value, "yes");
     });
-    cluster.start_again(leader);
+    cluster.restart(leader);
     run(registered(registry, token))
 }
 
@@ -174,14 +174,14 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
         };
         all.push(registered);
         // A waiting member can be shut down.
-        waiting.end_with(Signal::TERM);
+        waiting.stop_with_signal(Signal::TERM);
     }
     assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "{all:?}");
 }
 
 /// Starts an etcd that requires TLS and a client certificate from its CA.
-fn secured_registry(etcd: PathBuf, folder: &Path, authority: &Authority, port: u16) -> Server {
-    let files = authority.certify(folder, "registry", Subject::LOCAL);
+fn secured_registry(etcd: PathBuf, folder: &Path, ca: &CertificateAuthority, port: u16) -> Server {
+    let files = ca.issue(folder, "registry", Subject::LOCAL);
     let url = format!("https://127.0.0.1:{port}");
     let registry = Launch::program(etcd)
         .client_port(port)
@@ -190,10 +190,7 @@ fn secured_registry(etcd: PathBuf, folder: &Path, authority: &Authority, port: u
         .argument(format!("--advertise-client-urls={url}"))
         .argument(format!("--cert-file={}", files.certificate.display()))
         .argument(format!("--key-file={}", files.key.display()))
-        .argument(format!(
-            "--trusted-ca-file={}",
-            authority.write(folder).display()
-        ))
+        .argument(format!("--trusted-ca-file={}", ca.write(folder).display()))
         .argument("--client-cert-auth");
     registry.start()
 }
@@ -206,10 +203,13 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
         return;
     };
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
+    let (ours, theirs) = (
+        CertificateAuthority::new("ours"),
+        CertificateAuthority::new("theirs"),
+    );
     let registry = secured_registry(oracle.etcd(), folder.path(), &ours, ports::free());
-    let files = ours.certify(folder.path(), "member", Subject::LOCAL);
-    let believed = ours.write(folder.path());
+    let files = ours.issue(folder.path(), "member", Subject::LOCAL);
+    let trusted_ca = ours.write(folder.path());
     let other_folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let other = theirs.write(other_folder.path());
     let put = Etcdctl {
@@ -218,7 +218,7 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     }
     .run(
         &[
-            format!("--cacert={}", believed.display()),
+            format!("--cacert={}", trusted_ca.display()),
             format!("--cert={}", files.certificate.display()),
             format!("--key={}", files.key.display()),
             "put".to_owned(),
@@ -228,7 +228,7 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
         "",
     );
     assert_eq!(put.code, Some(0), "{put:?}");
-    let member = |authority: String| {
+    let member = |ca: String| {
         let at = (ports::free(), ports::free());
         without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
             .argument("--discovery-token=secret")
@@ -238,7 +238,7 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
             ))
             .argument(format!("--discovery-cert={}", files.certificate.display()))
             .argument(format!("--discovery-key={}", files.key.display()))
-            .argument(authority)
+            .argument(ca)
             .spawn()
     };
     let stranger = member(format!("--discovery-cacert={}", other.display()));
@@ -246,10 +246,10 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
         let waits = "retry connecting to discovery service";
         lines.iter().any(|line| line.contains(waits))
     });
-    assert!(refused, "{}", stranger.stderr.so_far().concat());
+    assert!(refused, "{}", stranger.stderr.lines_so_far().concat());
     drop(stranger);
     for believes in [
-        format!("--discovery-cacert={}", believed.display()),
+        format!("--discovery-cacert={}", trusted_ca.display()),
         "--discovery-insecure-skip-tls-verify".to_owned(),
     ] {
         let mut member = member(believes);
@@ -275,7 +275,7 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
     let registry = Launch::under_test().start();
     let at = ports_for(2);
     let program = programs::under_test();
-    let refused = discovering_member(&program, &registry, "none", 0, at[0]).refused();
+    let refused = discovering_member(&program, &registry, "none", 0, at[0]).run_until_exit();
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let text = "failed to join discovery cluster (discovery: size key not found)";
     assert!(refused.stderr.contains(text), "{}", refused.stderr);
@@ -287,7 +287,7 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
             .expect("the size");
     });
     let first = discovering_member(&program, &registry, "one", 0, at[0]).start();
-    let refused = discovering_member(&program, &registry, "one", 1, at[1]).refused();
+    let refused = discovering_member(&program, &registry, "one", 1, at[1]).run_until_exit();
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let text = "failed to join discovery cluster (discovery: cluster is full)";
     assert!(refused.stderr.contains(text), "{}", refused.stderr);
@@ -329,7 +329,7 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     let launches =
         (0..3).map(|member| discovering_member(&program, &registry, "lost", member, at[member]));
     let mut cluster = Cluster::start(program.clone(), launches.collect(), None);
-    cluster.lead(0);
+    cluster.make_leader(0);
     run(async {
         let mut client = Client::connect(&cluster.endpoints()[0]).await;
         client.put(b"kept", b"yes").await.expect("a put");
@@ -337,25 +337,21 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     cluster.kill(1);
     let data = cluster.members[1].data_dir().to_path_buf();
     fs::remove_dir_all(&data).expect("data dir removal");
-    let refusal = cluster.members[1].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = cluster.members[1].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for notified in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(notified), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(notified), "{}", exit.stderr);
     }
     // `reeve rebuild` cannot learn the addresses of the other members from the discovery token.
     let command = cluster.members[1].launch().subcommand("rebuild");
-    let refusal = command.refused();
-    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-    assert!(
-        refusal.stderr.contains("--initial-cluster"),
-        "{}",
-        refusal.stderr
-    );
+    let exit = command.run_until_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+    assert!(exit.stderr.contains("--initial-cluster"), "{}", exit.stderr);
     let done = static_bootstrap_launch(1, &at, &data)
         .subcommand("rebuild")
-        .refused();
+        .run_until_exit();
     assert_eq!(done.code, Some(0), "{}", done.stderr);
-    cluster.start_again(1);
+    cluster.restart(1);
     assert_eq!(run(names(&cluster.endpoints()[0])), ["m1", "m2", "m3"]);
 }
 
@@ -388,7 +384,7 @@ fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
     assert_ne!(unused, text);
     fs::write(&bootstrap_record, unused).expect("a record write");
-    member.start_again();
+    member.restart();
     assert_eq!(run(names(&member.endpoint())), ["m1"]);
     let kept = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
     assert_eq!(kept, text);

@@ -21,14 +21,14 @@ fn first_warning(endpoint: SocketAddr, arguments: &[&str]) -> (String, Duration)
     let launch = arguments
         .iter()
         .fold(launch, |launch, argument| launch.argument(*argument));
-    let begin = Instant::now();
+    let started_at = Instant::now();
     let member = launch.spawn();
     let is_warning = |line: &String| line.contains("retry connecting to discovery service");
     member
         .stderr
         .wait(DISCOVERY_TIMEOUT, |lines| lines.iter().any(is_warning));
-    let waited = begin.elapsed();
-    let lines = member.stderr.so_far();
+    let waited = started_at.elapsed();
+    let lines = member.stderr.lines_so_far();
     let warning = lines.iter().find(|line| is_warning(line)).cloned();
     (warning.unwrap_or_else(|| lines.concat()), waited)
 }

@@ -76,7 +76,7 @@ fn members_bootstrap_from_srv_records() {
         // The records are read only on the first start.
         cluster.kill(leader);
         cluster.leader_other_than(Some(leader));
-        cluster.start_again(leader);
+        cluster.restart(leader);
     }
     assert!(ids.windows(2).all(|pair| pair[0] == pair[1]), "{ids:?}");
 }

@@ -7,8 +7,8 @@ use std::time::Instant;
 use reeve_api::etcdserverpb::{AlarmMember, AlarmType, alarm_request::AlarmAction};
 use tonic::Code;
 
-use super::{ALARM_TIMEOUT, PAUSE, await_listed, change, listed, status};
-use crate::members::{Plan, forms_clusters};
+use super::{ALARM_TIMEOUT, PAUSE, await_listed, change, members_with_alarm, status};
+use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
@@ -48,10 +48,10 @@ async fn assert_read_only(endpoint: &str) {
 fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
     let _permit = scheduler::shared();
     let test = "a_corrupt_alarm_blocks_writes_until_it_is_disarmed";
-    let Some(oracle) = Oracle::find(test).filter(|_| forms_clusters(test)) else {
+    let Some(oracle) = Oracle::find(test).filter(|_| server_supports_clustering(test)) else {
         return;
     };
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let leader = cluster.leader();
     let endpoints = cluster.endpoints();
     let write = |member: usize| {
@@ -93,9 +93,9 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
             health.contains("503") && health.contains("ALARM CORRUPT"),
             "{health}"
         );
-        let reported = run(listed(endpoint, AlarmType::Corrupt));
+        let reported = run(members_with_alarm(endpoint, AlarmType::Corrupt));
         assert_eq!(reported.expect("a list"), [UNKNOWN_MEMBER]);
-        let other = run(listed(endpoint, AlarmType::Nospace));
+        let other = run(members_with_alarm(endpoint, AlarmType::Nospace));
         assert_eq!(other.expect("a list"), [0_u64; 0]);
     }
     // The alarm survives a restart of all members.
@@ -103,7 +103,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         cluster.kill(member);
     }
     for member in 0..3 {
-        cluster.spawn_again(member);
+        cluster.respawn(member);
     }
     cluster.leader();
     await_listed(&mut cluster, &[0, 1, 2], &[UNKNOWN_MEMBER]);

@@ -83,8 +83,8 @@ fn inject_write(pages: &Path) {
 }
 
 /// The ID of `member`, according to the member at index `asked`.
-fn id(cluster: &Cluster, asked: usize, member: usize) -> u64 {
-    let listed = run(members(&cluster.endpoints()[asked]));
+fn id(cluster: &Cluster, queried_member: usize, member: usize) -> u64 {
+    let listed = run(members(&cluster.endpoints()[queried_member]));
     let found = listed.iter().find(|entry| entry.name == name(member));
     found.expect("a listed member").id
 }
@@ -111,18 +111,18 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
     cluster.members[differing].terminate();
     let data = cluster.members[differing].data_dir().to_path_buf();
     inject_write(&data.join("member/reeve.pages"));
-    cluster.spawn_again(differing);
+    cluster.respawn(differing);
     run(write(&endpoints[leader], 500));
 
-    let end = cluster.members[differing].refusal();
-    assert!(FENCED_EXIT_CODES.contains(&end.code), "{}", end.stderr);
+    let exit = cluster.members[differing].wait_for_exit();
+    assert!(FENCED_EXIT_CODES.contains(&exit.code), "{}", exit.stderr);
     let message = format!("{old:x} found data inconsistency with peers");
-    assert!(end.stderr.contains(&message), "{}", end.stderr);
+    assert!(exit.stderr.contains(&message), "{}", exit.stderr);
     assert!(data.join("member/reeve.fenced").exists());
     await_listed(&mut cluster, &healthy, &[old]);
     let named = format!("member {old:x} differs from the majority of the members");
     for member in healthy {
-        let lines = cluster.members[member].stderr.so_far().concat();
+        let lines = cluster.members[member].stderr.lines_so_far().concat();
         assert!(lines.contains(&named), "{lines}");
     }
     // The other members keep serving, even after a restart.
@@ -133,23 +133,19 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
         cluster.kill(member);
     }
     for member in healthy {
-        cluster.spawn_again(member);
+        cluster.respawn(member);
     }
     cluster.leader();
     await_listed(&mut cluster, &healthy, &[old]);
     run(write(&endpoints[other], 1500));
 
-    let refusal = cluster.members[differing].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
-    assert!(
-        refusal.stderr.contains("reeve rebuild"),
-        "{}",
-        refusal.stderr
-    );
+    let exit = cluster.members[differing].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
+    assert!(exit.stderr.contains("reeve rebuild"), "{}", exit.stderr);
     let rebuild = cluster.members[differing].launch().subcommand("rebuild");
-    let done = rebuild.refused();
+    let done = rebuild.run_until_exit();
     assert_eq!(done.code, Some(0), "{}", done.stderr);
-    cluster.start_again(differing);
+    cluster.restart(differing);
     await_three_voters(&mut cluster, leader, old);
     // The rebuilt member also lists the alarm, until an operator disarms it.
     await_listed(&mut cluster, &[0, 1, 2], &[old]);
@@ -189,8 +185,8 @@ fn the_initial_corruption_check_stops_a_diverged_member() {
         run(write(&endpoints[leader], 500));
     };
     restart(&mut cluster);
-    cluster.start_again(differing);
-    let lines = cluster.members[differing].stderr.so_far().concat();
+    cluster.restart(differing);
+    let lines = cluster.members[differing].stderr.lines_so_far().concat();
     let passed = "initial corruption checking passed; no corruption";
     assert!(lines.contains(passed), "{lines}");
     // The check must not have passed merely because no peer responded.
@@ -200,20 +196,20 @@ fn the_initial_corruption_check_stops_a_diverged_member() {
     let data = cluster.members[differing].data_dir().to_path_buf();
     let pages = data.join("member/reeve.pages");
     inject_write(&pages);
-    cluster.spawn_again(differing);
-    let refusal = cluster.members[differing].refusal();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    cluster.respawn(differing);
+    let exit = cluster.members[differing].wait_for_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     let message = format!("{own:x} found data inconsistency with peers");
     for message in [&message[..], "checkInitialHashKV failed", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(message), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(message), "{}", exit.stderr);
     }
     run(write(&endpoints[leader], 1000));
     let done = cluster.members[differing]
         .launch()
         .subcommand("rebuild")
-        .refused();
+        .run_until_exit();
     assert_eq!(done.code, Some(0), "{}", done.stderr);
-    cluster.start_again(differing);
+    cluster.restart(differing);
     await_three_voters(&mut cluster, leader, own);
 }
 
@@ -225,7 +221,7 @@ fn corruption_checks_follow_the_configured_interval() {
         return;
     }
     let hourly = |_, launch: Launch| launch.argument("--corrupt-check-time=1h");
-    let mut cluster = Plan::new(3).directly().start_with(hourly);
+    let mut cluster = Plan::new(3).without_proxies().start_with(hourly);
     let leader = cluster.leader();
     let (differing, next) = ((leader + 1) % 3, (leader + 2) % 3);
     let endpoints = cluster.endpoints();
@@ -233,13 +229,13 @@ fn corruption_checks_follow_the_configured_interval() {
     cluster.members[differing].terminate();
     let data = cluster.members[differing].data_dir().to_path_buf();
     inject_write(&data.join("member/reeve.pages"));
-    cluster.start_again(differing);
+    cluster.restart(differing);
     run(write(&endpoints[leader], 500));
     // With the default interval, a check would have run by now.
     std::thread::sleep(Duration::from_secs(7));
     cluster.assert_all_running();
     // A new leader runs a check immediately.
-    cluster.lead(next);
-    let end = cluster.members[differing].refusal();
-    assert!(FENCED_EXIT_CODES.contains(&end.code), "{}", end.stderr);
+    cluster.make_leader(next);
+    let exit = cluster.members[differing].wait_for_exit();
+    assert!(FENCED_EXIT_CODES.contains(&exit.code), "{}", exit.stderr);
 }

@@ -21,7 +21,7 @@ const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The IDs of the members with an alarm of this type, according to `endpoint`.
-async fn listed(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>, Status> {
+async fn members_with_alarm(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>, Status> {
     let mut client = Client::connect(endpoint).await;
     let request = AlarmRequest {
         action: AlarmAction::Get as i32,
@@ -64,13 +64,13 @@ async fn status(endpoint: &str) -> StatusResponse {
         .expect("a status")
 }
 
-/// Waits until each member in `asked` lists exactly the `expected` IDs as corrupt.
-fn await_listed(cluster: &mut Cluster, asked: &[usize], expected: &[u64]) {
+/// Waits until each member in `queried_members` lists exactly the `expected` IDs as corrupt.
+fn await_listed(cluster: &mut Cluster, queried_members: &[usize], expected: &[u64]) {
     let end = Instant::now() + ALARM_TIMEOUT;
-    for member in asked {
+    for member in queried_members {
         let endpoint = cluster.endpoints()[*member].clone();
         loop {
-            let reported = run(listed(&endpoint, AlarmType::Corrupt));
+            let reported = run(members_with_alarm(&endpoint, AlarmType::Corrupt));
             if reported.as_ref().is_ok_and(|reported| reported == expected) {
                 break;
             }

@@ -27,12 +27,15 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
     let words: Vec<String> = serde_json::from_str(instruction("CMD ")).expect("an argument list");
     assert_eq!(words, ["reeve-start"]);
     let volume = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let (mounted, place) = (instruction("VOLUME "), volume.path().to_string_lossy());
+    let (mounted, volume_path) = (instruction("VOLUME "), volume.path().to_string_lossy());
     let server = programs::under_test();
     let binaries = server.parent().expect("the server's directory");
     let mut command = Command::new("/bin/sh");
     command
-        .args(["-c", &file("image/reeve-start").replace(mounted, &place)])
+        .args([
+            "-c",
+            &file("image/reeve-start").replace(mounted, &volume_path),
+        ])
         .env_clear()
         .env("PATH", format!("{}:/usr/bin:/bin", binaries.display()))
         .stdout(Stdio::null())

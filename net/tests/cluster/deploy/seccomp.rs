@@ -101,7 +101,7 @@ fn default_container_profiles_fall_back_to_the_thread_pool() {
     assert!(
         !server
             .stderr
-            .so_far()
+            .lines_so_far()
             .concat()
             .contains("falling back to a thread pool")
     );
@@ -142,10 +142,10 @@ fn requiring_io_uring_fails_at_startup_if_seccomp_forbids_it() {
     }
     let launch = Launch::under_test().io("uring");
     let folder = launch.folder().to_path_buf();
-    let refusal = under(&of_container_engines(), || launch.refused());
-    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+    let exit = under(&of_container_engines(), || launch.run_until_exit());
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
     for text in ["io_uring is forbidden", "seccomp", "io_uring_setup"] {
-        assert!(refusal.stderr.contains(text), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(text), "{}", exit.stderr);
     }
     assert!(!folder.exists(), "the data directory was created");
 }

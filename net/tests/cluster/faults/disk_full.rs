@@ -1,15 +1,15 @@
 //! One member's disk fills up. The others keep serving, no acknowledged write is lost, and the member catches up once space is
 //! free.
 
-use crate::history::assert_sound;
-use crate::members::{Plan, forms_clusters, name};
+use crate::history::assert_consistent;
+use crate::members::{Plan, name, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
 use reeve_testing::random::incompressible;
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{notice, run, scheduler};
 
-use super::{assert_writes, begin};
+use super::{assert_writes, start_workload};
 
 const MEGABYTES: u64 = 500;
 /// Free megabytes after the members have started.
@@ -50,7 +50,7 @@ fn fill_one_disk(test: &str, of_leader: bool) {
     let Some(disk) = SmallDisk::mount(test, MEGABYTES) else {
         return;
     };
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start_with(|member, launch| match member {
         0 => launch.data_dir(disk.path().join("data")),
         _ => launch,
@@ -62,9 +62,9 @@ fn fill_one_disk(test: &str, of_leader: bool) {
         cluster.leader_other_than(Some(leader));
         cluster.resume(leader);
     }
-    disk.leave(LEFT);
+    disk.fill_until_free(LEFT);
     let written = run(overfill(&cluster.endpoints(), 0));
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     assert_writes(&workload, &mut cluster, "with one full disk");
     let is_running = cluster.members[0].is_running();
     notice(&format!(
@@ -76,11 +76,11 @@ fn fill_one_disk(test: &str, of_leader: bool) {
     if is_running {
         cluster.kill(0);
     }
-    cluster.start_again(0);
+    cluster.restart(0);
     assert_writes(&workload, &mut cluster, "with free space again");
     let history = workload.finish();
     run(large_values_are_everywhere(&cluster.endpoints(), written));
-    assert_sound(test, &history, &cluster);
+    assert_consistent(test, &history, &cluster);
 }
 
 async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
@@ -99,8 +99,8 @@ async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
 
 #[test]
 fn a_followers_disk_fills_up() {
-    let _permit = scheduler::alone();
-    if !forms_clusters("a_followers_disk_fills_up") {
+    let _permit = scheduler::exclusive();
+    if !server_supports_clustering("a_followers_disk_fills_up") {
         return;
     }
     fill_one_disk("a_followers_disk_fills_up", false);
@@ -108,8 +108,8 @@ fn a_followers_disk_fills_up() {
 
 #[test]
 fn the_leaders_disk_fills_up() {
-    let _permit = scheduler::alone();
-    if !forms_clusters("the_leaders_disk_fills_up") {
+    let _permit = scheduler::exclusive();
+    if !server_supports_clustering("the_leaders_disk_fills_up") {
         return;
     }
     fill_one_disk("the_leaders_disk_fills_up", true);

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::{assert_writes, begin, work_for_a_while};
-use crate::history::assert_sound;
+use super::{assert_writes, start_workload, work_for_a_while};
+use crate::history::assert_consistent;
 use crate::members::{Cluster, Plan, statuses};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
-use reeve_testing::{notice, run, scheduler, setting};
+use reeve_testing::{env_number, notice, run, scheduler};
 
 /// An election timeout so long that failover within a test cannot depend on it.
 const LONG_ELECTION: Duration = Duration::from_secs(40);
@@ -29,17 +29,19 @@ fn start_with_long_election_timeout(plan: Plan) -> Cluster {
         };
         launch.argument(format!("--election-timeout={election}"))
     });
-    cluster.lead(0);
+    cluster.make_leader(0);
     cluster
 }
 
 #[test]
 fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_timeout() {
     let _permit = scheduler::shared();
-    if !programs::only_for_reeve("a_put_that_was_forwarded_to_a_killed_leader_succeeds") {
+    if !programs::only_for_reeve(
+        "a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_timeout",
+    ) {
         return;
     }
-    let mut cluster = start_with_long_election_timeout(Plan::new(3).directly());
+    let mut cluster = start_with_long_election_timeout(Plan::new(3).without_proxies());
     run(async {
         let mut client = Client::connect(&cluster.members[1].endpoint()).await;
         cluster.pause(0);
@@ -79,9 +81,9 @@ fn resetting_the_connections_of_a_healthy_member_causes_no_election() {
 fn failover_keeps_histories_linearizable_with_latency_between_members() {
     let test = "failover_keeps_histories_linearizable_with_latency_between_members";
     let _permit = scheduler::shared();
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     for milliseconds in [1, 30] {
         let latency = Duration::from_millis(milliseconds);
         cluster.network().set_latency(latency);
@@ -90,9 +92,9 @@ fn failover_keeps_histories_linearizable_with_latency_between_members() {
         let leader = cluster.leader();
         cluster.kill(leader);
         assert_writes(&workload, &mut cluster, &format!("a kill at {latency:?}"));
-        cluster.start_again(leader);
+        cluster.restart(leader);
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Kills the leader. Returns the time from the signal until a put sent after it succeeds.
@@ -118,14 +120,14 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
             );
         }
     });
-    cluster.start_again(leader);
+    cluster.restart(leader);
     // Wait until every member has reconnected and caught up.
     std::thread::sleep(Duration::from_secs(3));
     outage
 }
 
 fn median_failover(label: &str, program: PathBuf, kills: u64) -> Duration {
-    let mut cluster = Plan::new(3).program(program).directly().start();
+    let mut cluster = Plan::new(3).program(program).without_proxies().start();
     std::thread::sleep(Duration::from_secs(3));
     let mut times: Vec<Duration> = (0..kills).map(|_| kill_leader(&mut cluster)).collect();
     times.sort_unstable();
@@ -140,8 +142,8 @@ fn median_failover(label: &str, program: PathBuf, kills: u64) -> Duration {
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn failover_benchmark() {
-    let _permit = scheduler::alone();
-    let kills = setting("REEVE_LEADER_KILLS", 11).max(1);
+    let _permit = scheduler::exclusive();
+    let kills = env_number("REEVE_LEADER_KILLS", 11).max(1);
     let reeve = median_failover("reeve", programs::under_test(), kills);
     if let Some(oracle) = Oracle::find("failover_benchmark") {
         let etcd = median_failover("etcd", oracle.etcd(), kills);

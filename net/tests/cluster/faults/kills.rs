@@ -1,24 +1,24 @@
 //! Members are killed (SIGKILL) and restarted.
 
-use crate::history::{assert_sound, longest_outage};
-use crate::members::{Plan, forms_clusters, name};
+use crate::history::{assert_consistent, longest_outage};
+use crate::members::{Plan, name, server_supports_clustering};
 use reeve_testing::random::Random;
-use reeve_testing::{notice, rounds, scheduler, setting};
+use reeve_testing::{env_number, notice, rounds, scheduler};
 
-use super::{assert_writes, begin, work_for_a_while};
+use super::{assert_writes, start_workload, work_for_a_while};
 
 /// `REEVE_LEADER_KILLS` sets the number of kills. The longest write outage is printed, and fails the test if it exceeds
 /// `REEVE_LONGEST_OUTAGE_MS`.
 #[test]
 fn leaders_are_killed_one_after_the_other() {
     let _permit = scheduler::shared();
-    if !forms_clusters("leaders_are_killed_one_after_the_other") {
+    if !server_supports_clustering("leaders_are_killed_one_after_the_other") {
         return;
     }
     let test = "leaders_are_killed_one_after_the_other";
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     let kills = rounds("REEVE_LEADER_KILLS", 3, 10);
     for kill in 1..=kills {
         workload.next_round();
@@ -32,16 +32,16 @@ fn leaders_are_killed_one_after_the_other() {
         );
         let next = cluster.leader_other_than(Some(leader));
         assert_ne!(next, leader);
-        cluster.start_again(leader);
+        cluster.restart(leader);
     }
     let history = workload.finish();
-    assert_sound(test, &history, &cluster);
+    assert_consistent(test, &history, &cluster);
     let outage = longest_outage(&history);
     notice(&format!(
         "{test}: {kills} leaders killed, longest write outage {} ms",
         outage.as_millis()
     ));
-    let bound = setting("REEVE_LONGEST_OUTAGE_MS", u64::MAX);
+    let bound = env_number("REEVE_LONGEST_OUTAGE_MS", u64::MAX);
     assert!(
         outage.as_millis() <= u128::from(bound),
         "clients could not write for {outage:?}"
@@ -51,13 +51,13 @@ fn leaders_are_killed_one_after_the_other() {
 #[test]
 fn followers_are_killed_one_after_the_other() {
     let _permit = scheduler::shared();
-    if !forms_clusters("followers_are_killed_one_after_the_other") {
+    if !server_supports_clustering("followers_are_killed_one_after_the_other") {
         return;
     }
     let test = "followers_are_killed_one_after_the_other";
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     for kill in 1..=rounds("REEVE_FOLLOWER_KILLS", 2, 6) {
         workload.next_round();
         work_for_a_while(&mut random);
@@ -69,43 +69,43 @@ fn followers_are_killed_one_after_the_other() {
             &format!("kill {kill}, of {}", name(follower)),
         );
         work_for_a_while(&mut random);
-        cluster.start_again(follower);
+        cluster.restart(follower);
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Simulates a power loss of the whole rack. No acknowledged write may be lost.
 #[test]
 fn all_members_are_killed_at_once() {
     let _permit = scheduler::shared();
-    if !forms_clusters("all_members_are_killed_at_once") {
+    if !server_supports_clustering("all_members_are_killed_at_once") {
         return;
     }
     let test = "all_members_are_killed_at_once";
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     for kill in 1..=rounds("REEVE_CLUSTER_KILLS", 2, 3) {
         workload.next_round();
         work_for_a_while(&mut random);
         (0..3).for_each(|member| cluster.kill(member));
-        (0..3).for_each(|member| cluster.spawn_again(member));
+        (0..3).for_each(|member| cluster.respawn(member));
         assert_writes(&workload, &mut cluster, &format!("kill {kill} of all"));
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Two of five members are killed at a time.
 #[test]
 fn two_of_five_members_are_killed() {
     let _permit = scheduler::shared();
-    if !forms_clusters("two_of_five_members_are_killed") {
+    if !server_supports_clustering("two_of_five_members_are_killed") {
         return;
     }
     let test = "two_of_five_members_are_killed";
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(5).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     for kill in 1..=rounds("REEVE_PAIR_KILLS", 1, 3) {
         workload.next_round();
         work_for_a_while(&mut random);
@@ -115,8 +115,8 @@ fn two_of_five_members_are_killed() {
         cluster.kill(other);
         let what = format!("kill {kill}, of {}", super::both(leader, other));
         assert_writes(&workload, &mut cluster, &what);
-        cluster.start_again(leader);
-        cluster.start_again(other);
+        cluster.restart(leader);
+        cluster.restart(other);
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }

@@ -19,7 +19,7 @@ const CLIENTS: usize = 12;
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the clients and waits for their first writes.
-pub fn begin(cluster: &Cluster, random: &mut Random) -> Workload {
+pub fn start_workload(cluster: &Cluster, random: &mut Random) -> Workload {
     let workload = Workload::start(cluster.endpoints(), CLIENTS, random);
     let works = workload.await_writes(20, RECOVERY_TIMEOUT);
     assert!(works, "timed out: no writes are acknowledged");

@@ -3,13 +3,13 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::history::assert_sound;
-use crate::members::{Cluster, Plan, forms_clusters, name};
+use crate::history::assert_consistent;
+use crate::members::{Cluster, Plan, name, server_supports_clustering};
 use crate::network::Rule;
 use reeve_testing::random::Random;
 use reeve_testing::{rounds, scheduler};
 
-use super::{assert_writes, begin, both, work_for_a_while};
+use super::{assert_writes, both, start_workload, work_for_a_while};
 
 /// A network fault. The cluster keeps its quorum under every fault, although some members may be unable to serve.
 #[derive(Clone, Copy, Debug)]
@@ -67,12 +67,12 @@ fn inject(cluster: &Cluster, fault: Fault, member: usize, random: &mut Random) -
 
 /// Injects each fault in turn, alternating between the leader and a follower. With more than one round, every fault affects both.
 fn inject_repeatedly(test: &str, members: usize, faults: &[Fault]) {
-    inject_in_order(test, members, faults, Random::announced(test));
+    inject_in_order(test, members, faults, Random::with_logged_seed(test));
 }
 
 fn inject_in_order(test: &str, members: usize, faults: &[Fault], mut random: Random) {
     let mut cluster = Plan::new(members).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     let first = random.below(2);
     for round in first..first + rounds("REEVE_CUTS", 1, 2) {
         for (fault, number) in faults.iter().zip(round..) {
@@ -91,13 +91,13 @@ fn inject_in_order(test: &str, members: usize, faults: &[Fault], mut random: Ran
         }
     }
     cluster.assert_all_running();
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 #[test]
 fn one_way_partitions() {
     let _permit = scheduler::shared();
-    if !forms_clusters("one_way_partitions") {
+    if !server_supports_clustering("one_way_partitions") {
         return;
     }
     let faults = [Fault::DropOutbound, Fault::DropInbound, Fault::OneWay];
@@ -107,7 +107,7 @@ fn one_way_partitions() {
 #[test]
 fn members_are_cut_off() {
     let _permit = scheduler::shared();
-    if !forms_clusters("members_are_cut_off") {
+    if !server_supports_clustering("members_are_cut_off") {
         return;
     }
     let faults = [Fault::Isolate, Fault::CutAll, Fault::Pair];
@@ -117,7 +117,7 @@ fn members_are_cut_off() {
 #[test]
 fn high_latency_between_members() {
     let _permit = scheduler::shared();
-    if !forms_clusters("high_latency_between_members") {
+    if !server_supports_clustering("high_latency_between_members") {
         return;
     }
     inject_repeatedly("high_latency_between_members", 3, &[Fault::Slow]);
@@ -126,11 +126,11 @@ fn high_latency_between_members() {
 #[test]
 fn five_members_under_every_network_fault() {
     let _permit = scheduler::shared();
-    if !forms_clusters("five_members_under_every_network_fault") {
+    if !server_supports_clustering("five_members_under_every_network_fault") {
         return;
     }
     let test = "five_members_under_every_network_fault";
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let faults: Vec<Fault> = (0..3).map(|_| *random.pick(&FAULTS)).collect();
     inject_in_order(test, 5, &faults, random);
 }

@@ -4,12 +4,12 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::history::assert_sound;
-use crate::members::{Cluster, Plan, forms_clusters, name};
+use crate::history::assert_consistent;
+use crate::members::{Cluster, Plan, name, server_supports_clustering};
 use reeve_testing::random::Random;
 use reeve_testing::{rounds, scheduler};
 
-use super::{assert_writes, begin, work_for_a_while};
+use super::{assert_writes, start_workload, work_for_a_while};
 
 /// A random pause of at most 3.5 s, long enough for the other members to elect a leader.
 fn pause_length(random: &mut Random) -> Duration {
@@ -17,9 +17,9 @@ fn pause_length(random: &mut Random) -> Duration {
 }
 
 fn pause_repeatedly(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     for pause in 1..=rounds("REEVE_PAUSES", 2, 4) {
         workload.next_round();
         work_for_a_while(&mut random);
@@ -37,13 +37,13 @@ fn pause_repeatedly(test: &str, pick: impl Fn(&mut Cluster) -> usize) {
         assert_writes(&workload, &mut cluster, &format!("after pause {pause}"));
     }
     cluster.assert_all_running();
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 #[test]
 fn leaders_are_paused() {
     let _permit = scheduler::shared();
-    if !forms_clusters("leaders_are_paused") {
+    if !server_supports_clustering("leaders_are_paused") {
         return;
     }
     pause_repeatedly("leaders_are_paused", Cluster::leader);
@@ -52,7 +52,7 @@ fn leaders_are_paused() {
 #[test]
 fn followers_are_paused() {
     let _permit = scheduler::shared();
-    if !forms_clusters("followers_are_paused") {
+    if !server_supports_clustering("followers_are_paused") {
         return;
     }
     pause_repeatedly("followers_are_paused", Cluster::follower);
@@ -62,13 +62,13 @@ fn followers_are_paused() {
 #[test]
 fn a_majority_is_paused() {
     let _permit = scheduler::shared();
-    if !forms_clusters("a_majority_is_paused") {
+    if !server_supports_clustering("a_majority_is_paused") {
         return;
     }
     let test = "a_majority_is_paused";
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     for with_the_leader in [false, true] {
         workload.next_round();
         let leader = cluster.leader();
@@ -83,5 +83,5 @@ fn a_majority_is_paused() {
         assert_eq!(without_a_majority, 0, "a write succeeded without quorum");
         assert_writes(&workload, &mut cluster, "after the pause of a majority");
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }

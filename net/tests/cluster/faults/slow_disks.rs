@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
-use crate::history::{assert_sound, longest_outage};
-use crate::members::{Plan, forms_clusters, name};
+use crate::history::{assert_consistent, longest_outage};
+use crate::members::{Plan, name, server_supports_clustering};
 use reeve_testing::random::Random;
 use reeve_testing::slow_disk::SlowDisk;
 use reeve_testing::{notice, scheduler};
 
-use super::{RECOVERY_TIMEOUT, assert_writes, begin, work_for_a_while};
+use super::{RECOVERY_TIMEOUT, assert_writes, start_workload, work_for_a_while};
 
 /// Write IOPS of an almost dead disk: an fsync takes one second.
 const NEARLY_DEAD: u64 = 1;
@@ -19,12 +19,12 @@ const SLOW: u64 = 100;
 fn a_leader_with_a_slow_disk_transfers_leadership() {
     let test = "a_leader_with_a_slow_disk_transfers_leadership";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     let leader = cluster.leader();
     let member = &cluster.members[leader];
     let Some(disk) = SlowDisk::of(test, member.pid(), member.data_dir()) else {
@@ -53,7 +53,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     drop(disk);
     assert_writes(&workload, &mut cluster, "with good disks again");
     cluster.assert_all_running();
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// The other members commit without the slow follower, which catches up when its disk recovers. `perf/slow_follower` measures the
@@ -61,13 +61,13 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
 #[test]
 fn a_follower_with_a_slow_disk_does_not_block_commits() {
     let test = "a_follower_with_a_slow_disk_does_not_block_commits";
-    let _permit = scheduler::alone();
-    if !forms_clusters(test) {
+    let _permit = scheduler::exclusive();
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3).start();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     let follower = cluster.follower();
     let leader = cluster.leader();
     let member = &cluster.members[follower];
@@ -92,5 +92,5 @@ fn a_follower_with_a_slow_disk_does_not_block_commits() {
         "{test}: longest write outage {} ms",
         longest_outage(&history).as_millis()
     ));
-    assert_sound(test, &history, &cluster);
+    assert_consistent(test, &history, &cluster);
 }

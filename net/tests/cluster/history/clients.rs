@@ -43,7 +43,7 @@ pub struct Workload {
 
 struct Shared {
     endpoints: Vec<String>,
-    began: Instant,
+    started_at: Instant,
     stopped: AtomicBool,
     round: AtomicU64,
     values: AtomicU64,
@@ -61,7 +61,7 @@ impl Workload {
             .expect("a runtime");
         let shared = Arc::new(Shared {
             endpoints,
-            began: Instant::now(),
+            started_at: Instant::now(),
             stopped: AtomicBool::new(false),
             round: AtomicU64::new(0),
             values: AtomicU64::new(0),
@@ -207,9 +207,9 @@ impl Worker {
     /// Performs and records an operation, and returns its outcome if known. A read without a response has no effect, so it is not
     /// recorded.
     async fn recorded(&mut self, client: &mut Client, key: String, call: Call) -> Option<Outcome> {
-        let called = self.shared.began.elapsed();
+        let called = self.shared.started_at.elapsed();
         let response = timeout(REQUEST_TIMEOUT, execute(client, &key, &call)).await;
-        let returned = self.shared.began.elapsed();
+        let returned = self.shared.started_at.elapsed();
         let (outcome, revision) = match response {
             Ok(Ok(response)) => response,
             _ if call == Call::Get => return None,

@@ -27,7 +27,7 @@ use reeve_testing::{notice, run};
 const KEY_PREFIX: &str = "round ";
 
 /// Runs all checks on a history and prints its counts. The cluster must be healthy again.
-pub fn assert_sound(test: &str, history: &[Operation], cluster: &Cluster) {
+pub fn assert_consistent(test: &str, history: &[Operation], cluster: &Cluster) {
     let unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
     notice(&format!(
         "{test}: {} operations, {} of them with an unknown outcome; longest time without an acknowledged write: {:?}",

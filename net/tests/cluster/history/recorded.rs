@@ -87,7 +87,7 @@ pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
             ));
         }
     }
-    let asked: BTreeSet<(&str, Option<&str>)> = history
+    let attempted_writes: BTreeSet<(&str, Option<&str>)> = history
         .iter()
         .filter(|operation| operation.call != Call::Get)
         .map(|operation| (operation.key.as_str(), operation.value()))
@@ -95,7 +95,7 @@ pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
     let mut written = BTreeSet::new();
     for (revision, change) in changes {
         let pair = (change.key.as_str(), change.value.as_deref());
-        if !asked.contains(&pair) {
+        if !attempted_writes.contains(&pair) {
             return Err(format!(
                 "no client requested {change:?} at revision {revision}"
             ));

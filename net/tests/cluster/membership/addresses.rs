@@ -5,7 +5,7 @@ use std::time::Duration;
 use reeve_api::etcdserverpb::{MemberUpdateRequest, MemberUpdateResponse, cluster_methods};
 
 use super::{id_of, list, retry_while_unhealthy};
-use crate::members::{Plan, forms_clusters, url};
+use crate::members::{Plan, server_supports_clustering, url};
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::{ports, scheduler};
 
@@ -13,10 +13,10 @@ use reeve_testing::{ports, scheduler};
 fn a_moved_member_warns_and_serves_after_its_peer_url_is_updated() {
     let _permit = scheduler::shared();
     let test = "a_member_that_has_moved";
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     cluster.kill(2);
     let old = cluster.members[2].launch();
     let moved = old.clone().peer_port(ports::free());
@@ -28,12 +28,20 @@ fn a_moved_member_warns_and_serves_after_its_peer_url_is_updated() {
         .stderr
         .wait(Duration::from_secs(30), |lines| lines.iter().any(says));
     assert!(logged, "{}", cluster.printed());
-    let asked = cluster.members[0].endpoint();
+    let endpoint = cluster.members[0].endpoint();
     let request = MemberUpdateRequest {
-        id: id_of(&list(&asked), cluster.members[2].name()),
+        id: id_of(&list(&endpoint), cluster.members[2].name()),
         peer_ur_ls: vec![new_url],
     };
-    let _: MemberUpdateResponse =
-        retry_while_unhealthy("update", &asked, cluster_methods::MEMBER_UPDATE, &request);
-    assert!(cluster.members[2].becomes_ready(), "{}", cluster.printed());
+    let _: MemberUpdateResponse = retry_while_unhealthy(
+        "update",
+        &endpoint,
+        cluster_methods::MEMBER_UPDATE,
+        &request,
+    );
+    assert!(
+        cluster.members[2].wait_until_ready(),
+        "{}",
+        cluster.printed()
+    );
 }

@@ -4,10 +4,10 @@ use reeve_api::etcdserverpb::{
     MemberAddRequest, MemberAddResponse, RangeRequest, RangeResponse, cluster_methods, kv_methods,
 };
 
-use super::{CHANGE_TIMEOUT, add, call, enlarge, id_of, list, new_member, promote, remove};
-use crate::faults::{assert_writes, begin};
-use crate::history::assert_sound;
-use crate::members::{Plan, forms_clusters, name, url};
+use super::{CHANGE_TIMEOUT, add, add_voter, call, id_of, list, new_member, promote, remove};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::assert_consistent;
+use crate::members::{Plan, name, server_supports_clustering, url};
 use reeve_testing::programs::{only_for_reeve, under_test_is_reeve};
 use reeve_testing::random::Random;
 use reeve_testing::{run, scheduler};
@@ -17,29 +17,29 @@ use reeve_testing::{run, scheduler};
 fn a_learner_joins_is_promoted_and_becomes_leader() {
     let test = "a_learner_joins_is_promoted_and_becomes_leader";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let workload = start_workload(&cluster, &mut random);
     let launch = new_member(&cluster, 3);
-    let asked = cluster.members[0].endpoint();
-    let added = add(&asked, launch.peer_listen_port(), true);
+    let endpoint = cluster.members[0].endpoint();
+    let added = add(&endpoint, launch.peer_listen_port(), true);
     assert!(added.is_learner, "{added:?}");
-    let place = cluster.adopt(launch);
-    let learner = cluster.members[place].endpoint();
-    assert_eq!(list(&asked).len(), 4);
+    let index = cluster.start_member(launch);
+    let learner = cluster.members[index].endpoint();
+    assert_eq!(list(&endpoint).len(), 4);
     run(assert_learner_responses(&learner));
-    promote(&asked, added.id);
+    promote(&endpoint, added.id);
     assert!(list(&learner).iter().all(|member| !member.is_learner));
     assert_writes(&workload, &mut cluster, "with four voters");
-    cluster.kill(place);
+    cluster.kill(index);
     assert_writes(&workload, &mut cluster, "without the new member");
-    cluster.start_again(place);
-    cluster.lead(place);
+    cluster.restart(index);
+    cluster.make_leader(index);
     assert_writes(&workload, &mut cluster, "led by the new member");
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// A learner serves only serializable reads.
@@ -66,17 +66,18 @@ async fn assert_learner_responses(endpoint: &str) {
 
 #[test]
 fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
+    let test = "a_joining_member_with_wrong_flags_gets_a_clear_error";
     let _permit = scheduler::shared();
-    if !forms_clusters("who_is_to_join") || !only_for_reeve("who_is_to_join") {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let launch = new_member(&cluster, 3);
-    let asked = cluster.members[0].endpoint();
-    add(&asked, launch.peer_listen_port(), true);
+    let endpoint = cluster.members[0].endpoint();
+    add(&endpoint, launch.peer_listen_port(), true);
     // The last occurrence of a flag wins.
     let founding = launch.clone().argument("--initial-cluster-state=new");
-    let refused = founding.refused().stderr;
+    let refused = founding.run_until_exit().stderr;
     let wanted = "--initial-cluster-state=existing and the list";
     assert!(refused.contains(wanted), "{refused}");
     assert!(!launch.folder().exists(), "the data directory exists");
@@ -85,11 +86,15 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
     let (first, rest) = membership.initial_cluster.split_once(',').expect("a list");
     let first = first.to_string();
     membership.initial_cluster = rest.to_string();
-    let refused = launch.clone().membership(membership).refused().stderr;
+    let refused = launch
+        .clone()
+        .membership(membership)
+        .run_until_exit()
+        .stderr;
     let wanted = format!("--initial-cluster lacks {first}");
     assert!(refused.contains(&wanted), "{refused}");
-    cluster.adopt(launch);
-    assert_eq!(list(&asked).len(), 4);
+    cluster.start_member(launch);
+    assert_eq!(list(&endpoint).len(), 4);
 }
 
 /// A member that has lost its disk is removed, and its replacement joins directly as a voter.
@@ -97,24 +102,24 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
 fn a_dead_member_is_replaced() {
     let test = "a_dead_member_is_replaced";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let workload = start_workload(&cluster, &mut random);
     let dead = cluster.leader();
     cluster.kill(dead);
     assert_writes(&workload, &mut cluster, "with one member dead");
     let gone = cluster.members.remove(dead);
-    let asked = cluster.members[0].endpoint();
+    let endpoint = cluster.members[0].endpoint();
     let launch = new_member(&cluster, 3);
     let request = MemberAddRequest {
         peer_ur_ls: vec![url(launch.peer_listen_port())],
         is_learner: false,
     };
     let refused = run(call::<MemberAddResponse>(
-        &asked,
+        &endpoint,
         cluster_methods::MEMBER_ADD,
         &request,
     ));
@@ -126,16 +131,19 @@ fn a_dead_member_is_replaced() {
         let is_logged = |lines: &[String]| lines.iter().any(is_logged);
         assert!(cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_logged));
     }
-    remove(&asked, id_of(&list(&asked), gone.name()));
-    let added = add(&asked, launch.peer_listen_port(), false);
+    remove(&endpoint, id_of(&list(&endpoint), gone.name()));
+    let added = add(&endpoint, launch.peer_listen_port(), false);
     assert!(!added.is_learner, "{added:?}");
-    let place = cluster.adopt(launch);
+    let index = cluster.start_member(launch);
     assert_writes(&workload, &mut cluster, "with the replacement member");
-    let names: Vec<String> = list(&asked).into_iter().map(|member| member.name).collect();
+    let names: Vec<String> = list(&endpoint)
+        .into_iter()
+        .map(|member| member.name)
+        .collect();
     assert_eq!(names.len(), 3, "{names:?}");
     assert!(names.contains(&name(3)), "{names:?}");
-    cluster.lead(place);
-    assert_sound(test, &workload.finish(), &cluster);
+    cluster.make_leader(index);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Two of three members are replaced under load, each while it is the leader. Removed members exit and cannot rejoin.
@@ -143,29 +151,33 @@ fn a_dead_member_is_replaced() {
 fn members_are_replaced_one_by_one() {
     let test = "members_are_replaced_one_by_one";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let workload = start_workload(&cluster, &mut random);
     for number in 3..5 {
         workload.next_round();
-        enlarge(&mut cluster, number);
+        add_voter(&mut cluster, number);
         assert_writes(&workload, &mut cluster, "with the added member");
         // The first member stays, because the clients know only the original three endpoints.
         let old = 1;
-        cluster.lead(old);
-        let asked = cluster.members[0].endpoint();
+        cluster.make_leader(old);
+        let endpoint = cluster.members[0].endpoint();
         let mut removed = cluster.members.remove(old);
-        remove(&asked, id_of(&list(&asked), removed.name()));
-        let end = removed.refusal();
-        assert_eq!(end.code, Some(0), "{}", end.stderr);
-        assert!(end.stderr.contains("permanently removed"), "{}", end.stderr);
-        let again = removed.launch().refused();
+        remove(&endpoint, id_of(&list(&endpoint), removed.name()));
+        let exit = removed.wait_for_exit();
+        assert_eq!(exit.code, Some(0), "{}", exit.stderr);
+        assert!(
+            exit.stderr.contains("permanently removed"),
+            "{}",
+            exit.stderr
+        );
+        let again = removed.launch().run_until_exit();
         assert!(again.stderr.contains("removed"), "{}", again.stderr);
         assert_writes(&workload, &mut cluster, "after the removal");
-        assert_eq!(list(&asked).len(), 3);
+        assert_eq!(list(&endpoint).len(), 3);
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }

@@ -6,9 +6,9 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use super::{PAUSE, add, new_member, promote};
-use crate::faults::{assert_writes, begin};
-use crate::history::assert_sound;
-use crate::members::{Cluster, Plan, forms_clusters, name};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::assert_consistent;
+use crate::members::{Cluster, Plan, name, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::programs::only_for_reeve;
@@ -17,13 +17,13 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 const VALUE: usize = 16 << 10;
-/// The number of large values. Their total size is far more than the Raft log retains: see [`short_log`].
+/// The number of large values. Their total size is far more than the Raft log retains: see [`with_short_log`].
 const LARGE_VALUES: u64 = 400;
 /// How long a snapshot may take on a busy machine.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Configures a member to checkpoint after each MiB of dirty pages, and to retain very few Raft entries before the checkpoint.
-fn short_log(launch: Launch) -> Launch {
+fn with_short_log(launch: Launch) -> Launch {
     launch
         .small_checkpoints()
         .argument("--snapshot-catchup-entries=10")
@@ -69,25 +69,25 @@ fn assert_installed(cluster: &mut Cluster, member: usize) {
 fn members_far_behind_get_snapshots() {
     let test = "members_far_behind_get_snapshots";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3)
-        .directly()
-        .start_with(|_, launch| short_log(launch));
-    let workload = begin(&cluster, &mut random);
+        .without_proxies()
+        .start_with(|_, launch| with_short_log(launch));
+    let workload = start_workload(&cluster, &mut random);
     let away = cluster.follower();
     cluster.kill(away);
     let leader = cluster.leader();
     run(write_large_values(&cluster.endpoints()[leader], 0));
-    cluster.start_again(away);
+    cluster.restart(away);
     assert_installed(&mut cluster, away);
     assert_writes(&workload, &mut cluster, "after the first snapshot");
     let paused = cluster.follower();
-    let before = cluster.members[paused].stderr.so_far().len();
+    let before = cluster.members[paused].stderr.lines_so_far().len();
     let leader = cluster.leader();
-    let leader_lines = cluster.members[leader].stderr.so_far().len();
+    let leader_lines = cluster.members[leader].stderr.lines_so_far().len();
     cluster.pause(paused);
     // Messages for the member stay buffered until the sender gives up on the connection.
     let given_up = |lines: &[String]| {
@@ -115,7 +115,7 @@ fn members_far_behind_get_snapshots() {
     for endpoint in cluster.endpoints() {
         run(assert_has_values(&endpoint, 2));
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// A member joins after the Raft log has been truncated. It is killed during its first snapshot transfer, and completes a later
@@ -124,29 +124,29 @@ fn members_far_behind_get_snapshots() {
 fn a_new_member_begins_with_a_snapshot() {
     let test = "a_new_member_begins_with_a_snapshot";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = Plan::new(3)
-        .directly()
-        .start_with(|_, launch| short_log(launch));
+        .without_proxies()
+        .start_with(|_, launch| with_short_log(launch));
     run(write_large_values(&cluster.endpoints()[0], 0));
     run(write_large_values(&cluster.endpoints()[1], 1));
-    let workload = begin(&cluster, &mut random);
-    let launch = short_log(new_member(&cluster, 3));
-    let asked = cluster.members[0].endpoint();
-    let added = add(&asked, launch.peer_listen_port(), true);
+    let workload = start_workload(&cluster, &mut random);
+    let launch = with_short_log(new_member(&cluster, 3));
+    let endpoint = cluster.members[0].endpoint();
+    let added = add(&endpoint, launch.peer_listen_port(), true);
     for _ in 0..3 {
         let mut starting = launch.clone().spawn();
         std::thread::sleep(Duration::from_millis(100 + random.below(400)));
         starting.kill();
     }
-    let place = cluster.adopt(launch);
-    promote(&asked, added.id);
+    let index = cluster.start_member(launch);
+    promote(&endpoint, added.id);
     assert_writes(&workload, &mut cluster, "with the new member");
-    run(assert_has_values(&cluster.endpoints()[place], 2));
-    assert_sound(test, &workload.finish(), &cluster);
+    run(assert_has_values(&cluster.endpoints()[index], 2));
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Even idle reactors must release the old store after a snapshot has replaced it. Until they do, the unlinked page file occupies
@@ -155,17 +155,17 @@ fn a_new_member_begins_with_a_snapshot() {
 fn the_page_file_replaced_by_a_snapshot_is_released() {
     let test = "the_page_file_replaced_by_a_snapshot_is_released";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3)
-        .directly()
-        .start_with(|_, launch| short_log(launch).argument("--reactors=4"));
+        .without_proxies()
+        .start_with(|_, launch| with_short_log(launch).argument("--reactors=4"));
     let away = cluster.follower();
     cluster.kill(away);
     let leader = cluster.leader();
     run(write_large_values(&cluster.endpoints()[leader], 0));
-    cluster.start_again(away);
+    cluster.restart(away);
     assert_installed(&mut cluster, away);
     let maps = format!("/proc/{}/maps", cluster.members[away].pid());
     let end = Instant::now() + SNAPSHOT_TIMEOUT;

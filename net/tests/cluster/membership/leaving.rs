@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use super::{CHANGE_TIMEOUT, PAUSE, id_of, list, remove};
-use crate::faults::{assert_writes, begin};
-use crate::history::{assert_sound, longest_outage};
-use crate::members::{Plan, forms_clusters, name, statuses};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::{assert_consistent, longest_outage};
+use crate::members::{Plan, name, server_supports_clustering, statuses};
 use crate::network::Rule;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
@@ -21,16 +21,16 @@ use reeve_testing::{notice, run, scheduler};
 fn a_stopping_leader_transfers_leadership() {
     let test = "a_stopping_leader_transfers_leadership";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let workload = start_workload(&cluster, &mut random);
     for stop in 1..=3 {
         workload.next_round();
         let leader = cluster.leader();
-        let status = cluster.members[leader].end_with(Signal::TERM);
+        let status = cluster.members[leader].stop_with_signal(Signal::TERM);
         let printed = cluster.members[leader].stderr.finished();
         for line in [
             "leadership transfer starting",
@@ -40,10 +40,10 @@ fn a_stopping_leader_transfers_leadership() {
         }
         notice(&format!("{test}: {} has ended: {status}", name(leader)));
         assert_writes(&workload, &mut cluster, &format!("stop {stop}"));
-        cluster.start_again(leader);
+        cluster.restart(leader);
     }
     let history = workload.finish();
-    assert_sound(test, &history, &cluster);
+    assert_consistent(test, &history, &cluster);
     notice(&format!(
         "{test}: longest write outage {} ms",
         longest_outage(&history).as_millis()
@@ -55,10 +55,10 @@ fn a_stopping_leader_transfers_leadership() {
 fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
     let test = "shutdown_without_a_quorum_logs_that_it_waits_for_requests";
     let _permit = scheduler::shared();
-    if !only_for_reeve(test) || !forms_clusters(test) {
+    if !only_for_reeve(test) || !server_supports_clustering(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     cluster.kill(0);
     cluster.kill(1);
     let stopped = &mut cluster.members[2];
@@ -79,10 +79,10 @@ fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
 fn members_can_remove_themselves() {
     let test = "members_can_remove_themselves";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut cluster = Plan::new(4).directly().start();
+    let mut cluster = Plan::new(4).without_proxies().start();
     for leads in [false, true, false] {
         let member = if leads {
             cluster.leader()
@@ -92,8 +92,8 @@ fn members_can_remove_themselves() {
         let endpoint = cluster.members[member].endpoint();
         let id = id_of(&list(&endpoint), cluster.members[member].name());
         remove(&endpoint, id);
-        let end = cluster.members.remove(member).refusal();
-        assert_eq!(end.code, Some(0), "{}", end.stderr);
+        let exit = cluster.members.remove(member).wait_for_exit();
+        assert_eq!(exit.code, Some(0), "{}", exit.stderr);
         let left = cluster.members[0].endpoint();
         assert_eq!(list(&left).len(), cluster.members.len());
     }
@@ -105,39 +105,39 @@ fn members_can_remove_themselves() {
 fn pending_requests_fail_when_their_member_is_removed() {
     let test = "pending_requests_fail_when_their_member_is_removed";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) || !only_for_reeve(test) {
+    if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
     }
     let mut cluster = Plan::new(3).start();
     let member = cluster.follower();
     let endpoint = cluster.members[member].endpoint();
-    let asked = cluster.endpoints()[(member + 1) % 3].clone();
-    let id = id_of(&list(&asked), cluster.members[member].name());
+    let other_endpoint = cluster.endpoints()[(member + 1) % 3].clone();
+    let id = id_of(&list(&other_endpoint), cluster.members[member].name());
     cluster.network().isolate(member, Rule::Held);
-    remove(&asked, id);
-    let end = Instant::now() + CHANGE_TIMEOUT;
+    remove(&other_endpoint, id);
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
     let knows_a_leader = || {
         let status = run(statuses(std::slice::from_ref(&endpoint))).remove(0);
         status.is_none_or(|status| status.leader != 0)
     };
     while knows_a_leader() {
-        assert!(Instant::now() < end, "the member still has a leader");
+        assert!(Instant::now() < deadline, "the member still has a leader");
         thread::sleep(PAUSE);
     }
-    let (asks, asked) = mpsc::channel();
+    let (connected_sender, connected) = mpsc::channel();
     let waiting = thread::spawn(move || {
         run(async {
             let mut client = Client::connect(&endpoint).await;
-            asks.send(()).expect("the receiver is alive");
+            connected_sender.send(()).expect("the receiver is alive");
             client.put(b"key", b"value").await
         })
     });
-    asked.recv().expect("the client connects");
+    connected.recv().expect("the client connects");
     thread::sleep(Duration::from_millis(500));
     cluster.network().heal();
     let result = waiting.join().expect("a client");
-    let refusal = result.expect_err("there is no leader");
-    assert_eq!(refusal.message(), "etcdserver: server stopped");
-    let end = cluster.members.remove(member).refusal();
-    assert_eq!(end.code, Some(0), "{}", end.stderr);
+    let error = result.expect_err("there is no leader");
+    assert_eq!(error.message(), "etcdserver: server stopped");
+    let exit = cluster.members.remove(member).wait_for_exit();
+    assert_eq!(exit.code, Some(0), "{}", exit.stderr);
 }

@@ -1,9 +1,9 @@
 //! Two of three members are lost permanently, and the third continues with `--force-new-cluster`.
 
-use super::{enlarge, list};
-use crate::faults::{assert_writes, begin};
-use crate::history::assert_sound;
-use crate::members::{Plan, forms_clusters};
+use super::{add_voter, list};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::assert_consistent;
+use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
 use reeve_testing::server::Server;
@@ -13,12 +13,12 @@ use reeve_testing::{run, scheduler};
 fn a_lost_quorum_is_recovered() {
     let test = "a_lost_quorum_is_recovered";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let workload = start_workload(&cluster, &mut random);
     assert_writes(&workload, &mut cluster, "at first");
     let history = workload.finish();
     let survivor = cluster.follower();
@@ -38,26 +38,30 @@ fn a_lost_quorum_is_recovered() {
     survivor.terminate();
     // `--force-new-cluster` is meant for a single start, so restart without it.
     cluster.members.push(launch.start());
-    assert_sound(test, &history, &cluster);
+    assert_consistent(test, &history, &cluster);
     for number in 3..5 {
-        enlarge(&mut cluster, number);
+        add_voter(&mut cluster, number);
     }
     let endpoint = cluster.members[0].endpoint();
     assert_eq!(list(&endpoint).len(), 3);
     // If the lost members return, they are no longer part of the cluster.
     let returned = lost.into_iter().map(|server| server.launch().spawn());
     let returned: Vec<Server> = returned.collect();
-    let workload = begin(&cluster, &mut random);
+    let workload = start_workload(&cluster, &mut random);
     let leader = cluster.leader();
     cluster.kill(leader);
     assert_writes(&workload, &mut cluster, "with the leader killed");
-    cluster.start_again(leader);
+    cluster.restart(leader);
     // The clients started on a cluster that already had data, so their history cannot be verified. The test checks only that they
     // got responses.
     drop(workload.finish());
     for mut server in returned {
-        let end = server.refusal();
-        assert!(end.stderr.contains("permanently removed"), "{}", end.stderr);
+        let exit = server.wait_for_exit();
+        assert!(
+            exit.stderr.contains("permanently removed"),
+            "{}",
+            exit.stderr
+        );
     }
     assert_eq!(list(&endpoint).len(), 3);
 }
@@ -66,16 +70,16 @@ fn a_lost_quorum_is_recovered() {
 #[test]
 fn a_leftover_force_new_cluster_flag_loses_no_data() {
     let _permit = scheduler::shared();
-    if !forms_clusters("a_leftover_force_new_cluster_flag_loses_no_data") {
+    if !server_supports_clustering("a_leftover_force_new_cluster_flag_loses_no_data") {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     cluster.kill(0);
     let plain = cluster.members[0].launch();
     let flagged = plain.clone().argument("--force-new-cluster");
-    let refused = flagged.clone().refused().stderr;
+    let refused = flagged.clone().run_until_exit().stderr;
     assert!(refused.contains("without the flag"), "{refused}");
-    cluster.start_again(0);
+    cluster.restart(0);
     assert_eq!(list(&cluster.members[0].endpoint()).len(), 3);
     // Now the other members really are lost.
     (0..3).for_each(|member| cluster.kill(member));
@@ -83,7 +87,7 @@ fn a_leftover_force_new_cluster_flag_loses_no_data() {
     cluster.members[0] = flagged.start();
     assert_eq!(list(&cluster.members[0].endpoint()).len(), 1);
     for number in 3..5 {
-        enlarge(&mut cluster, number);
+        add_voter(&mut cluster, number);
     }
     cluster.kill(0);
     let leader = cluster.leader();
@@ -95,7 +99,7 @@ fn a_leftover_force_new_cluster_flag_loses_no_data() {
             .await
     });
     put.expect("a put");
-    cluster.start_again(0);
+    cluster.restart(0);
     let endpoint = cluster.members[0].endpoint();
     assert_eq!(list(&endpoint).len(), 3);
     let found = run(async { Client::connect(&endpoint).await.get(b"key").await });

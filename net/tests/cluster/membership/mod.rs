@@ -109,13 +109,13 @@ pub fn new_member(cluster: &Cluster, number: usize) -> Launch {
 }
 
 /// Adds a learner, starts it and promotes it. Returns its ID and its index in the cluster.
-fn enlarge(cluster: &mut Cluster, number: usize) -> (u64, usize) {
+fn add_voter(cluster: &mut Cluster, number: usize) -> (u64, usize) {
     let launch = new_member(cluster, number);
-    let asked = cluster.members[0].endpoint();
-    let added = add(&asked, launch.peer_listen_port(), true);
-    let place = cluster.adopt(launch);
-    promote(&asked, added.id);
-    (added.id, place)
+    let endpoint = cluster.members[0].endpoint();
+    let added = add(&endpoint, launch.peer_listen_port(), true);
+    let index = cluster.start_member(launch);
+    promote(&endpoint, added.id);
+    (added.id, index)
 }
 
 /// The id of a member by its name.

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use reeve_node::phrases::SNAPSHOT_INSTALLED;
 
-use crate::faults::{assert_writes, begin};
-use crate::history::assert_sound;
+use crate::faults::{assert_writes, start_workload};
+use crate::history::assert_consistent;
 use crate::members::Plan;
 use reeve_testing::random::Random;
 use reeve_testing::{programs, scheduler};
@@ -17,12 +17,12 @@ fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start_with(|_, launch| {
+    let mut cluster = Plan::new(3).without_proxies().start_with(|_, launch| {
         launch
             .argument("--snapshot-count=20")
             .argument("--snapshot-catchup-entries=10")
     });
-    let workload = begin(&cluster, &mut Random::announced(test));
+    let workload = start_workload(&cluster, &mut Random::with_logged_seed(test));
     let follower = cluster.follower();
     // Checkpoints run in the background, so a slow disk may need more than one attempt.
     let end = Instant::now() + Duration::from_secs(30);
@@ -31,7 +31,7 @@ fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
         for _ in 0..10 {
             assert_writes(&workload, &mut cluster, "without a follower");
         }
-        cluster.start_again(follower);
+        cluster.restart(follower);
         let installed =
             |lines: &[String]| lines.iter().any(|line| line.contains(SNAPSHOT_INSTALLED));
         if cluster.members[follower]
@@ -45,5 +45,5 @@ fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
             "the follower always caught up from the log"
         );
     }
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }

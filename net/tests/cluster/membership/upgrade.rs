@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use reeve_engine::command::COMMAND_FORMAT;
 
-use crate::faults::{assert_writes, begin};
-use crate::history::assert_sound;
-use crate::members::{Cluster, Plan, forms_clusters};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::assert_consistent;
+use crate::members::{Cluster, Plan, server_supports_clustering};
 use reeve_testing::programs;
 use reeve_testing::random::Random;
 use reeve_testing::{notice, scheduler};
@@ -34,7 +34,7 @@ fn upgrade(cluster: &mut Cluster, member: usize) {
 fn a_cluster_is_upgraded_member_by_member() {
     let test = "a_cluster_is_upgraded_member_by_member";
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     if cfg!(not(debug_assertions)) || !programs::under_test_is_reeve() {
@@ -43,9 +43,9 @@ fn a_cluster_is_upgraded_member_by_member() {
         ));
         return;
     }
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    let workload = start_workload(&cluster, &mut random);
     let leader = cluster.leader();
     let first = (leader + 1) % 3;
     let second = (leader + 2) % 3;
@@ -64,7 +64,7 @@ fn a_cluster_is_upgraded_member_by_member() {
         .start();
     assert_writes(&workload, &mut cluster, "after one rollback");
     upgrade(&mut cluster, first);
-    cluster.lead(first);
+    cluster.make_leader(first);
     assert_writes(&workload, &mut cluster, "led by the next release");
     upgrade(&mut cluster, leader);
     assert_writes(&workload, &mut cluster, "with all members upgraded");
@@ -75,12 +75,10 @@ fn a_cluster_is_upgraded_member_by_member() {
     let older = cluster.members[second]
         .launch()
         .environment(FORMAT, &current_format());
-    let refusal = older.refused();
-    assert_ne!(refusal.code, Some(0));
-    let says_what_to_do = refusal
-        .stderr
-        .contains("start this member with the release");
-    assert!(says_what_to_do, "{}", refusal.stderr);
-    cluster.start_again(second);
-    assert_sound(test, &workload.finish(), &cluster);
+    let exit = older.run_until_exit();
+    assert_ne!(exit.code, Some(0));
+    let says_what_to_do = exit.stderr.contains("start this member with the release");
+    assert!(says_what_to_do, "{}", exit.stderr);
+    cluster.restart(second);
+    assert_consistent(test, &workload.finish(), &cluster);
 }

@@ -16,14 +16,14 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use tempfile::TempDir;
 
 use crate::bad_input::{LeaderView, assert_logs};
-use crate::history::{Workload, assert_sound};
-use crate::members::{Cluster, Plan, forms_clusters, name};
+use crate::history::{Workload, assert_consistent};
+use crate::members::{Cluster, Plan, name, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{notice, ports, run, scheduler};
 
-use reeve_testing::certificates::{Authority, Files, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
 
 const CLIENTS: usize = 6;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,18 +31,18 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A CA and a directory for the certificates that it issues.
 struct Pki {
     folder: TempDir,
-    authority: Authority,
+    ca: CertificateAuthority,
     trusted: PathBuf,
 }
 
 impl Pki {
     fn new() -> Pki {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-        let authority = Authority::new("ours");
-        let trusted = authority.write(folder.path());
+        let ca = CertificateAuthority::new("ours");
+        let trusted = ca.write(folder.path());
         Pki {
             folder,
-            authority,
+            ca,
             trusted,
         }
     }
@@ -50,8 +50,8 @@ impl Pki {
     /// Issues a certificate for a member and returns its TLS flags.
     fn arguments(&self, member: usize) -> Vec<String> {
         let files = self
-            .authority
-            .certify(self.folder.path(), &name(member), Subject::LOCAL);
+            .ca
+            .issue(self.folder.path(), &name(member), Subject::LOCAL);
         self.with_trusted_ca(certificate_flags(&files))
     }
 
@@ -63,10 +63,10 @@ impl Pki {
                 ..Subject::LOCAL
             };
             let file = format!("{}-{file}", name(member));
-            self.authority.certify(self.folder.path(), &file, subject)
+            self.ca.issue(self.folder.path(), &file, subject)
         };
-        let mut arguments = certificate_flags(&certify("listening", false));
-        let Files { certificate, key } = certify("dialling", true);
+        let mut arguments = certificate_flags(&issue("listening", false));
+        let Files { certificate, key } = issue("dialling", true);
         arguments.push(format!("--peer-client-cert-file={}", certificate.display()));
         arguments.push(format!("--peer-client-key-file={}", key.display()));
         self.with_trusted_ca(arguments)
@@ -130,22 +130,22 @@ fn assert_puts(cluster: &Cluster, member: usize) {
 
 /// Kills and restarts the leader under client load.
 fn assert_survives_a_kill(test: &str, cluster: &mut Cluster) {
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
     assert!(workload.await_writes(20, WAIT_TIMEOUT));
     let leader = cluster.leader();
     cluster.kill(leader);
     assert!(workload.await_writes(20, WAIT_TIMEOUT));
-    cluster.start_again(leader);
+    cluster.restart(leader);
     assert!(workload.await_writes(20, WAIT_TIMEOUT));
-    assert_sound(test, &workload.finish(), cluster);
+    assert_consistent(test, &workload.finish(), cluster);
 }
 
 #[test]
 fn members_with_certificates_from_one_ca() {
     let _permit = scheduler::shared();
     let test = "members_with_certificates_from_one_ca";
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let pki = Pki::new();
@@ -180,7 +180,11 @@ fn members_with_certificates_from_one_ca() {
     let launch = launch.argument("--initial-cluster-state=existing");
     cluster.members.push(launch.spawn());
     // A learner becomes ready only after it has heard from the leader.
-    assert!(cluster.members[3].becomes_ready(), "{}", cluster.printed());
+    assert!(
+        cluster.members[3].wait_until_ready(),
+        "{}",
+        cluster.printed()
+    );
     let end = std::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let promoted: Result<MemberPromoteResponse, _> = run(async {
@@ -204,7 +208,7 @@ fn members_with_certificates_from_one_ca() {
 fn members_with_auto_tls() {
     let _permit = scheduler::shared();
     let test = "members_with_auto_tls";
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let (mut cluster, _) = start(|_| vec!["--peer-auto-tls".to_string()]);
@@ -246,20 +250,20 @@ fn repeat_handshakes(port: u16, trusted: &[u8], stop: &AtomicBool) -> u64 {
 
 #[test]
 fn repeated_handshakes_do_not_disturb_the_cluster() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     let test = "repeated_handshakes_do_not_disturb_the_cluster";
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let pki = Pki::new();
     let (mut cluster, ports) = start(|member| pki.arguments(member));
     cluster.leader();
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
     assert!(workload.await_writes(20, WAIT_TIMEOUT));
     let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let stop = AtomicBool::new(false);
-    let trusted = pki.authority.pem.as_bytes();
+    let trusted = pki.ca.pem.as_bytes();
     let count: u64 = std::thread::scope(|scope| {
         let stop = &stop;
         let shaking: Vec<_> = ports
@@ -276,7 +280,7 @@ fn repeated_handshakes_do_not_disturb_the_cluster() {
     notice(&format!("{test}: {count} handshakes were refused"));
     assert!(count > 0);
     assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }
 
 /// Restarts the third member with extra arguments. Checks that both sides log why the connection fails, and that the other members
@@ -309,13 +313,13 @@ fn assert_refused(
 fn a_certificate_from_another_ca() {
     let _permit = scheduler::shared();
     let test = "a_certificate_from_another_ca";
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let pki = Pki::new();
     let (mut cluster, _) = start(|member| pki.arguments(member));
-    let stranger = Authority::new("theirs");
-    let files = stranger.certify(pki.folder.path(), "stranger", Subject::LOCAL);
+    let stranger = CertificateAuthority::new("theirs");
+    let files = stranger.issue(pki.folder.path(), "stranger", Subject::LOCAL);
     assert_refused(
         &mut cluster,
         certificate_flags(&files),
@@ -326,9 +330,12 @@ fn a_certificate_from_another_ca() {
         ],
     );
     // New files take effect without a restart.
-    pki.authority
-        .certify(pki.folder.path(), "stranger", Subject::LOCAL);
-    assert!(cluster.members[2].becomes_ready(), "{}", cluster.printed());
+    pki.ca.issue(pki.folder.path(), "stranger", Subject::LOCAL);
+    assert!(
+        cluster.members[2].wait_until_ready(),
+        "{}",
+        cluster.printed()
+    );
     assert_puts(&cluster, 2);
 }
 
@@ -336,7 +343,7 @@ fn a_certificate_from_another_ca() {
 fn a_certificate_with_another_name() {
     let _permit = scheduler::shared();
     let test = "a_certificate_with_another_name";
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let pki = Pki::new();
@@ -349,7 +356,7 @@ fn a_certificate_with_another_name() {
         name: "nobody",
         ..Subject::LOCAL
     };
-    let files = pki.authority.certify(pki.folder.path(), "nobody", subject);
+    let files = pki.ca.issue(pki.folder.path(), "nobody", subject);
     assert_refused(
         &mut cluster,
         certificate_flags(&files),
@@ -363,7 +370,7 @@ fn a_certificate_with_another_name() {
 fn a_certificate_for_another_address() {
     let _permit = scheduler::shared();
     let test = "a_certificate_for_another_address";
-    if !forms_clusters(test) || !reeve_testing::programs::only_for_reeve(test) {
+    if !server_supports_clustering(test) || !reeve_testing::programs::only_for_reeve(test) {
         return;
     }
     let pki = Pki::new();
@@ -372,9 +379,7 @@ fn a_certificate_for_another_address() {
         hosts: &["10.1.2.3"],
         ..Subject::LOCAL
     };
-    let files = pki
-        .authority
-        .certify(pki.folder.path(), "elsewhere", subject);
+    let files = pki.ca.issue(pki.folder.path(), "elsewhere", subject);
     let text = "x509: certificate is valid for 10.1.2.3, not 127.0.0.1";
     assert_refused(&mut cluster, certificate_flags(&files), &[text], &[text]);
 }
@@ -383,7 +388,7 @@ fn a_certificate_for_another_address() {
 fn a_member_without_tls() {
     let _permit = scheduler::shared();
     let test = "a_member_without_tls";
-    if !forms_clusters(test) || !reeve_testing::programs::only_for_reeve(test) {
+    if !server_supports_clustering(test) || !reeve_testing::programs::only_for_reeve(test) {
         return;
     }
     let pki = Pki::new();

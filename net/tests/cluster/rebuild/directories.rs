@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{await_three_voters, id_of, rebuild, waiting, write};
+use super::{await_three_voters, id_of, rebuild, unstarted_member_id, write};
 use crate::members::Plan;
 use crate::membership::{add, new_member};
 use reeve_testing::server::EXIT_CORRUPT;
@@ -25,12 +25,12 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     };
     let wal = format!("--wal-dir={}", disk.path().display());
     let mut cluster = Plan::new(3)
-        .directly()
+        .without_proxies()
         .start_with(|member, launch| match member {
             1 => launch.argument(wal.clone()),
             _ => launch,
         });
-    cluster.lead(0);
+    cluster.make_leader(0);
     run(write(&cluster.endpoints()[0], 0));
     let old = id_of(&cluster, 0, 1);
     cluster.members[1].terminate();
@@ -53,10 +53,10 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     assert!(left[0].starts_with("damaged-"), "{left:?}");
     let kept = fs::read_dir(disk.path().join(&left[0])).expect("the old log");
     assert_eq!(kept.count(), segments.len());
-    cluster.start_again(1);
+    cluster.restart(1);
     await_three_voters(&mut cluster, 0, old);
     cluster.members[1].terminate();
-    cluster.start_again(1);
+    cluster.restart(1);
     cluster.kill(2);
     run(write(&cluster.endpoints()[1], 0));
 }
@@ -69,21 +69,21 @@ fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let leader = cluster.leader();
     let corrupted = (leader + 1) % 3;
     let old = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     rebuild(&cluster, corrupted);
-    let place = waiting(&cluster, leader);
+    let unstarted_id = unstarted_member_id(&cluster, leader);
     let wal = cluster.members[corrupted]
         .data_dir()
         .join("member/reeve-wal");
     fs::create_dir_all(&wal).expect("a directory");
     fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("a file");
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
-    assert_eq!(id_of(&cluster, leader, corrupted), place);
+    assert_eq!(id_of(&cluster, leader, corrupted), unstarted_id);
 }
 
 /// The WAL is lost, but the bootstrap record (the file that stores the member's identity) survives. The member must not start with
@@ -95,13 +95,13 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let leader = cluster.leader();
     let corrupted = (leader + 1) % 3;
     let old = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     rebuild(&cluster, corrupted);
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
     let lost = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
@@ -109,10 +109,10 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     fs::remove_dir_all(member.join("reeve-wal")).expect("the log");
     fs::remove_file(member.join("reeve.pages")).expect("the pages");
     let refused = |fragment: &str| {
-        let refusal = cluster.members[corrupted].launch().refused();
-        assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+        let exit = cluster.members[corrupted].launch().run_until_exit();
+        assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
         for fragment in [fragment, "reeve rebuild"] {
-            assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+            assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
         }
     };
     refused("had a WAL, but it is missing");
@@ -124,7 +124,7 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     fs::write(&bootstrap_record, unused).expect("a record write");
     refused("has already been bootstrapped");
     rebuild(&cluster, corrupted);
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, lost);
 }
 
@@ -137,24 +137,24 @@ fn a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let leader = cluster.leader();
     let corrupted = (leader + 1) % 3;
     let old = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     rebuild(&cluster, corrupted);
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
     let lost = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     fs::remove_dir_all(cluster.members[corrupted].data_dir()).expect("data dir removal");
-    let refusal = cluster.members[corrupted].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = cluster.members[corrupted].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for fragment in [&*format!("member {old:x} was removed"), "reeve rebuild"] {
-        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
     }
     rebuild(&cluster, corrupted);
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, lost);
 }
 
@@ -166,18 +166,18 @@ fn startup_completes_a_rebuild_interrupted_in_its_last_step() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let leader = cluster.leader();
     let corrupted = (leader + 1) % 3;
     let old = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     rebuild(&cluster, corrupted);
-    let place = waiting(&cluster, leader);
+    let unstarted_id = unstarted_member_id(&cluster, leader);
     let data = cluster.members[corrupted].data_dir();
     fs::rename(data.join("member"), data.join("member.new")).expect("a rename");
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
-    assert_eq!(id_of(&cluster, leader, corrupted), place);
+    assert_eq!(id_of(&cluster, leader, corrupted), unstarted_id);
 }
 
 /// A member that joined an existing cluster must not rejoin after losing its disk, although its flags would allow that.
@@ -188,21 +188,21 @@ fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     cluster.leader();
     let launch = new_member(&cluster, 3);
-    let asked = cluster.endpoints()[0].clone();
-    add(&asked, launch.peer_listen_port(), false);
-    let joined = cluster.adopt(launch);
+    let endpoint = cluster.endpoints()[0].clone();
+    add(&endpoint, launch.peer_listen_port(), false);
+    let joined = cluster.start_member(launch);
     cluster.kill(joined);
     fs::remove_dir_all(cluster.members[joined].data_dir()).expect("data dir removal");
-    let refusal = cluster.members[joined].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = cluster.members[joined].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for fragment in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
     }
     let old = id_of(&cluster, 0, joined);
     rebuild(&cluster, joined);
-    cluster.start_again(joined);
+    cluster.restart(joined);
     assert_ne!(id_of(&cluster, 0, joined), old);
 }

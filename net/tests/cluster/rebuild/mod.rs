@@ -68,9 +68,9 @@ fn corrupt(file: &PathBuf) {
 }
 
 /// The ID of `member`, according to the member at index `asked`.
-fn id_of(cluster: &Cluster, asked: usize, member: usize) -> u64 {
+fn id_of(cluster: &Cluster, queried_member: usize, member: usize) -> u64 {
     let name = crate::members::name(member);
-    let listed = run(members(&cluster.endpoints()[asked]));
+    let listed = run(members(&cluster.endpoints()[queried_member]));
     let found = listed.iter().find(|entry| entry.name == name);
     found
         .unwrap_or_else(|| panic!("no {name} in {listed:?}"))
@@ -78,8 +78,8 @@ fn id_of(cluster: &Cluster, asked: usize, member: usize) -> u64 {
 }
 
 /// The ID of the member that has been added but has not started.
-fn waiting(cluster: &Cluster, asked: usize) -> u64 {
-    let listed = run(members(&cluster.endpoints()[asked]));
+fn unstarted_member_id(cluster: &Cluster, queried_member: usize) -> u64 {
+    let listed = run(members(&cluster.endpoints()[queried_member]));
     let found = listed.iter().find(|entry| entry.name.is_empty());
     let found = found.unwrap_or_else(|| panic!("no unstarted member in {listed:?}"));
     assert!(found.is_learner, "{listed:?}");
@@ -91,13 +91,13 @@ fn rebuild(cluster: &Cluster, member: usize) {
     let done = cluster.members[member]
         .launch()
         .subcommand("rebuild")
-        .refused();
+        .run_until_exit();
     assert_eq!(done.code, Some(0), "{}", done.stderr);
 }
 
 /// Waits until the cluster has three voters, none of them with the id `old`.
-pub fn await_three_voters(cluster: &mut Cluster, asked: usize, old: u64) {
-    let endpoint = cluster.endpoints()[asked].clone();
+pub fn await_three_voters(cluster: &mut Cluster, queried_member: usize, old: u64) {
+    let endpoint = cluster.endpoints()[queried_member].clone();
     let end = Instant::now() + PROMOTION_TIMEOUT;
     loop {
         let members = run(members(&endpoint));
@@ -128,16 +128,16 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
     let data = cluster.members[corrupted].data_dir().to_path_buf();
     corrupt(&data.join("member/reeve.pages"));
 
-    let refusal = cluster.members[corrupted].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = cluster.members[corrupted].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for error in ["reeve.pages", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(error), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(error), "{}", exit.stderr);
     }
 
     // The other members keep serving.
     let revision = run(write(&endpoints[leader], KEYS));
     rebuild(&cluster, corrupted);
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
     for endpoint in &endpoints {
         let end = Instant::now() + PROMOTION_TIMEOUT;
@@ -158,9 +158,9 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
     // The rebuilt member is a voter: the cluster survives the loss of another member, even after the rebuilt one restarts.
     cluster.kill(other);
     run(write(&endpoints[corrupted], 2 * KEYS));
-    cluster.start_again(other);
+    cluster.restart(other);
     cluster.members[corrupted].terminate();
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     run(write(&endpoints[corrupted], 3 * KEYS));
 }
 
@@ -180,16 +180,16 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     // Write the marker file that a member leaves when the corruption check fences (stops) it.
     let data = cluster.members[fenced].data_dir().to_path_buf();
     fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("the marker file");
-    let refusal = cluster.members[fenced].launch().refused();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = cluster.members[fenced].launch().run_until_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for error in ["reeve.fenced: it differs", "reeve rebuild"] {
-        assert!(refusal.stderr.contains(error), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(error), "{}", exit.stderr);
     }
     // The corruption check has not reported the consistent members.
-    let lines = |cluster: &Cluster| cluster.members[leader].stderr.so_far().concat();
+    let lines = |cluster: &Cluster| cluster.members[leader].stderr.lines_so_far().concat();
     assert!(!lines(&cluster).contains("differ"), "{}", lines(&cluster));
     rebuild(&cluster, fenced);
-    cluster.start_again(fenced);
+    cluster.restart(fenced);
     await_three_voters(&mut cluster, leader, old);
 }
 
@@ -203,9 +203,9 @@ fn unsafe_rebuilds_are_refused() {
     cluster.leader();
     let refused = |cluster: &mut Cluster, member: usize| {
         let rebuild = cluster.members[member].launch().subcommand("rebuild");
-        let refusal = rebuild.refused();
-        assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-        refusal.stderr
+        let exit = rebuild.run_until_exit();
+        assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+        exit.stderr
     };
     // The member is still running.
     let error = refused(&mut cluster, 0);
@@ -221,7 +221,7 @@ fn unsafe_rebuilds_are_refused() {
     );
     // The data is untouched.
     for member in 0..3 {
-        cluster.spawn_again(member);
+        cluster.respawn(member);
     }
     cluster.leader();
     cluster.assert_all_running();

@@ -47,11 +47,11 @@ fn corrupt(file: &Path, number: usize) {
         .map(|(number, _)| number)
         .collect();
     assert!(held.len() > 100, "{} blocks hold the value", held.len());
-    let place = held[held.len() / 2] * 4096 + 2060;
+    let offset = held[held.len() / 2] * 4096 + 2060;
     let file = OpenOptions::new().write(true).open(file);
     let file = file.expect("the file can be opened");
-    let turned = [bytes[place] ^ 1];
-    file.write_all_at(&turned, place as u64).expect("a write");
+    let turned = [bytes[offset] ^ 1];
+    file.write_all_at(&turned, offset as u64).expect("a write");
 }
 
 /// A serializable read of one key from this member.
@@ -74,14 +74,14 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         return;
     }
     let mut cluster = Plan::new(3)
-        .directly()
+        .without_proxies()
         // The test looks for the values in the page file.
         .start_with(|_, launch| {
             launch
                 .small_checkpoints()
                 .argument("--compress-values=false")
         });
-    cluster.lead(0);
+    cluster.make_leader(0);
     let endpoints = cluster.endpoints();
     run(async {
         let mut client = Client::connect(&endpoints[0]).await;
@@ -98,25 +98,25 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         if !runs {
             corrupt(&file, number);
         }
-        cluster.start_again(1);
+        cluster.restart(1);
         if runs {
             corrupt(&file, number);
         }
         // The member serves intact values. A read of the corrupt one fails and stops the member.
         assert_eq!(run(read(&endpoints[1], 0)), Some(value(0)));
         assert_eq!(run(read(&endpoints[1], number)), None);
-        let end = cluster.members[1].refusal();
-        assert_eq!(end.code, EXIT_CORRUPT, "{}", end.stderr);
-        let ended = end
+        let exit = cluster.members[1].wait_for_exit();
+        assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
+        let ended = exit
             .stderr
             .lines()
             .find(|line| line.contains("has failed and is shutting down"));
-        let ended = ended.unwrap_or_else(|| panic!("{}", end.stderr));
-        for told in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
-            assert!(ended.contains(told), "{ended}");
+        let ended = ended.unwrap_or_else(|| panic!("{}", exit.stderr));
+        for fragment in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
+            assert!(ended.contains(fragment), "{ended}");
         }
         rebuild(&cluster, 1);
-        cluster.start_again(1);
+        cluster.restart(1);
         await_three_voters(&mut cluster, 0, old);
         assert_eq!(run(read(&endpoints[1], number)), Some(value(number)));
     }

@@ -3,7 +3,9 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::{PROMOTION_TIMEOUT, await_three_voters, id_of, members, rebuild, waiting, write};
+use super::{
+    PROMOTION_TIMEOUT, await_three_voters, id_of, members, rebuild, unstarted_member_id, write,
+};
 use crate::members::{Cluster, Plan};
 use crate::membership::{add, new_member};
 use crate::network::Rule;
@@ -24,13 +26,13 @@ fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
     let old = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     rebuild(&cluster, corrupted);
-    let first = waiting(&cluster, leader);
+    let first = unstarted_member_id(&cluster, leader);
     // Running the command again before the member starts changes nothing.
     rebuild(&cluster, corrupted);
-    assert_eq!(waiting(&cluster, leader), first);
+    assert_eq!(unstarted_member_id(&cluster, leader), first);
     // The member starts, but is isolated and cannot catch up.
     cluster.network().isolate(corrupted, Rule::Cut);
-    cluster.spawn_again(corrupted);
+    cluster.respawn(corrupted);
     let begun = |line: &String| line.contains(r#""msg":"recovered""#);
     let log = cluster.members[corrupted].stderr.clone();
     assert!(
@@ -38,13 +40,13 @@ fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
         "{}",
         cluster.printed()
     );
-    assert_eq!(waiting(&cluster, leader), first);
+    assert_eq!(unstarted_member_id(&cluster, leader), first);
     cluster.kill(corrupted);
     cluster.network().heal();
     rebuild(&cluster, corrupted);
-    let second = waiting(&cluster, leader);
+    let second = unstarted_member_id(&cluster, leader);
     assert_ne!(second, first);
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
     let ids: Vec<u64> = run(members(&cluster.endpoints()[leader]))
         .iter()
@@ -55,14 +57,14 @@ fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
 }
 
 /// Runs `reeve rebuild`, and kills it after it has removed the old member and before it adds the new one.
-fn interrupt(cluster: &mut Cluster, member: usize, restarted: usize, asked: usize) {
+fn interrupt(cluster: &mut Cluster, member: usize, restarted: usize, queried_member: usize) {
     for _ in 0..5 {
-        if is_interrupted(cluster, member, restarted, asked) {
+        if is_interrupted(cluster, member, restarted, queried_member) {
             return;
         }
         // The rebuild finished before it could be killed. Try again with the member that it created.
-        cluster.start_again(member);
-        await_three_voters(cluster, asked, 0);
+        cluster.restart(member);
+        await_three_voters(cluster, queried_member, 0);
         cluster.members[member].terminate();
     }
     panic!("the rebuild never had to wait:\n{}", cluster.printed());
@@ -70,10 +72,15 @@ fn interrupt(cluster: &mut Cluster, member: usize, restarted: usize, asked: usiz
 
 /// Runs `reeve rebuild` and kills it while it waits for the cluster to become healthy, which is five seconds after member
 /// `restarted` has started. Returns `false` if the command finished without waiting, as can happen on a busy machine.
-fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked: usize) -> bool {
-    let old = id_of(cluster, asked, member);
+fn is_interrupted(
+    cluster: &mut Cluster,
+    member: usize,
+    restarted: usize,
+    queried_member: usize,
+) -> bool {
+    let old = id_of(cluster, queried_member, member);
     cluster.kill(restarted);
-    cluster.start_again(restarted);
+    cluster.restart(restarted);
     cluster.leader();
     let mut command = cluster.members[member]
         .launch()
@@ -84,12 +91,12 @@ fn is_interrupted(cluster: &mut Cluster, member: usize, restarted: usize, asked:
         .stderr
         .wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(waits));
     if !seen {
-        let done = command.refusal();
+        let done = command.wait_for_exit();
         assert_eq!(done.code, Some(0), "{}", done.stderr);
         return false;
     }
     command.kill();
-    let listed = run(members(&cluster.endpoints()[asked]));
+    let listed = run(members(&cluster.endpoints()[queried_member]));
     assert!(
         listed
             .iter()
@@ -106,8 +113,8 @@ fn an_interrupted_rebuild_of_a_voter_still_promotes_it() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
-    cluster.lead(0);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.make_leader(0);
     run(write(&cluster.endpoints()[0], 0));
     let old = id_of(&cluster, 0, 1);
     cluster.members[1].terminate();
@@ -126,8 +133,8 @@ fn an_interrupted_rebuild_of_a_voter_still_promotes_it() {
     );
     rebuild(&cluster, 1);
     // The corrupt WAL might belong to the added member, so that ID is not reused.
-    assert_ne!(waiting(&cluster, 0), added.id);
-    cluster.start_again(1);
+    assert_ne!(unstarted_member_id(&cluster, 0), added.id);
+    cluster.restart(1);
     await_three_voters(&mut cluster, 0, old);
     cluster.kill(2);
     run(write(&cluster.endpoints()[1], 0));
@@ -140,8 +147,8 @@ fn an_interrupted_rebuild_reuses_the_added_member() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
-    cluster.lead(0);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.make_leader(0);
     let old = id_of(&cluster, 0, 1);
     cluster.members[1].terminate();
     interrupt(&mut cluster, 1, 2, 0);
@@ -151,8 +158,8 @@ fn an_interrupted_rebuild_reuses_the_added_member() {
         true,
     );
     rebuild(&cluster, 1);
-    assert_eq!(waiting(&cluster, 0), added.id);
-    cluster.start_again(1);
+    assert_eq!(unstarted_member_id(&cluster, 0), added.id);
+    cluster.restart(1);
     await_three_voters(&mut cluster, 0, old);
     assert_eq!(id_of(&cluster, 0, 1), added.id);
 }
@@ -164,12 +171,12 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
-    cluster.lead(0);
+    let mut cluster = Plan::new(3).without_proxies().start();
+    cluster.make_leader(0);
     let launch = new_member(&cluster, 3);
-    let asked = cluster.endpoints()[0].clone();
-    add(&asked, launch.peer_listen_port(), true);
-    let learner = cluster.adopt(launch);
+    let endpoint = cluster.endpoints()[0].clone();
+    add(&endpoint, launch.peer_listen_port(), true);
+    let learner = cluster.start_member(launch);
     cluster.members[learner].terminate();
     interrupt(&mut cluster, learner, 2, 0);
     rebuild(&cluster, learner);
@@ -178,12 +185,12 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
         .join("member/reeve.entrance");
     let note = fs::read_to_string(note).expect("the bootstrap record");
     assert!(note.contains(r#""rebuilt":"learner""#), "{note}");
-    let added = waiting(&cluster, 0);
-    cluster.start_again(learner);
+    let added = unstarted_member_id(&cluster, 0);
+    cluster.restart(learner);
     // A former voter would have requested its promotion by now.
     let end = Instant::now() + Duration::from_secs(3);
     while Instant::now() < end {
-        let listed = run(members(&asked));
+        let listed = run(members(&endpoint));
         let found = listed.iter().find(|entry| entry.id == added);
         assert!(found.is_some_and(|entry| entry.is_learner), "{listed:?}");
         std::thread::sleep(Duration::from_millis(200));
@@ -198,28 +205,28 @@ fn a_rebuild_is_refused_at_the_learner_limit() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let leader = cluster.leader();
     let corrupted = (leader + 1) % 3;
     let launch = new_member(&cluster, 3);
-    let asked = cluster.endpoints()[leader].clone();
-    add(&asked, launch.peer_listen_port(), true);
-    cluster.adopt(launch);
-    let before = run(members(&asked));
+    let endpoint = cluster.endpoints()[leader].clone();
+    add(&endpoint, launch.peer_listen_port(), true);
+    cluster.start_member(launch);
+    let before = run(members(&endpoint));
     cluster.members[corrupted].terminate();
     let command = cluster.members[corrupted].launch().subcommand("rebuild");
-    let refusal = command.refused();
-    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+    let exit = command.run_until_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
     for fragment in ["--max-learners", "Nothing was changed"] {
-        assert!(refusal.stderr.contains(fragment), "{}", refusal.stderr);
+        assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
     }
-    assert_eq!(run(members(&asked)), before);
+    assert_eq!(run(members(&endpoint)), before);
     assert!(
         !cluster.members[corrupted]
             .data_dir()
             .join("member.new")
             .exists()
     );
-    cluster.start_again(corrupted);
+    cluster.restart(corrupted);
     cluster.assert_all_running();
 }

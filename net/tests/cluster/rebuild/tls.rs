@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::PROMOTION_TIMEOUT;
 use crate::members::Plan;
-use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::{programs, scheduler};
 
@@ -17,18 +17,18 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         return;
     };
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let authority = Authority::new("ours");
-    let files = authority.certify(folder.path(), "member", Subject::LOCAL);
-    let [ca, certificate, key] = [authority.write(folder.path()), files.certificate, files.key]
+    let ca = CertificateAuthority::new("ours");
+    let files = ca.issue(folder.path(), "member", Subject::LOCAL);
+    let [ca_file, certificate, key] = [ca.write(folder.path()), files.certificate, files.key]
         .map(|path| path.display().to_string());
-    let plan = Plan::new(3).directly();
+    let plan = Plan::new(3).without_proxies();
     let url = |member: &(u16, u16)| format!("https://127.0.0.1:{}", member.0);
     let urls: Vec<String> = plan.ports.iter().map(url).collect();
     let mut cluster = plan.start_with(|member, launch| {
         launch
             .argument(format!("--listen-client-urls={}", urls[member]))
             .argument(format!("--advertise-client-urls={}", urls[member]))
-            .argument(format!("--trusted-ca-file={ca}"))
+            .argument(format!("--trusted-ca-file={ca_file}"))
             .argument(format!("--cert-file={certificate}"))
             .argument(format!("--key-file={key}"))
             .argument("--client-cert-auth")
@@ -40,7 +40,7 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     };
     let control = |command: &str| {
         let mut words = vec![
-            format!("--cacert={ca}"),
+            format!("--cacert={ca_file}"),
             format!("--cert={certificate}"),
             format!("--key={key}"),
         ];
@@ -65,19 +65,19 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     cluster.members[2].terminate();
     let rebuild = cluster.members[2].launch().subcommand("rebuild");
 
-    let refusal = rebuild.clone().refused();
+    let exit = rebuild.clone().run_until_exit();
     assert!(
-        refusal.code == Some(1) && refusal.stderr.contains("--user"),
-        "{refusal:?}"
+        exit.code == Some(1) && exit.stderr.contains("--user"),
+        "{exit:?}"
     );
     assert_eq!(list(), before);
 
-    let done = rebuild.argument("--user=root:hunter2").refused();
+    let done = rebuild.argument("--user=root:hunter2").run_until_exit();
     assert!(
         done.code == Some(0) && !done.stderr.contains("hunter2"),
         "{done:?}"
     );
-    cluster.start_again(2);
+    cluster.restart(2);
     let end = Instant::now() + PROMOTION_TIMEOUT;
     while list()
         .lines()

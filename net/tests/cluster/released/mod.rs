@@ -15,9 +15,9 @@ use std::time::Duration;
 use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
-use crate::faults::{assert_writes, begin};
-use crate::history::assert_sound;
-use crate::members::{Cluster, Plan, forms_clusters, name, url};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::assert_consistent;
+use crate::members::{Cluster, Plan, name, server_supports_clustering, url};
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Membership};
 use reeve_testing::{notice, programs, run, scheduler};
@@ -114,10 +114,10 @@ fn data_from_earlier_releases_opens_intact() {
                 }
                 for member in 0..members {
                     cluster.members[member].terminate();
-                    cluster.spawn_again(member);
+                    cluster.respawn(member);
                 }
                 for server in &cluster.members {
-                    assert!(server.becomes_ready());
+                    assert!(server.wait_until_ready());
                 }
             }
         }
@@ -168,7 +168,7 @@ const UPGRADE_DELAY: Duration = Duration::from_secs(3);
 fn a_release_is_upgraded_member_by_member() {
     let test = "a_release_is_upgraded_member_by_member";
     let _permit = scheduler::shared();
-    if !programs::only_for_reeve(test) || !forms_clusters(test) {
+    if !programs::only_for_reeve(test) || !server_supports_clustering(test) {
         return;
     }
     for (release, _) in RELEASES {
@@ -187,20 +187,23 @@ fn a_release_is_upgraded_member_by_member() {
 }
 
 fn upgrade(test: &str, older: PathBuf) {
-    let mut random = Random::announced(test);
-    let mut cluster = Plan::new(3).program(older.clone()).directly().start();
-    let workload = begin(&cluster, &mut random);
+    let mut random = Random::with_logged_seed(test);
+    let mut cluster = Plan::new(3)
+        .program(older.clone())
+        .without_proxies()
+        .start();
+    let workload = start_workload(&cluster, &mut random);
     let leader = cluster.leader();
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
     let replace = |cluster: &mut Cluster, member: usize, program: &Path| {
         cluster.members[member].terminate();
         let launch = cluster.members[member].launch();
-        cluster.members[member] = launch.run_by(program).start();
+        cluster.members[member] = launch.with_program(program).start();
     };
     let newer = programs::under_test();
     replace(&mut cluster, first, &newer);
     assert_writes(&workload, &mut cluster, "led by the release");
-    cluster.lead(first);
+    cluster.make_leader(first);
     assert_writes(&workload, &mut cluster, "led by this build");
     // Any member can be rolled back as long as one member still runs the old release.
     replace(&mut cluster, first, &older);
@@ -208,9 +211,9 @@ fn upgrade(test: &str, older: PathBuf) {
     for member in [first, second, leader] {
         replace(&mut cluster, member, &newer);
         assert_writes(&workload, &mut cluster, "after the next upgrade");
-        cluster.lead(member);
+        cluster.make_leader(member);
     }
     thread::sleep(UPGRADE_DELAY);
     cluster.assert_all_running();
-    assert_sound(test, &workload.finish(), &cluster);
+    assert_consistent(test, &workload.finish(), &cluster);
 }

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::members::{Cluster, Plan, forms_clusters, new_member};
+use crate::members::{Cluster, Plan, new_member, server_supports_clustering};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
@@ -38,14 +38,14 @@ struct ScriptedCluster {
     /// The member that `% kill` kills.
     victim: usize,
     /// The endpoints that commands currently use.
-    asked: String,
+    selected_endpoint: String,
     /// The endpoints of the initial members.
     first: String,
 }
 
 impl Subject for ScriptedCluster {
     fn endpoints(&self) -> String {
-        self.asked.clone()
+        self.selected_endpoint.clone()
     }
 
     fn mask(&self, etcdctl: &Etcdctl) -> Mask {
@@ -71,25 +71,25 @@ impl Subject for ScriptedCluster {
             ("join", name) => {
                 let (client, peer) = self.spare;
                 let launch = new_member(&self.cluster, name, client, peer);
-                self.cluster.adopt(launch);
+                self.cluster.start_member(launch);
             }
             ("gone", number) => {
                 let number = match number {
                     "last" => self.cluster.members.len(),
                     number => number.parse().expect("the number of a member"),
                 };
-                let end = self.cluster.members.remove(number - 1).refusal();
-                assert_eq!(end.code, Some(0), "{}", end.stderr);
+                let exit = self.cluster.members.remove(number - 1).wait_for_exit();
+                assert_eq!(exit.code, Some(0), "{}", exit.stderr);
             }
-            ("ask", "first") => self.asked = self.first.clone(),
+            ("ask", "first") => self.selected_endpoint = self.first.clone(),
             ("ask", number) => {
                 let number: usize = number.parse().expect("the number of a member");
-                self.asked = self.cluster.members[number - 1].endpoint();
+                self.selected_endpoint = self.cluster.members[number - 1].endpoint();
             }
-            ("start", "") => self.cluster.start_again(self.victim),
+            ("start", "") => self.cluster.restart(self.victim),
             ("lead", number) => {
                 let number: usize = number.parse().expect("the number of a member");
-                self.cluster.lead(number - 1);
+                self.cluster.make_leader(number - 1);
             }
             _ => panic!("unknown step for a cluster: {what}"),
         }
@@ -129,11 +129,11 @@ fn script(name: &str) -> Script {
 }
 
 fn assert_same(name: &str, expected: &Transcript, actual: &Transcript) {
-    let mistakes = &expected.mistakes;
+    let script_errors = &expected.script_errors;
     assert!(
-        mistakes.is_empty(),
+        script_errors.is_empty(),
         "{name} is not sound: {}",
-        mistakes.join("\n")
+        script_errors.join("\n")
     );
     let differences = expected.differences(actual);
     assert!(
@@ -146,7 +146,7 @@ fn assert_same(name: &str, expected: &Transcript, actual: &Transcript) {
 
 /// The members to kill, one per run: a random one, or all of them if `REEVE_THOROUGH` is set.
 fn victims(test: &str, members: u64) -> impl Iterator<Item = usize> {
-    let first = Random::announced(test).below(members);
+    let first = Random::with_logged_seed(test).below(members);
     let runs = rounds("REEVE_VICTIMS", 1, members);
     (first..first + runs).map(move |victim| (victim % members) as usize)
 }
@@ -154,7 +154,7 @@ fn victims(test: &str, members: u64) -> impl Iterator<Item = usize> {
 /// Runs a script once against etcd, and against the server under test once for each member in `victims`.
 fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<Item = usize>) {
     let _permit = scheduler::shared();
-    if !forms_clusters(test) {
+    if !server_supports_clustering(test) {
         return;
     }
     let Some(oracle) = Oracle::find(test) else {
@@ -170,7 +170,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
             spare: ports.spare,
             second: ports.members[1].1,
             victim,
-            asked: first.clone(),
+            selected_endpoint: first.clone(),
             first,
         };
         run::run(&script, scripted, oracle.etcdctl())

@@ -27,7 +27,7 @@ fn fingerprint(directory: &Path) -> BTreeMap<PathBuf, u64> {
 fn assert_refused(launch: Launch, expected: &str) {
     let data = launch.folder().to_owned();
     let before = fingerprint(&data);
-    let refusal = launch.refused();
+    let refusal = launch.run_until_exit();
     assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
     assert!(
         refusal.stderr.contains(expected),
@@ -72,7 +72,7 @@ fn locked_corrupt_foreign_and_newer_directories_are_refused() {
     let mut etcd = Launch::program(oracle.etcd()).start();
     ctl(&oracle, &etcd, "put key needle");
     let data = etcd.data_dir().to_owned();
-    let refusal = Launch::under_test().data_dir(&data).refused();
+    let refusal = Launch::under_test().data_dir(&data).run_until_exit();
     assert!(
         refusal.stderr.contains("etcd is running"),
         "{}",
@@ -124,7 +124,7 @@ fn too_little_disk_space_is_refused() {
         .start();
     ctl(&oracle, &etcd, "put a 1");
     etcd.terminate();
-    disk.leave(20);
+    disk.fill_until_free(20);
     assert_refused(as_reeve(&etcd), "not enough disk space");
     disk.grow();
     assert_eq!(ctl(&oracle, &as_reeve(&etcd).start(), "get a"), "a\n1\n");

@@ -64,12 +64,12 @@ fn data_flag(data: &Path) -> String {
 
 /// The launch settings that run Reeve with this server's flags, ports and data directory.
 fn as_reeve(server: &Server) -> Launch {
-    server.launch().run_by(&programs::under_test())
+    server.launch().with_program(&programs::under_test())
 }
 
 fn await_log(server: &Server, text: &str) {
     let found = |lines: &[String]| lines.iter().any(|line| line.contains(text));
-    let log = || server.stderr.so_far().concat();
+    let log = || server.stderr.lines_so_far().concat();
     assert!(
         server.stderr.wait(TIMEOUT, found),
         "no {text:?} in:\n{}",
@@ -90,7 +90,7 @@ fn status_of(endpoint: &str, path: &str) -> u16 {
 }
 
 fn assert_etcd_refuses(oracle: &Oracle, launch: Launch) {
-    let refusal = launch.run_by(&oracle.etcd()).refused();
+    let refusal = launch.with_program(&oracle.etcd()).run_until_exit();
     assert_ne!(refusal.code, Some(0));
     assert!(
         refusal.stderr.contains("failed to open database"),

@@ -13,10 +13,10 @@ use super::{
     LAZY, TIMEOUT, as_reeve, assert_etcd_refuses, await_log, await_true, ctl, data_flag, oracle,
     status_of, tool,
 };
-use crate::faults::{assert_writes, begin};
-use crate::history::{Workload, assert_sound};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::{Workload, assert_consistent};
 use crate::members::{Cluster, Plan, name};
-use reeve_testing::certificates::{Authority, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Subject};
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
 use reeve_testing::server::Membership;
@@ -26,14 +26,14 @@ const FORWARDING: &str = "forwarding clients to etcd";
 const WAITING: &str = "waiting for a majority";
 
 fn etcd_cluster(oracle: &Oracle, size: usize) -> Cluster {
-    let plan = Plan::new(size).program(oracle.etcd()).directly();
+    let plan = Plan::new(size).program(oracle.etcd()).without_proxies();
     plan.start_with(|_, launch| launch.argument(LAZY[0]).argument(LAZY[1]))
 }
 
 /// Starts clients that switch to new keys often. The checker's run time is exponential in the number of unknown outcomes per key,
 /// and an outage causes many.
 fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
-    let workload = Arc::new(begin(cluster, random));
+    let workload = Arc::new(start_workload(cluster, random));
     let weak = Arc::downgrade(&workload);
     std::thread::spawn(move || {
         while weak
@@ -50,12 +50,15 @@ fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
 /// Kills a member if it is running, and starts this program in its place.
 fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
     cluster.kill(member);
-    cluster.members[member] = cluster.members[member].launch().run_by(program).spawn();
+    cluster.members[member] = cluster.members[member]
+        .launch()
+        .with_program(program)
+        .spawn();
 }
 
 fn await_serving(cluster: &mut Cluster, members: &[usize]) {
     for member in members {
-        let is_ready = cluster.members[*member].becomes_ready();
+        let is_ready = cluster.members[*member].wait_until_ready();
         assert!(
             is_ready,
             "{} does not serve:\n{}",
@@ -77,7 +80,7 @@ fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster) {
             Err(shared) => workload = shared,
         }
     };
-    assert_sound(test, &workload.finish(), cluster);
+    assert_consistent(test, &workload.finish(), cluster);
 }
 
 /// Advances a stopped member through these migration stages, as if it had been killed after the last one.
@@ -106,7 +109,7 @@ fn three_members_are_replaced_with_a_rollback_at_each_stage() {
         )
     };
     let mut cluster = etcd_cluster(&oracle, 3);
-    let workload = start_load(&cluster, &mut Random::announced(test));
+    let workload = start_load(&cluster, &mut Random::with_logged_seed(test));
 
     // In standby, Reeve forwards clients to the etcd members, and etcd can be started again without a rollback.
     replace(&mut cluster, 0, &reeve);
@@ -170,7 +173,7 @@ fn five_members_are_replaced_while_they_are_killed() {
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = etcd_cluster(&oracle, 5);
     let workload = start_load(&cluster, &mut random);
     for member in [0, 1] {
@@ -209,7 +212,7 @@ fn all_members_are_replaced_at_once() {
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
     let mut cluster = etcd_cluster(&oracle, 3);
-    let workload = start_load(&cluster, &mut Random::announced(test));
+    let workload = start_load(&cluster, &mut Random::with_logged_seed(test));
     cluster.kill(0);
     assert_writes(&workload, &mut cluster, "without member 0");
     cluster.kill(1);
@@ -223,7 +226,7 @@ fn all_members_are_replaced_at_once() {
     assert!(
         !cluster.members[0]
             .stderr
-            .so_far()
+            .lines_so_far()
             .concat()
             .contains("this member's data")
     );
@@ -235,7 +238,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
     let test = "switch::restored";
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let folder = tempfile::tempdir().expect("a directory");
     let snapshot = folder.path().join("snapshot").display().to_string();
     ctl(&oracle, &cluster.members[0], "put a 1");
@@ -262,7 +265,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
         assert!(is_done, "{printed}");
         if member == 0 {
             // The restored member has its old ID, and has forgotten its votes.
-            let refusal = launch.refused();
+            let refusal = launch.run_until_exit();
             assert!(
                 refusal.stderr.contains("stop all members first"),
                 "{}",
@@ -270,7 +273,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
             );
         }
     }
-    (0..3).for_each(|member| cluster.spawn_again(member));
+    (0..3).for_each(|member| cluster.respawn(member));
     await_serving(&mut cluster, &[0, 1, 2]);
     for server in &cluster.members {
         assert_eq!(ctl(&oracle, server, "get a"), "a\n1\n");
@@ -283,10 +286,10 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let folder = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new("ca");
+    let authority = CertificateAuthority::new("ca");
     let ca = authority.write(folder.path()).display().to_string();
     let certify = |name: &str| {
-        let files = authority.certify(
+        let files = authority.issue(
             folder.path(),
             name,
             Subject {
@@ -299,14 +302,14 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
             files.key.display().to_string(),
         )
     };
-    let plan = Plan::new(3).program(oracle.etcd()).directly();
+    let plan = Plan::new(3).program(oracle.etcd()).without_proxies();
     let (ports, metrics) = (plan.ports.clone(), [(); 3].map(|()| ports::free()));
     let url = |port: u16| format!("https://127.0.0.1:{port}");
     let peers: Vec<String> = (0..3)
         .map(|member| format!("{}={}", name(member), url(ports[member].1)))
         .collect();
     let mut cluster = plan.start_with(|member, launch| {
-        let ((certificate, key), (client, peer)) = (certify(&name(member)), ports[member]);
+        let ((certificate, key), (client, peer)) = (issue(&name(member)), ports[member]);
         let mut launch = launch.membership(Membership {
             name: name(member),
             peer_url: url(peer),
@@ -330,7 +333,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
             .argument("--bcrypt-cost=4")
     });
     // The client authenticates as root by the common name in its certificate.
-    let (certificate, key) = certify("root");
+    let (certificate, key) = issue("root");
     let tls = format!("--cacert={ca} --cert={certificate} --key={key}");
     let run = |cluster: &Cluster, member: usize, command: &str| {
         ctl(
@@ -382,7 +385,7 @@ fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
     ctl(&oracle, &cluster.members[0], "put a 1");
     cluster.kill(0);
     let forced = as_reeve(&cluster.members[0]).argument("--force-new-cluster");
-    let refusal = forced.clone().refused();
+    let refusal = forced.clone().run_until_exit();
     assert!(
         refusal.stderr.contains("other members are serving"),
         "{}",

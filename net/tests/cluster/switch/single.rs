@@ -96,7 +96,7 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
     assert!(
         !reeve
             .stderr
-            .so_far()
+            .lines_so_far()
             .concat()
             .contains("\"wal-requests\":0")
     );
@@ -113,7 +113,7 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
 
     let (is_done, printed) = tool(&reeveutl, &rollback);
     assert!(is_done, "{printed}");
-    etcd.start_again();
+    etcd.restart();
     assert_eq!(state(&oracle, &etcd), expected);
     ctl(&oracle, &etcd, "--user=app:app put app/3 back");
     let expected = state(&oracle, &etcd);
@@ -140,7 +140,7 @@ fn an_import_continues_after_a_crash_at_each_stage() {
         let mut expected = "a\n1\n";
         if stages.is_empty() {
             // Writing to etcd again makes the finished import out of date.
-            etcd.start_again();
+            etcd.restart();
             ctl(&oracle, &etcd, "put a 2");
             etcd.terminate();
             expected = "a\n2\n";
@@ -182,7 +182,7 @@ fn a_copy_of_member_snap_db_is_restored() {
     assert!(has_markers(&data));
     let restored = Launch::under_test().data_dir(&data).start();
     assert_eq!(ctl(&oracle, &restored, "get a"), "a\n1\n");
-    reeve.start_again();
+    reeve.restart();
 }
 
 /// The sample is an etcd 3.4 data directory, created by the `record` script.

@@ -147,7 +147,7 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
             .await
             .expect("a token");
         auth.ann.get(b"a").await.expect("ann may read this");
-        let mut outputs = vec![("the log", auth.server.stderr.so_far().concat())];
+        let mut outputs = vec![("the log", auth.server.stderr.lines_so_far().concat())];
         let mut http = Http::connect(&auth.server.endpoint());
         for (page, response) in [
             ("/debug/vars", "--discovery-user=other"),
@@ -176,11 +176,11 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
             let response = http.request("POST", &path, &[&header], &request);
             outputs.push(("an error", response.body));
         }
-        for (place, text) in &outputs {
+        for (source, text) in &outputs {
             for secret in [wrong, hidden, PASSWORD, "$2a$", &token] {
                 assert!(
                     !text.contains(secret),
-                    "{secret} stands in {place}:\n{text}"
+                    "{secret} appears in {source}:\n{text}"
                 );
             }
         }

@@ -122,7 +122,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
     let _permit = scheduler::shared();
     run(async {
         let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let tries = (0..2000).map(|number| {
             let mut client = auth.anonymous.clone();
             tokio::spawn(async move {
@@ -133,22 +133,22 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
         let tries: Vec<_> = tries.collect();
         let mut times = Vec::new();
         for _ in 0..50 {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             auth.ann.get(b"a").await.expect("a response");
-            times.push(asked.elapsed());
+            times.push(sent_at.elapsed());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         // The test's clients compete with the server for CPU.
         times.sort_unstable();
         assert!(times[25] < Duration::from_millis(500), "{times:?}");
-        let asked = Instant::now();
+        let sent_at = Instant::now();
         log_in(&mut auth.anonymous, "root", PASSWORD)
             .await
             .expect("another user logs in");
         assert!(
-            asked.elapsed() < Duration::from_secs(20),
+            sent_at.elapsed() < Duration::from_secs(20),
             "{:?}",
-            asked.elapsed()
+            sent_at.elapsed()
         );
         for one in tries {
             let describe = one.await.expect("a response");
@@ -157,9 +157,9 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
             assert!(is_known, "{describe}");
         }
         assert!(
-            begun.elapsed() < Duration::from_secs(180),
+            started_at.elapsed() < Duration::from_secs(180),
             "{:?}",
-            begun.elapsed()
+            started_at.elapsed()
         );
     });
 }
@@ -209,7 +209,7 @@ fn the_jwt_secret_is_reloaded_without_a_restart() {
 #[test]
 fn jwts_are_interchangeable_with_etcd() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("signed_tokens_are_good_at_etcd") else {
+    let Some(oracle) = Oracle::find("jwts_are_interchangeable_with_etcd") else {
         return;
     };
     let folder = tempfile::tempdir().expect("a directory");

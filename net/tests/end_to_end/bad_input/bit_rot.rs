@@ -61,33 +61,34 @@ enum Change {
 }
 
 impl Change {
-    fn write(self, path: &Path, place: u64) {
+    fn write(self, path: &Path, offset: u64) {
         let mut options = OpenOptions::new();
         options.read(true).write(true);
         match self {
             Change::OnDisk => {
                 let direct = OFlags::DIRECT.bits().cast_signed();
                 let file = options.custom_flags(direct).open(path);
-                write_block(&file.expect("the page file can be written"), place);
+                write_block(&file.expect("the page file can be written"), offset);
             }
             Change::InMemory => {
                 let file = options.open(path).expect("the page file can be written");
-                file.write_all_at(b"#", place).expect("a byte is written");
+                file.write_all_at(b"#", offset).expect("a byte is written");
             }
         }
     }
 }
 
-/// Changes the byte at `place` with `O_DIRECT`, which requires a whole, aligned block.
-fn write_block(file: &File, place: u64) {
+/// Changes the byte at `offset` with `O_DIRECT`, which requires a whole, aligned block.
+fn write_block(file: &File, offset: u64) {
     const BLOCK: usize = 4096;
     let mut memory = vec![0; 2 * BLOCK];
     let start = memory.as_ptr().align_offset(BLOCK);
     let block = &mut memory[start..start + BLOCK];
-    let offset = place - place % BLOCK as u64;
-    file.read_exact_at(block, offset).expect("a block is read");
-    block[(place - offset) as usize] = b'#';
-    file.write_all_at(block, offset)
+    let block_offset = offset - offset % BLOCK as u64;
+    file.read_exact_at(block, block_offset)
+        .expect("a block is read");
+    block[(offset - block_offset) as usize] = b'#';
+    file.write_all_at(block, block_offset)
         .expect("a block is written");
 }
 
@@ -97,11 +98,11 @@ fn corrupt(server: &Server, number: u32, change: Change) -> Vec<u64> {
     let path = server.data_dir().join("member/reeve.pages");
     let (bytes, value) = (fs::read(&path).expect("the page file"), value(number));
     let mut pages = Vec::new();
-    for (place, window) in bytes.windows(value.len()).enumerate() {
+    for (offset, window) in bytes.windows(value.len()).enumerate() {
         if window == value.as_bytes() {
-            let place = place as u64 + 40;
-            change.write(&path, place);
-            pages.push(place / PAGE_BYTES);
+            let offset = offset as u64 + 40;
+            change.write(&path, offset);
+            pages.push(offset / PAGE_BYTES);
         }
     }
     assert!(!pages.is_empty(), "the value is not in the file");
@@ -109,14 +110,14 @@ fn corrupt(server: &Server, number: u32, change: Change) -> Vec<u64> {
 }
 
 fn assert_exits_and_names_page(mut server: Server, pages: &[u64]) {
-    let refusal = server.refusal();
-    assert_eq!(refusal.code, EXIT_CORRUPT, "{}", refusal.stderr);
+    let exit = server.wait_for_exit();
+    assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     let is_named = |page: &u64| {
         let name = format!("page {page} at offset {} ", page * PAGE_BYTES);
-        refusal.stderr.contains(&name)
+        exit.stderr.contains(&name)
     };
-    assert!(pages.iter().any(is_named), "{pages:?}:\n{}", refusal.stderr);
-    assert!(refusal.stderr.contains("reeve.pages"), "{}", refusal.stderr);
+    assert!(pages.iter().any(is_named), "{pages:?}:\n{}", exit.stderr);
+    assert!(exit.stderr.contains("reeve.pages"), "{}", exit.stderr);
 }
 
 #[test]

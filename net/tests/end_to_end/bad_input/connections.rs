@@ -5,7 +5,7 @@ use std::time::Duration;
 use reeve_testing::background_client::BackgroundClient;
 use reeve_testing::grpc::Client;
 use reeve_testing::http2::{Connection, PREFACE};
-use reeve_testing::process::{allow_many_files, limit_files, resident_bytes};
+use reeve_testing::process::{limit_open_files, raise_open_file_limit, resident_bytes};
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, ports, rounds, run, scheduler};
@@ -18,7 +18,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(20);
 
 /// How many connections this process may open.
 fn connection_limit() -> u64 {
-    let files = allow_many_files();
+    let files = raise_open_file_limit();
     let wanted = rounds("REEVE_CONNECTIONS", 1000, 3000);
     let count = wanted.min(files.saturating_sub(200));
     if count < wanted {
@@ -31,7 +31,7 @@ fn connection_limit() -> u64 {
 
 #[test]
 fn thousands_of_active_connections() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     let count = connection_limit();
     let mut server = Launch::under_test().start();
     let background = BackgroundClient::start(server.endpoint());
@@ -67,14 +67,14 @@ fn running_out_of_file_descriptors_is_logged() {
         return;
     }
     let server = Launch::under_test().start();
-    limit_files(server.pid(), 10);
+    limit_open_files(server.pid(), 10);
     let connections: Vec<_> = (0..20)
-        .map(|_| Connection::bare(&server.endpoint()))
+        .map(|_| Connection::without_preface(&server.endpoint()))
         .collect();
     let has_warning = |line: &String| line.contains("not accepting connections until others close");
     let has_warning = |lines: &[String]| lines.iter().any(has_warning);
     let is_logged = server.stderr.wait(LONGEST_WAIT, has_warning);
-    assert!(is_logged, "{:?}", server.stderr.so_far());
+    assert!(is_logged, "{:?}", server.stderr.lines_so_far());
     drop(connections);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
@@ -84,7 +84,7 @@ fn running_out_of_file_descriptors_is_logged() {
 
 #[test]
 fn thousands_of_idle_connections() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     let count = connection_limit();
     let (plain, secure) = (ports::free(), ports::free());
     let urls = format!("http://127.0.0.1:{plain},https://127.0.0.1:{secure}");
@@ -105,7 +105,7 @@ fn thousands_of_idle_connections() {
             3 => (secure, &b""[..]),
             _ => (secure, &b"\x16\x03\x01\x02\x00\x01"[..]),
         };
-        let mut connection = Connection::bare(&format!("127.0.0.1:{port}"));
+        let mut connection = Connection::without_preface(&format!("127.0.0.1:{port}"));
         connection.send(prefix);
         mute.push(connection);
     }

@@ -79,18 +79,18 @@ fn offsets_to_corrupt(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usiz
     if used.is_empty() {
         return vec![0];
     }
-    let place = |random: &mut Random| {
+    let random_offset = |random: &mut Random| {
         let start = *random.pick(&used);
         let length = bytes.len().min(start + 512) - start;
         start + random.below(length as u64) as usize
     };
     let mut offsets_to_corrupt = vec![0];
-    offsets_to_corrupt.extend((0..count).map(|_| place(random)));
+    offsets_to_corrupt.extend((0..count).map(|_| random_offset(random)));
     offsets_to_corrupt
 }
 
 fn start_with_corruption(clean: bool) {
-    let mut random = Random::announced("damage");
+    let mut random = Random::with_logged_seed("damage");
     let mut server = Launch::under_test().start();
     run(write(&server));
     if clean {
@@ -103,16 +103,16 @@ fn start_with_corruption(clean: bool) {
     let per_file = rounds("REEVE_DAMAGE_PER_FILE", 2, 4);
     for file in files(&original) {
         let bytes = fs::read(&file).expect("the file is readable");
-        for place in offsets_to_corrupt(&bytes, per_file, &mut random) {
+        for offset in offsets_to_corrupt(&bytes, per_file, &mut random) {
             let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
             let data = folder.path().join("data");
             copy(&original, &data);
             let target = data.join(file.strip_prefix(&original).expect("a subpath"));
-            let changed = [bytes[place] ^ 1 << random.below(8)];
+            let changed = [bytes[offset] ^ 1 << random.below(8)];
             let file = File::options().write(true).open(&target);
-            let written = file.and_then(|file| file.write_all_at(&changed, place as u64));
+            let written = file.and_then(|file| file.write_all_at(&changed, offset as u64));
             written.expect("the file is writable");
-            if starts_complete_or_refuses(server.launch().data_dir(&data), &target, place) {
+            if starts_complete_or_refuses(server.launch().data_dir(&data), &target, offset) {
                 survived += 1;
             } else {
                 refused += 1;
@@ -126,36 +126,36 @@ fn start_with_corruption(clean: bool) {
 }
 
 /// Returns whether the server started with all data. If it refuses, it must name the file and offset and change nothing.
-fn starts_complete_or_refuses(launch: Launch, file: &Path, place: usize) -> bool {
+fn starts_complete_or_refuses(launch: Launch, file: &Path, offset: usize) -> bool {
     let data = launch.folder().to_path_buf();
     let before = contents(&data);
     let mut server = launch.spawn();
-    if server.becomes_ready() {
+    if server.wait_until_ready() {
         assert!(
             run(has_all_keys(&server)),
-            "{}: byte {place} was changed, and data is lost",
+            "{}: byte {offset} was changed, and data is lost",
             file.display()
         );
         return true;
     }
-    let refusal = server.refusal();
+    let exit = server.wait_for_exit();
     // The server does not report corruption for a file that appears to be from another release or another program.
-    let is_refusal = [EXIT_CORRUPT, Some(1)].contains(&refusal.code);
-    assert!(is_refusal, "{refusal:?}");
+    let is_refusal = [EXIT_CORRUPT, Some(1)].contains(&exit.code);
+    assert!(is_refusal, "{exit:?}");
     let name = file.file_name().expect("a name").to_string_lossy();
     let wanted = format!("{}.*(byte|page) [0-9]+", regex::escape(&name));
     assert!(
         regex::Regex::new(&wanted)
             .expect("a pattern")
-            .is_match(&refusal.stderr),
-        "{}: byte {place}: does not name the file and the offset:\n{}",
+            .is_match(&exit.stderr),
+        "{}: byte {offset}: does not name the file and the offset:\n{}",
         file.display(),
-        refusal.stderr
+        exit.stderr
     );
     let after = contents(&data);
     assert!(
         before == after,
-        "{}: byte {place}: files changed",
+        "{}: byte {offset}: files changed",
         file.display()
     );
     false

@@ -86,7 +86,7 @@ fn disk_full() {
     let mut server = Launch::under_test()
         .data_dir(disk.path().join("data"))
         .start();
-    disk.leave(LEFT);
+    disk.fill_until_free(LEFT);
     let revisions = run(async {
         let revisions = fill(&server.endpoint()).await;
         let mut client = Client::connect(&server.endpoint()).await;
@@ -101,7 +101,7 @@ fn disk_full() {
     run(check(&server, &revisions));
     server.kill();
     disk.grow();
-    server.start_again();
+    server.restart();
     run(check(&server, &revisions));
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

@@ -107,9 +107,9 @@ const ATTACKS: &[Attack] = &[
         name: "a window beyond its limit",
         fatal: true,
         run: |connection| {
-            let most = 0x7fff_ffff_u32.to_be_bytes();
-            connection.send(&frame(WINDOW_UPDATE, 0, 0, &most));
-            connection.send(&frame(WINDOW_UPDATE, 0, 0, &most));
+            let max_increment = 0x7fff_ffff_u32.to_be_bytes();
+            connection.send(&frame(WINDOW_UPDATE, 0, 0, &max_increment));
+            connection.send(&frame(WINDOW_UPDATE, 0, 0, &max_increment));
         },
     },
     Attack {
@@ -377,7 +377,7 @@ fn garbage_instead_of_http2() {
     let before = resident_bytes(server.pid());
     let mut wrong = Vec::new();
     for (name, attack) in GARBAGE {
-        let mut connection = Connection::bare(&server.endpoint());
+        let mut connection = Connection::without_preface(&server.endpoint());
         attack(&mut connection);
         if connection.drain(CLOSE_TIMEOUT) == End::Open {
             wrong.push(format!("{name}: the connection is still open"));

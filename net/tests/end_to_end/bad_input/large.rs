@@ -68,7 +68,7 @@ fn everything() -> RangeRequest {
 
 #[test]
 fn range_and_delete_of_many_keys() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     let keys = rounds("REEVE_LARGE_KEYS", 100_000, 300_000);
     let mut server = Launch::under_test()
         .argument("--warning-apply-duration=1ms")

@@ -23,12 +23,12 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         notice(&format!("skipped {test}: needs root"));
         return;
     }
-    let place = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("a directory");
     let open = || fs::Permissions::from_mode(0o777);
-    fs::set_permissions(place.path(), open()).expect("permissions");
-    let program = place.path().join("server");
+    fs::set_permissions(temp_dir.path(), open()).expect("permissions");
+    let program = temp_dir.path().join("server");
     fs::copy(programs::under_test(), &program).expect("the program is copied");
-    let limited = place.path().join("limited");
+    let limited = temp_dir.path().join("limited");
     let script = format!(
         "#!/bin/sh\nulimit -l {LIMIT_KIB}\nexec {} \"$@\"\n",
         program.display()
@@ -37,21 +37,21 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
     fs::set_permissions(&limited, open()).expect("permissions");
     let mut serving = Vec::new();
     for number in 0..SERVERS {
-        let data = place.path().join(number.to_string());
+        let data = temp_dir.path().join(number.to_string());
         // Use a dedicated user, so that no other process counts against the limit.
         let launch = Launch::program(limited.clone())
             .data_dir(data)
             .user(64_321)
             .argument("--reactors=2");
         let mut server = launch.spawn();
-        if server.becomes_ready() {
+        if server.wait_until_ready() {
             serving.push(server);
             continue;
         }
-        let refusal = server.refusal();
-        assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+        let exit = server.wait_for_exit();
+        assert_eq!(exit.code, Some(1), "{}", exit.stderr);
         for wanted in ["ulimit -l", "2 reactors", "processes of this user"] {
-            assert!(refusal.stderr.contains(wanted), "{}", refusal.stderr);
+            assert!(exit.stderr.contains(wanted), "{}", exit.stderr);
         }
         assert!(number > 0, "even the first server hit the limit");
         return;

@@ -59,10 +59,10 @@ fn unread_responses_use_bounded_memory() {
         }
     });
     let before = peak_resident_bytes(server.pid());
-    let asked = [range(b"large", b""), range(b"small/", b"small0")];
+    let requests = [range(b"large", b""), range(b"small/", b"small0")];
     let headers = call_headers(kv_methods::RANGE);
     let mut mutes = Vec::new();
-    for body in &asked {
+    for body in &requests {
         let mut mute = Connection::open(&server.endpoint());
         for number in 0..CALLS {
             let stream = 2 * number + 1;

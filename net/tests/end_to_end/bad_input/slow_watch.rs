@@ -85,7 +85,7 @@ async fn write(server: &Server) -> u64 {
 
 #[test]
 fn an_unread_watch_uses_bounded_memory_and_loses_no_event() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     let without = {
         let server = Launch::under_test().small_checkpoints().start();
         run(write(&server))

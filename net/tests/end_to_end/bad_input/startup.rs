@@ -10,7 +10,7 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use reeve_testing::programs::{self, Oracle, only_for_reeve};
-use reeve_testing::server::{Launch, Refusal};
+use reeve_testing::server::{Exit, Launch};
 use reeve_testing::{notice, scheduler};
 
 /// The contents of every file in a directory tree.
@@ -31,16 +31,16 @@ pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
-fn assert_refusal(refusal: &Refusal, code: i32, texts: &[&str]) {
-    assert_eq!(refusal.code, Some(code), "{}", refusal.stderr);
+fn assert_exit(exit: &Exit, code: i32, texts: &[&str]) {
+    assert_eq!(exit.code, Some(code), "{}", exit.stderr);
     for text in texts {
         assert!(
-            refusal.stderr.contains(text),
+            exit.stderr.contains(text),
             "does not say {text:?}:\n{}",
-            refusal.stderr
+            exit.stderr
         );
     }
-    assert!(!refusal.stderr.contains("panicked"), "{}", refusal.stderr);
+    assert!(!exit.stderr.contains("panicked"), "{}", exit.stderr);
 }
 
 #[test]
@@ -49,7 +49,11 @@ fn port_in_use() {
     let first = Launch::under_test().start();
     let second = Launch::under_test().client_port(first.client_port());
     let address = format!("127.0.0.1:{}", first.client_port());
-    assert_refusal(&second.refused(), 1, &["address already in use", &address]);
+    assert_exit(
+        &second.run_until_exit(),
+        1,
+        &["address already in use", &address],
+    );
 }
 
 #[test]
@@ -62,7 +66,7 @@ fn data_directory_of_a_running_server() {
     let mut first = Launch::under_test().start();
     let folder = first.data_dir().display().to_string();
     let second = Launch::under_test().data_dir(first.data_dir());
-    assert_refusal(&second.refused(), 1, &[&folder, "lock"]);
+    assert_exit(&second.run_until_exit(), 1, &[&folder, "lock"]);
     assert!(first.is_running());
 }
 
@@ -74,25 +78,25 @@ fn data_directory_that_cannot_be_written() {
     fs::write(&file, "not a folder").expect("a file");
     let below = file.join("data");
     let launch = || Launch::under_test().data_dir(&below);
-    assert_refusal(&launch().refused(), 1, &[&below.display().to_string()]);
+    assert_exit(
+        &launch().run_until_exit(),
+        1,
+        &[&below.display().to_string()],
+    );
     if !rustix::process::geteuid().is_root() {
         notice("skipped data_directory_that_cannot_be_written as another user: needs root");
         return;
     }
     // Root can write anywhere, so run the server as an unprivileged user, from a directory that this user can access.
-    let place = tempfile::tempdir().expect("a directory");
-    let program = place.path().join("server");
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let program = temp_dir.path().join("server");
     fs::copy(programs::under_test(), &program).expect("the program is copied");
     let open = fs::Permissions::from_mode(0o755);
-    fs::set_permissions(place.path(), open).expect("permissions");
-    let data = place.path().join("data");
+    fs::set_permissions(temp_dir.path(), open).expect("permissions");
+    let data = temp_dir.path().join("data");
     let launch = Launch::program(program).data_dir(&data).user(65534);
-    let refusal = launch.refused();
-    assert_refusal(
-        &refusal,
-        1,
-        &[&data.display().to_string(), "ermission denied"],
-    );
+    let exit = launch.run_until_exit();
+    assert_exit(&exit, 1, &[&data.display().to_string(), "ermission denied"]);
     assert!(!data.exists());
 }
 
@@ -109,14 +113,14 @@ fn data_directory_of_etcd_is_left_alone() {
     let mut etcd = Launch::program(oracle.etcd()).start();
     etcd.terminate();
     let before = contents(etcd.data_dir());
-    let refusal = Launch::under_test()
+    let exit = Launch::under_test()
         .argument("--import-etcd=false")
         .data_dir(etcd.data_dir())
-        .refused();
+        .run_until_exit();
     let folder = etcd.data_dir().display().to_string();
-    assert_refusal(&refusal, 1, &["etcd", "reeveutl migrate --from", &folder]);
+    assert_exit(&exit, 1, &["etcd", "reeveutl migrate --from", &folder]);
     assert!(before == contents(etcd.data_dir()), "etcd's files changed");
-    etcd.start_again();
+    etcd.restart();
 }
 
 /// Invalid arguments and the expected message. The exit code must match etcd's.
@@ -173,21 +177,21 @@ fn invalid_arguments_exit_with_etcds_code() {
             arguments
                 .iter()
                 .fold(launch, |launch, argument| launch.argument(*argument))
-                .refused()
+                .run_until_exit()
         };
-        let refusal = refused(programs::under_test());
+        let exit = refused(programs::under_test());
         let expected = oracle.as_ref().map(|oracle| refused(oracle.etcd()));
-        let code = expected.map_or(refusal.code, |refusal| refusal.code);
-        if refusal.code != code || !matches!(refusal.code, Some(1 | 2)) {
+        let code = expected.map_or(exit.code, |exit| exit.code);
+        if exit.code != code || !matches!(exit.code, Some(1 | 2)) {
             wrong.push(format!(
                 "{arguments:?} ends with {:?}, not {code:?}: {}",
-                refusal.code, refusal.stderr
+                exit.code, exit.stderr
             ));
         }
-        if !refusal.stderr.contains(text) {
+        if !exit.stderr.contains(text) {
             wrong.push(format!(
                 "{arguments:?} does not say {text:?}: {}",
-                refusal.stderr
+                exit.stderr
             ));
         }
     }
@@ -203,7 +207,7 @@ fn joining_an_unreachable_cluster_fails() {
     let launch = Launch::under_test().argument("--initial-cluster-state=existing");
     let folder = launch.folder().to_path_buf();
     let text = "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
-    assert_refusal(&launch.refused(), 1, &[text]);
+    assert_exit(&launch.run_until_exit(), 1, &[text]);
     assert!(!folder.exists(), "files were created");
 }
 
@@ -223,12 +227,10 @@ fn the_initial_flags_are_ignored_after_the_first_start() {
 #[test]
 fn an_unknown_flag_exits_with_2() {
     let _permit = scheduler::shared();
-    let refusal = Launch::under_test().argument("--no-such-flag").refused();
-    assert_refusal(
-        &refusal,
-        2,
-        &["flag provided but not defined: -no-such-flag"],
-    );
+    let exit = Launch::under_test()
+        .argument("--no-such-flag")
+        .run_until_exit();
+    assert_exit(&exit, 2, &["flag provided but not defined: -no-such-flag"]);
 }
 
 #[test]
@@ -284,7 +286,7 @@ fn termination_by_signals() {
     let _permit = scheduler::shared();
     for (signal, number) in [(Signal::TERM, 15), (Signal::INT, 2)] {
         let mut server = Launch::under_test().start();
-        let status = server.end_with(signal);
+        let status = server.stop_with_signal(signal);
         assert!(
             status.signal() == Some(number) || status.code() == Some(128 + number),
             "{status:?}\n{}",

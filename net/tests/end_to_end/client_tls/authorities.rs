@@ -7,7 +7,7 @@ use rustls::version::TLS13;
 
 use super::defaults::{CA_EXTENSIONS, CertificateRequest, chain, is_accepted};
 use super::{Fixture, flag, launch, openssl, servers};
-use reeve_testing::certificates::{Authority, Files};
+use reeve_testing::certificates::{CertificateAuthority, Files};
 use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 
@@ -106,8 +106,11 @@ fn table(fixture: &Fixture) -> Table<'_> {
     std::fs::create_dir(&elsewhere).expect("a directory");
     let mut table = Table {
         fixture,
-        unknown: Authority::new("unknown").itself(&elsewhere),
-        trusted: vec![fixture.believed.clone(), fixture.server.certificate.clone()],
+        unknown: CertificateAuthority::new("unknown").write_as_leaf(&elsewhere),
+        trusted: vec![
+            fixture.trusted_ca.clone(),
+            fixture.server.certificate.clone(),
+        ],
         test_clients: Vec::new(),
         made: 0,
     };
@@ -116,9 +119,9 @@ fn table(fixture: &Fixture) -> Table<'_> {
         table.add_client(&format!("by {name}"), &signer, is_good);
     }
     for (name, above, below, is_good) in INTERMEDIATES {
-        let authority = table.trust(&format!("over {name}"), 3, above);
-        table.add_client(&format!("by one over {name}"), &authority, true);
-        let intermediate = table.make(name, &authority, 3, below);
+        let ca = table.trust(&format!("over {name}"), 3, above);
+        table.add_client(&format!("by one over {name}"), &ca, true);
+        let intermediate = table.make(name, &ca, 3, below);
         table.add_client_with_chain(&format!("by {name}"), &intermediate, is_good);
     }
     let old = table.trust("one of version 1", 3, "");
@@ -144,7 +147,7 @@ fn table(fixture: &Fixture) -> Table<'_> {
 
 #[test]
 fn only_cas_can_sign_client_certificates() {
-    let Some(oracle) = Oracle::find("client certificate signers") else {
+    let Some(oracle) = Oracle::find("only_cas_can_sign_client_certificates") else {
         return;
     };
     if openssl::run("version").is_none() {
@@ -153,7 +156,7 @@ fn only_cas_can_sign_client_certificates() {
     let fixture = Fixture::new();
     let table = table(&fixture);
     let trusted = table.trusted();
-    let believed = chain(&fixture.believed).remove(0);
+    let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     let asks = "--client-cert-auth".to_owned();
     for (which, program) in servers(&oracle) {
         let arguments = [asks.clone(), flag("trusted-ca-file", &trusted)];
@@ -165,10 +168,10 @@ fn only_cas_can_sign_client_certificates() {
             let server = launch.start();
             for (who, files, is_good) in &table.test_clients {
                 assert_eq!(
-                    is_accepted(&server.endpoint(), &believed, files, &TLS13),
+                    is_accepted(&server.endpoint(), &trusted_ca, files, &TLS13),
                     *is_good,
                     "{which}, authorities {whose}: {who}\n{}",
-                    server.stderr.so_far().concat()
+                    server.stderr.lines_so_far().concat()
                 );
             }
         }

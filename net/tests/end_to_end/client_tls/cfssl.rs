@@ -16,23 +16,23 @@ fn cfssl_certificates_are_accepted() {
         certificate: folder.join(format!("{name}.pem")),
         key: folder.join(format!("{name}-key.pem")),
     });
-    let authority = folder.join("ca.pem");
+    let ca = folder.join("ca.pem");
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &authority),
+        flag("trusted-ca-file", &ca),
         "--tls-min-version=TLS1.3".to_owned(),
     ];
     let running = start(under_test(), &server, &arguments);
-    let believed = chain(&authority).remove(0);
+    let trusted_ca = chain(&ca).remove(0);
     for (version, is_spoken) in [(&TLS12, false), (&TLS13, true)] {
         // A server certificate is not valid for client authentication.
         let tried = [&client, &server]
-            .map(|files| is_accepted(&running.endpoint(), &believed, files, version));
+            .map(|files| is_accepted(&running.endpoint(), &trusted_ca, files, version));
         assert_eq!(
             tried,
             [is_spoken, false],
             "{version:?}: {}",
-            running.stderr.so_far().concat()
+            running.stderr.lines_so_far().concat()
         );
     }
 }

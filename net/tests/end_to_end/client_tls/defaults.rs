@@ -16,7 +16,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, SupportedProtocolVersion};
 
 use super::{Fixture, certificate_flags, flag, openssl, put, servers, start};
-use reeve_testing::certificates::{Authority, Files};
+use reeve_testing::certificates::{CertificateAuthority, Files};
 use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 
@@ -44,10 +44,10 @@ impl CertificateRequest<'_> {
         };
         let (key, request) = (files.key.display(), at("csr"));
         let request = request.display();
-        let asked = format!(
+        let arguments = format!(
             "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {key} -out {request}"
         );
-        openssl::run(&asked).expect("a request");
+        openssl::run(&arguments).expect("a request");
         let mut made = format!(
             "x509 -req -in {request} -CA {} -CAkey {} -set_serial {} -days {} -out {}",
             self.by.certificate.display(),
@@ -73,26 +73,26 @@ pub fn chain(path: &Path) -> Vec<CertificateDer<'static>> {
 /// Whether the endpoint accepts a client with this certificate and key.
 pub fn is_accepted(
     endpoint: &str,
-    believed: &CertificateDer<'static>,
-    shown: &Files,
+    trusted_ca: &CertificateDer<'static>,
+    client_cert: &Files,
     version: &'static SupportedProtocolVersion,
 ) -> bool {
-    fetch(endpoint, believed, shown, version).starts_with(b"HTTP/1.1 200")
+    fetch(endpoint, trusted_ca, client_cert, version).starts_with(b"HTTP/1.1 200")
 }
 
 /// Requests `/health` with this certificate. The result is empty if the client is rejected.
 pub fn fetch(
     endpoint: &str,
-    believed: &CertificateDer<'static>,
-    shown: &Files,
+    trusted_ca: &CertificateDer<'static>,
+    client_cert: &Files,
     version: &'static SupportedProtocolVersion,
 ) -> Vec<u8> {
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(believed.clone()).expect("a CA");
-    let key = PrivateKeyDer::from_pem_file(&shown.key).expect("a key");
+    roots.add(trusted_ca.clone()).expect("a CA");
+    let key = PrivateKeyDer::from_pem_file(&client_cert.key).expect("a key");
     let key = provider.key_provider.load_private_key(key);
-    let certified = CertifiedKey::new(chain(&shown.certificate), key.expect("a key"));
+    let certified = CertifiedKey::new(chain(&client_cert.certificate), key.expect("a key"));
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .expect("a version")
@@ -105,8 +105,8 @@ pub fn fetch(
     socket.set_read_timeout(timeout).expect("a timeout");
     let mut stream = rustls::Stream::new(&mut session, &mut socket);
     // A rejection can surface at any point from here on.
-    let asked = "GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-    let _ = stream.write_all(asked.as_bytes());
+    let request = "GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let _ = stream.write_all(request.as_bytes());
     let mut response = Vec::new();
     let _ = stream.read_to_end(&mut response);
     response
@@ -129,11 +129,11 @@ fn forged(of: &Files, folder: &Path, name: &str) -> Files {
 /// The test clients: name, certificate, and whether it is accepted.
 fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
     let folder = fixture.path();
-    let ours = fixture.authority.itself(folder);
+    let ours = fixture.ca.write_as_leaf(folder);
     let elsewhere = folder.join("elsewhere");
     std::fs::create_dir(&elsewhere).expect("a directory");
     // A different CA with the same name.
-    let foreign = Authority::new("ours").itself(&elsewhere);
+    let foreign = CertificateAuthority::new("ours").write_as_leaf(&elsewhere);
     let other_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth\n");
     let right_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth,clientAuth\n");
     let unknown = format!("{CA_EXTENSIONS}1.2.3.4=critical,DER:0500\n");
@@ -175,7 +175,7 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
 
 /// Writes a trusted CA file with the CA and a server certificate that is not a CA.
 fn trusted_with_server(fixture: &Fixture) -> PathBuf {
-    let both = [&fixture.believed, &fixture.server.certificate].map(std::fs::read);
+    let both = [&fixture.trusted_ca, &fixture.server.certificate].map(std::fs::read);
     let both = both.map(|text| text.expect("a file")).concat();
     let path = fixture.path().join("believed.pem");
     std::fs::write(&path, both).expect("a file write");
@@ -184,7 +184,7 @@ fn trusted_with_server(fixture: &Fixture) -> PathBuf {
 
 #[test]
 fn default_openssl_certificates_are_validated_as_in_etcd() {
-    let Some(oracle) = Oracle::find("certificates of openssl's defaults") else {
+    let Some(oracle) = Oracle::find("default_openssl_certificates_are_validated_as_in_etcd") else {
         return;
     };
     if openssl::run("version").is_none() {
@@ -197,16 +197,16 @@ fn default_openssl_certificates_are_validated_as_in_etcd() {
         flag("trusted-ca-file", &trusted_with_server(&fixture)),
         flag("client-crl-file", &fixture.revoke(&[u64::from(REVOKED)])),
     ];
-    let believed = chain(&fixture.believed).remove(0);
+    let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &arguments);
         for (who, files, is_good) in &test_clients {
             for version in [&TLS12, &TLS13] {
                 assert_eq!(
-                    is_accepted(&server.endpoint(), &believed, files, version),
+                    is_accepted(&server.endpoint(), &trusted_ca, files, version),
                     *is_good,
                     "{which}: {who}, {version:?}\n{}",
-                    server.stderr.so_far().concat()
+                    server.stderr.lines_so_far().concat()
                 );
             }
         }
@@ -214,9 +214,9 @@ fn default_openssl_certificates_are_validated_as_in_etcd() {
             .iter()
             .filter(|(who, ..)| who.ends_with("good"))
         {
-            let mut shown = vec![flag("cacert", &fixture.believed)];
-            shown.extend(certificate_flags(files));
-            let response = put(&oracle, &server, "https", &shown);
+            let mut tls_flags = vec![flag("cacert", &fixture.trusted_ca)];
+            tls_flags.extend(certificate_flags(files));
+            let response = put(&oracle, &server, "https", &tls_flags);
             assert_eq!(response.code, Some(0), "{which}: {who}, by etcdctl");
         }
     }

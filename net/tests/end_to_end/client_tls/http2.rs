@@ -58,13 +58,13 @@ fn fetch(server: &Server, trust_arguments: &[String], arguments: &[&str]) -> Opt
 fn trust_flags(fixture: &Fixture) -> Vec<String> {
     vec![
         "--cacert".to_owned(),
-        fixture.believed.display().to_string(),
+        fixture.trusted_ca.display().to_string(),
     ]
 }
 
 #[test]
 fn http_endpoints_are_served_over_http2() {
-    let Some(oracle) = Oracle::find("HTTP over HTTP/2") else {
+    let Some(oracle) = Oracle::find("http_endpoints_are_served_over_http2") else {
         return;
     };
     let fixture = Fixture::new();
@@ -113,7 +113,7 @@ fn send_large_bodies(server: &Server, trust_arguments: &[String], folder: &Path)
 /// The gateway does not authenticate by common name, and returns an error if the client certificate has one.
 #[test]
 fn the_gateway_rejects_a_certificate_with_a_common_name() {
-    let Some(oracle) = Oracle::find("names and the gateway") else {
+    let Some(oracle) = Oracle::find("the_gateway_rejects_a_certificate_with_a_common_name") else {
         return;
     };
     let fixture = Fixture::new();
@@ -126,7 +126,7 @@ fn the_gateway_rejects_a_certificate_with_a_common_name() {
     for (option, path) in [("--cert", &root.certificate), ("--key", &root.key)] {
         trust_arguments.extend([option.to_owned(), path.display().to_string()]);
     }
-    let mut arguments = vec![flag("trusted-ca-file", &fixture.believed)];
+    let mut arguments = vec![flag("trusted-ca-file", &fixture.trusted_ca)];
     arguments.push("--client-cert-auth".to_owned());
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &arguments);
@@ -145,7 +145,7 @@ fn the_gateway_rejects_a_certificate_with_a_common_name() {
             "auth enable",
         ] {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
-            words.push(flag("cacert", &fixture.believed));
+            words.push(flag("cacert", &fixture.trusted_ca));
             words.extend(certificate_flags(&root));
             let done = etcdctl.run(&words, "");
             assert_eq!(done.code, Some(0), "{which}: {command}");

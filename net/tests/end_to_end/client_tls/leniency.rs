@@ -13,13 +13,13 @@ use reeve_testing::server::Launch;
 /// Cipher suite lists from hardening guides include obsolete suites.
 #[test]
 fn the_cipher_suite_list_may_include_obsolete_suites() {
-    let Some(oracle) = Oracle::find("old cipher suites") else {
+    let Some(oracle) = Oracle::find("the_cipher_suite_list_may_include_obsolete_suites") else {
         return;
     };
     let fixture = Fixture::new();
     let suites =
         "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_GCM_SHA256";
-    let trusts = [flag("cacert", &fixture.believed)];
+    let trusts = [flag("cacert", &fixture.trusted_ca)];
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &[suites.to_owned()]);
         let response = put(&oracle, &server, "https", &trusts);
@@ -29,7 +29,7 @@ fn the_cipher_suite_list_may_include_obsolete_suites() {
 
 #[test]
 fn tls_files_are_ignored_without_a_tls_listener() {
-    let Some(oracle) = Oracle::find("files of TLS without TLS") else {
+    let Some(oracle) = Oracle::find("tls_files_are_ignored_without_a_tls_listener") else {
         return;
     };
     for (which, program) in servers(&oracle) {
@@ -51,7 +51,7 @@ fn tls_files_are_ignored_without_a_tls_listener() {
 /// A client that sends nothing or stalls in the handshake is disconnected after ten seconds.
 #[test]
 fn handshakes_time_out_after_ten_seconds() {
-    let Some(oracle) = Oracle::find("mute clients of TLS") else {
+    let Some(oracle) = Oracle::find("handshakes_time_out_after_ten_seconds") else {
         return;
     };
     let fixture = Fixture::new();
@@ -66,9 +66,9 @@ fn handshakes_time_out_after_ten_seconds() {
                     let timeout = Some(Duration::from_secs(60));
                     socket.set_read_timeout(timeout).expect("a timeout");
                     socket.write_all(said).expect("a socket write");
-                    let begun = Instant::now();
+                    let started_at = Instant::now();
                     let ended = socket.read_to_end(&mut Vec::new());
-                    let took = begun.elapsed();
+                    let took = started_at.elapsed();
                     assert!(
                         ended.is_ok()
                             && took > Duration::from_secs(8)

@@ -23,7 +23,7 @@ use reeve_testing::programs::{Oracle, under_test};
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::{notice, ports};
 
-use reeve_testing::certificates::{Authority, Files, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
 
 /// Time limit for the server to notice changed files.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(20);
@@ -44,20 +44,20 @@ const CLIENT: Subject<'static> = Subject {
 /// A CA, the server's certificate and a directory for more files.
 struct Fixture {
     folder: TempDir,
-    authority: Authority,
-    believed: PathBuf,
+    ca: CertificateAuthority,
+    trusted_ca: PathBuf,
     server: Files,
 }
 
 impl Fixture {
     fn new() -> Fixture {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-        let authority = Authority::new("ours");
+        let ca = CertificateAuthority::new("ours");
         Fixture {
-            believed: authority.write(folder.path()),
-            server: authority.certify(folder.path(), "server", SERVER),
+            trusted_ca: ca.write(folder.path()),
+            server: ca.issue(folder.path(), "server", SERVER),
             folder,
-            authority,
+            ca,
         }
     }
 
@@ -66,14 +66,14 @@ impl Fixture {
     }
 
     fn client(&self, file: &str, subject: Subject<'_>) -> Files {
-        self.authority.certify(self.path(), file, subject)
+        self.ca.issue(self.path(), file, subject)
     }
 }
 
 impl Fixture {
     /// Writes a CRL in DER, the only encoding that etcd reads.
     fn revoke(&self, serials: &[u64]) -> PathBuf {
-        let list = self.authority.revoke(self.path(), serials);
+        let list = self.ca.revoke(self.path(), serials);
         let der = CertificateRevocationListDer::from_pem_file(&list).expect("a list");
         std::fs::write(&list, der).expect("a file write");
         list
@@ -142,7 +142,7 @@ fn assert_accepts(
                 *is_accepted,
                 "{which}: {who}: {}{}",
                 String::from_utf8_lossy(&response.stderr),
-                server.stderr.so_far().concat()
+                server.stderr.lines_so_far().concat()
             );
         }
     }
@@ -150,13 +150,16 @@ fn assert_accepts(
 
 #[test]
 fn clients_that_trust_the_server_certificate_are_served() {
-    let Some(oracle) = Oracle::find("TLS for clients") else {
+    let Some(oracle) = Oracle::find("clients_that_trust_the_server_certificate_are_served") else {
         return;
     };
     let fixture = Fixture::new();
-    let trusts = vec![flag("cacert", &fixture.believed)];
+    let trusts = vec![flag("cacert", &fixture.trusted_ca)];
     let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let doubts = vec![flag("cacert", &Authority::new("other").write(other.path()))];
+    let doubts = vec![flag(
+        "cacert",
+        &CertificateAuthority::new("other").write(other.path()),
+    )];
     let clients = [
         ("trusts the server's CA", trusts.clone(), true),
         ("trusts another CA", doubts, false),
@@ -176,12 +179,12 @@ fn clients_that_trust_the_server_certificate_are_served() {
 
 #[test]
 fn client_cert_auth_requires_a_valid_certificate() {
-    let Some(oracle) = Oracle::find("certificates of clients") else {
+    let Some(oracle) = Oracle::find("client_cert_auth_requires_a_valid_certificate") else {
         return;
     };
     let fixture = Fixture::new();
     let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let foreign = Authority::new("other").certify(other.path(), "foreign", CLIENT);
+    let foreign = CertificateAuthority::new("other").issue(other.path(), "foreign", CLIENT);
     let expired = Subject {
         days: -1,
         serial: 21,
@@ -202,7 +205,7 @@ fn client_cert_auth_requires_a_valid_certificate() {
         ..CLIENT
     };
     let with = |files: Option<Files>| {
-        let mut arguments = vec![flag("cacert", &fixture.believed)];
+        let mut arguments = vec![flag("cacert", &fixture.trusted_ca)];
         arguments.extend(files.iter().flat_map(certificate_flags));
         arguments
     };
@@ -218,7 +221,7 @@ fn client_cert_auth_requires_a_valid_certificate() {
     ];
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &fixture.believed),
+        flag("trusted-ca-file", &fixture.trusted_ca),
         flag("client-crl-file", &fixture.revoke(&[22])),
     ];
     assert_accepts(&oracle, &fixture.server, &arguments, &clients);
@@ -226,7 +229,7 @@ fn client_cert_auth_requires_a_valid_certificate() {
 
 #[test]
 fn only_clients_with_an_allowed_host_name_are_accepted() {
-    let Some(oracle) = Oracle::find("allowed host names of clients") else {
+    let Some(oracle) = Oracle::find("only_clients_with_an_allowed_host_name_are_accepted") else {
         return;
     };
     let fixture = Fixture::new();
@@ -236,7 +239,7 @@ fn only_clients_with_an_allowed_host_name_are_accepted() {
         ..CLIENT
     };
     let client = |name, subject| {
-        let mut arguments = vec![flag("cacert", &fixture.believed)];
+        let mut arguments = vec![flag("cacert", &fixture.trusted_ca)];
         arguments.extend(certificate_flags(&fixture.client(name, subject)));
         arguments
     };
@@ -254,7 +257,7 @@ fn only_clients_with_an_allowed_host_name_are_accepted() {
     ];
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &fixture.believed),
+        flag("trusted-ca-file", &fixture.trusted_ca),
         "--client-cert-allowed-hostname=a.example".to_owned(),
     ];
     assert_accepts(&oracle, &fixture.server, &arguments, &clients);
@@ -262,7 +265,7 @@ fn only_clients_with_an_allowed_host_name_are_accepted() {
 
 #[test]
 fn common_private_key_formats_are_accepted() {
-    let Some(oracle) = Oracle::find("keys of other tools") else {
+    let Some(oracle) = Oracle::find("common_private_key_formats_are_accepted") else {
         return;
     };
     let fixture = Fixture::new();
@@ -278,34 +281,34 @@ fn common_private_key_formats_are_accepted() {
 
 #[test]
 fn changed_files_are_reloaded_without_a_restart() {
-    let Some(oracle) = Oracle::find("changed certificates") else {
+    let Some(oracle) = Oracle::find("changed_files_are_reloaded_without_a_restart") else {
         return;
     };
     let fixture = Fixture::new();
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &fixture.believed),
+        flag("trusted-ca-file", &fixture.trusted_ca),
     ];
     let server = start(under_test(), &fixture.server, &arguments);
     let client = fixture.client("client", CLIENT);
-    let mut first = vec![flag("cacert", &fixture.believed)];
+    let mut first = vec![flag("cacert", &fixture.trusted_ca)];
     first.extend(certificate_flags(&client));
     assert_eq!(put(&oracle, &server, "https", &first).code, Some(0));
 
     // Replace the files with a new CA and its certificates.
-    let next = Authority::new("next");
+    let next = CertificateAuthority::new("next");
     let own = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let mut second = vec![flag("cacert", &next.write(own.path()))];
-    second.extend(certificate_flags(&next.certify(
-        own.path(),
-        "client",
-        CLIENT,
-    )));
-    next.certify(fixture.path(), "server", SERVER);
+    second.extend(certificate_flags(&next.issue(own.path(), "client", CLIENT)));
+    next.issue(fixture.path(), "server", SERVER);
     next.write(fixture.path());
     let end = Instant::now() + RELOAD_TIMEOUT;
     while put(&oracle, &server, "https", &second).code != Some(0) {
-        assert!(Instant::now() < end, "{}", server.stderr.so_far().concat());
+        assert!(
+            Instant::now() < end,
+            "{}",
+            server.stderr.lines_so_far().concat()
+        );
     }
     assert_ne!(
         put(&oracle, &server, "https", &first).code,
@@ -321,7 +324,7 @@ fn changed_files_are_reloaded_without_a_restart() {
 
 #[test]
 fn auto_tls_generates_a_certificate() {
-    let Some(oracle) = Oracle::find("auto TLS") else {
+    let Some(oracle) = Oracle::find("auto_tls_generates_a_certificate") else {
         return;
     };
     for (which, program) in servers(&oracle) {
@@ -377,10 +380,10 @@ fn invalid_tls_files_are_refused_at_startup() {
         let launch = arguments
             .iter()
             .fold(launch, |launch, argument| launch.argument(argument));
-        let refusal = launch.refused();
-        assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
-        assert!(refusal.stderr.contains(text), "{text}: {}", refusal.stderr);
-        assert!(!refusal.stderr.contains("not a key"), "{}", refusal.stderr);
+        let exit = launch.run_until_exit();
+        assert_eq!(exit.code, Some(1), "{}", exit.stderr);
+        assert!(exit.stderr.contains(text), "{text}: {}", exit.stderr);
+        assert!(!exit.stderr.contains("not a key"), "{}", exit.stderr);
     }
 }
 
@@ -400,7 +403,7 @@ fn one_port_serves_clients_with_and_without_tls() {
         // A client that sends nothing must not hold up the others.
         let _silent = std::net::TcpStream::connect(server.endpoint()).expect("a connection");
         let timeout = "--command-timeout=30s".to_owned();
-        let secure = [timeout.clone(), flag("cacert", &fixture.believed)];
+        let secure = [timeout.clone(), flag("cacert", &fixture.trusted_ca)];
         for (scheme, arguments) in [("http", &[timeout][..]), ("https", &secure)] {
             let response = put(&oracle, &server, scheme, arguments);
             assert_eq!(

@@ -25,7 +25,7 @@ const TRIED: [&str; 4] = ["get a", "get b", "put a other", "user list"];
 #[test]
 #[allow(clippy::too_many_lines, reason = "a row for each name")]
 fn the_common_name_identifies_the_user() {
-    let Some(oracle) = Oracle::find("login by certificates") else {
+    let Some(oracle) = Oracle::find("the_common_name_identifies_the_user") else {
         return;
     };
     let fixture = Fixture::new();
@@ -33,13 +33,13 @@ fn the_common_name_identifies_the_user() {
     let [root, ann, eve] = ["root", "ann", "eve"].map(named);
     // A certificate with an organization but no common name.
     let anonymous = fixture.client("nobody", CLIENT);
-    let ours = fixture.authority.itself(fixture.path());
+    let ours = fixture.ca.write_as_leaf(fixture.path());
     let (key, request) = (anonymous.key.display(), fixture.path().join("nobody.csr"));
-    let asked = format!(
+    let openssl_arguments = format!(
         "req -new -key {key} -subj /O=reeve -out {}",
         request.display()
     );
-    if openssl::run(&asked).is_none() {
+    if openssl::run(&openssl_arguments).is_none() {
         return notice("skipped logins by certificates: openssl is not there");
     }
     let made = format!(
@@ -52,7 +52,7 @@ fn the_common_name_identifies_the_user() {
     openssl::run(&made).expect("a certificate");
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &fixture.believed),
+        flag("trusted-ca-file", &fixture.trusted_ca),
     ];
     let results = servers(&oracle).map(|(which, program)| {
         let server = start(program, &fixture.server, &arguments);
@@ -62,7 +62,7 @@ fn the_common_name_identifies_the_user() {
         };
         let run = |files, command: &str| {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
-            words.push(flag("cacert", &fixture.believed));
+            words.push(flag("cacert", &fixture.trusted_ca));
             words.extend(certificate_flags(files));
             let response = etcdctl.run(&words, "");
             // The server's message is at the end of the line, after the address.
@@ -109,7 +109,7 @@ fn the_common_name_identifies_the_user() {
 /// etcd once checked the CRL only on the gRPC port.
 #[test]
 fn revoked_certificates_are_refused_on_every_port() {
-    let Some(oracle) = Oracle::find("revoked certificates on every port") else {
+    let Some(oracle) = Oracle::find("revoked_certificates_are_refused_on_every_port") else {
         return;
     };
     let fixture = Fixture::new();
@@ -121,25 +121,26 @@ fn revoked_certificates_are_refused_on_every_port() {
             ..CLIENT
         },
     );
-    let believed = chain(&fixture.believed).remove(0);
+    let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     for (which, program) in servers(&oracle) {
-        let places = [ports::free(), ports::free()].map(|port| format!("127.0.0.1:{port}"));
+        let addresses = [ports::free(), ports::free()].map(|port| format!("127.0.0.1:{port}"));
         let arguments = [
             "--client-cert-auth".to_owned(),
-            flag("trusted-ca-file", &fixture.believed),
+            flag("trusted-ca-file", &fixture.trusted_ca),
             flag("client-crl-file", &fixture.revoke(&[22])),
-            format!("--listen-client-http-urls=https://{}", places[0]),
-            format!("--listen-metrics-urls=https://{}", places[1]),
+            format!("--listen-client-http-urls=https://{}", addresses[0]),
+            format!("--listen-metrics-urls=https://{}", addresses[1]),
         ];
         let server = start(program, &fixture.server, &arguments);
-        for place in &places {
-            let tried = [&good, &revoked].map(|files| is_accepted(place, &believed, files, &TLS13));
-            assert_eq!(tried, [true, false], "{which}: {place}");
+        for address in &addresses {
+            let tried =
+                [&good, &revoked].map(|files| is_accepted(address, &trusted_ca, files, &TLS13));
+            assert_eq!(tried, [true, false], "{which}: {address}");
         }
-        let mut shown = vec![flag("cacert", &fixture.believed)];
-        shown.extend(certificate_flags(&revoked));
+        let mut tls_flags = vec![flag("cacert", &fixture.trusted_ca)];
+        tls_flags.extend(certificate_flags(&revoked));
         assert_ne!(
-            put(&oracle, &server, "https", &shown).code,
+            put(&oracle, &server, "https", &tls_flags).code,
             Some(0),
             "{which}"
         );
@@ -154,21 +155,21 @@ fn a_file_may_hold_several_crls() {
     }
     let fixture = Fixture::new();
     let lists = [22, 23].map(|serial| {
-        let list = fixture.authority.revoke(fixture.path(), &[serial]);
+        let list = fixture.ca.revoke(fixture.path(), &[serial]);
         std::fs::read(list).expect("a list")
     });
     let both = fixture.path().join("both.pem");
     std::fs::write(&both, lists.concat()).expect("a file write");
     let arguments = [
         "--client-cert-auth".to_owned(),
-        flag("trusted-ca-file", &fixture.believed),
+        flag("trusted-ca-file", &fixture.trusted_ca),
         flag("client-crl-file", &both),
     ];
     let server = start(under_test(), &fixture.server, &arguments);
-    let believed = chain(&fixture.believed).remove(0);
+    let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     for (serial, is_good) in [(22, false), (23, false), (24, true)] {
         let files = fixture.client("client", Subject { serial, ..CLIENT });
-        let tried = is_accepted(&server.endpoint(), &believed, &files, &TLS13);
+        let tried = is_accepted(&server.endpoint(), &trusted_ca, &files, &TLS13);
         assert_eq!(tried, is_good, "{serial}");
     }
 }

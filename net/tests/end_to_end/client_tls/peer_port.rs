@@ -10,7 +10,7 @@ use reeve_testing::server::{Launch, Membership};
 
 #[test]
 fn peer_certificates_are_validated_as_configured() {
-    let Some(oracle) = Oracle::find("certificates on the port for members") else {
+    let Some(oracle) = Oracle::find("peer_certificates_are_validated_as_configured") else {
         return;
     };
     let fixture = Fixture::new();
@@ -29,7 +29,7 @@ fn peer_certificates_are_validated_as_configured() {
         // Accepted because of `--peer-skip-client-san-verification`.
         (made("elsewhere", 42, &["10.9.8.7", "a.example"]), true),
     ];
-    let believed = chain(&fixture.believed).remove(0);
+    let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     for (which, program) in servers(&oracle) {
         let port = ports::free();
         let url = format!("https://127.0.0.1:{port}");
@@ -37,7 +37,7 @@ fn peer_certificates_are_validated_as_configured() {
             format!("--listen-peer-urls={url}"),
             flag("peer-cert-file", &fixture.server.certificate),
             flag("peer-key-file", &fixture.server.key),
-            flag("peer-trusted-ca-file", &fixture.believed),
+            flag("peer-trusted-ca-file", &fixture.trusted_ca),
             flag("peer-crl-file", &fixture.revoke(&[22])),
             "--peer-client-cert-auth".to_owned(),
             "--peer-cert-allowed-hostname=a.example".to_owned(),
@@ -52,13 +52,13 @@ fn peer_certificates_are_validated_as_configured() {
         let with = |launch: Launch, argument: String| launch.argument(argument);
         let server = arguments.into_iter().fold(launch, with).start();
         for (files, is_good) in &test_clients {
-            let response = fetch(&format!("127.0.0.1:{port}"), &believed, files, &TLS13);
+            let response = fetch(&format!("127.0.0.1:{port}"), &trusted_ca, files, &TLS13);
             assert_eq!(
                 response.starts_with(b"HTTP/1.1 404"),
                 *is_good,
                 "{which}: {}: {}",
                 files.certificate.display(),
-                server.stderr.so_far().concat()
+                server.stderr.lines_so_far().concat()
             );
         }
     }

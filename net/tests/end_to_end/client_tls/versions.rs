@@ -18,11 +18,11 @@ use reeve_testing::programs::Oracle;
 /// The version negotiated with a client that supports these versions, or `None` if the handshake fails.
 fn negotiated(
     endpoint: &str,
-    believed: &Path,
+    trusted_ca: &Path,
     known: &[&'static SupportedProtocolVersion],
 ) -> Option<ProtocolVersion> {
     let mut roots = RootCertStore::empty();
-    roots.add(chain(believed).remove(0)).expect("a CA");
+    roots.add(chain(trusted_ca).remove(0)).expect("a CA");
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(known)
         .expect("versions")
@@ -37,7 +37,7 @@ fn negotiated(
 
 #[test]
 fn tls_versions_follow_the_min_and_max_flags() {
-    let Some(oracle) = Oracle::find("versions of TLS") else {
+    let Some(oracle) = Oracle::find("tls_versions_follow_the_min_and_max_flags") else {
         return;
     };
     let fixture = Fixture::new();
@@ -51,7 +51,7 @@ fn tls_versions_follow_the_min_and_max_flags() {
             let server = start(program.clone(), &fixture.server, &[setting.to_owned()]);
             let clients = [&[&TLS12, &TLS13][..], &[&TLS12], &[&TLS13]];
             let found =
-                clients.map(|known| negotiated(&server.endpoint(), &fixture.believed, known));
+                clients.map(|known| negotiated(&server.endpoint(), &fixture.trusted_ca, known));
             assert_eq!(found, expected, "{which} with {setting}");
         }
     }

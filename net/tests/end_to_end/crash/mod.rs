@@ -43,7 +43,7 @@ fn kill_9_in_the_middle_of_checkpoints_loses_nothing() {
 }
 
 fn run_crash_rounds(launch: Launch, rounds: u64) {
-    let mut random = Random::announced("crash");
+    let mut random = Random::with_logged_seed("crash");
     let mut server = launch.start();
     let mut store = Store::default();
     for round in 0..rounds {

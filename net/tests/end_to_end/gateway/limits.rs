@@ -2,7 +2,7 @@
 
 use super::fresh;
 use reeve_testing::http1::Http;
-use reeve_testing::process::{allow_many_files, resident_bytes};
+use reeve_testing::process::{raise_open_file_limit, resident_bytes};
 use reeve_testing::scheduler;
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ const BYTES_EACH: u64 = 256 << 10;
 
 #[test]
 fn unfinished_requests_use_little_memory() {
-    let _permit = scheduler::alone();
-    allow_many_files();
+    let _permit = scheduler::exclusive();
+    raise_open_file_limit();
     let (mut server, mut background) = fresh();
     let before = resident_bytes(server.pid());
     let beginnings = [
@@ -29,12 +29,12 @@ fn unfinished_requests_use_little_memory() {
             http
         })
         .collect();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     assert_eq!(background.request("GET", "/health", &[], "").status, 200);
     assert!(
-        begun.elapsed() < Duration::from_secs(5),
+        started_at.elapsed() < Duration::from_secs(5),
         "{:?}",
-        begun.elapsed()
+        started_at.elapsed()
     );
     let grown = resident_bytes(server.pid()).saturating_sub(before);
     assert!(grown <= CONNECTIONS as u64 * BYTES_EACH, "{grown} bytes");
@@ -91,13 +91,13 @@ fn oversized_and_deeply_nested_bodies_are_rejected_early() {
         (deep.status, &*deep.body),
         (400, r#"{"code":3,"message":"exceeded max depth"}"#)
     );
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let endless = fetch(&format!("{{\"x\":\"{}", "x".repeat(10 << 20)));
     assert_eq!(endless.status, 429, "{}", endless.body);
     assert!(
-        begun.elapsed() < Duration::from_secs(20),
+        started_at.elapsed() < Duration::from_secs(20),
         "{:?}",
-        begun.elapsed()
+        started_at.elapsed()
     );
     assert!(server.is_running());
 }

@@ -254,7 +254,7 @@ fn watch(endpoint: &str) -> Http {
 #[test]
 fn requests_are_counted_as_by_etcd() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("gateway::metrics::requests_are_counted") else {
+    let Some(oracle) = Oracle::find("requests_are_counted_as_by_etcd") else {
         return;
     };
     let names = [

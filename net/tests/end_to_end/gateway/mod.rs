@@ -19,8 +19,8 @@ struct Mask {
 impl Mask {
     fn of(server: &Server) -> Mask {
         let mut http = Http::connect(&server.endpoint());
-        let answer = http.request("POST", "/v3/maintenance/status", &[], "{}");
-        let status: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
+        let response = http.request("POST", "/v3/maintenance/status", &[], "{}");
+        let status: serde_json::Value = serde_json::from_str(&response.body).expect("JSON");
         let id = |value: &serde_json::Value| value.as_str().expect("an id").to_owned();
         let header = &status["header"];
         Mask {
@@ -103,17 +103,17 @@ impl Side {
                 .map(|token| format!("Authorization: {token}")),
         );
         let headers: Vec<&str> = headers.iter().map(String::as_str).collect();
-        let answer = self.http.request(method, path, &headers, body);
-        if answer.header("connection") == Some("close") {
+        let response = self.http.request(method, path, &headers, body);
+        if response.header("connection") == Some("close") {
             self.http = Http::connect(&self.endpoint);
         }
-        if path.ends_with("authenticate") && answer.status == 200 {
-            let parsed: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
+        if path.ends_with("authenticate") && response.status == 200 {
+            let parsed: serde_json::Value = serde_json::from_str(&response.body).expect("JSON");
             self.token = parsed["token"].as_str().map(str::to_owned);
             return (200, String::new(), None);
         }
-        let kind = answer.header("content-type").map(str::to_owned);
-        (answer.status, self.mask.apply(&answer.body), kind)
+        let kind = response.header("content-type").map(str::to_owned);
+        (response.status, self.mask.apply(&response.body), kind)
     }
 }
 
@@ -152,11 +152,11 @@ fn responses_match_etcd() {
 #[test]
 fn every_path_is_compared() {
     let sessions = SESSIONS.iter().flat_map(|(_, requests)| *requests);
-    let asked: Vec<&str> = sessions.chain(STREAMS).map(|request| request.1).collect();
+    let tested_paths: Vec<&str> = sessions.chain(STREAMS).map(|request| request.1).collect();
     for (path, _) in reeve_net::GATEWAY_ROUTES {
         // The snapshot tests cover this path, because no two servers produce the same file.
         if *path != "maintenance/snapshot" {
-            assert!(asked.contains(&&*format!("/v3/{path}")), "{path}");
+            assert!(tested_paths.contains(&&*format!("/v3/{path}")), "{path}");
         }
     }
 }
@@ -192,14 +192,14 @@ fn large_responses_are_chunked_and_complete() {
         let put = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
         assert_eq!(http.request("POST", "/v3/kv/put", &[], &put).status, 200);
     }
-    let answer = http.request(
+    let response = http.request(
         "POST",
         "/v3/kv/range",
         &[],
         r#"{"key":"YQ==","range_end":"eg=="}"#,
     );
-    assert_eq!(answer.status, 200);
-    let parsed: serde_json::Value = serde_json::from_str(&answer.body).expect("JSON");
+    assert_eq!(response.status, 200);
+    let parsed: serde_json::Value = serde_json::from_str(&response.body).expect("JSON");
     assert_eq!(parsed["count"], "4");
     let values = parsed["kvs"].as_array().expect("a list").iter();
     assert!(
@@ -238,10 +238,10 @@ fn chunked_bodies_and_expect_continue() {
 #[test]
 fn http_1_0_and_absolute_urls_are_handled_as_in_etcd() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("gateway::requests_of_unusual_clients") else {
+    let Some(oracle) = Oracle::find("http_1_0_and_absolute_urls_are_handled_as_in_etcd") else {
         return;
     };
-    let asked: [(&str, &[u8]); 5] = [
+    let requests: [(&str, &[u8]); 5] = [
         ("GET", b"GET /health HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"),
         ("HEAD", b"HEAD /nothing HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"),
         ("POST", b"POST http://a.example/v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: 14\r\n\r\n{\"key\":\"YQ==\"}"),
@@ -253,18 +253,18 @@ fn http_1_0_and_absolute_urls_are_handled_as_in_etcd() {
         let mask = Mask::of(&server);
         // All requests use one connection, which only the last one closes.
         let mut http = Http::connect(&server.endpoint());
-        let responses = asked.map(|(method, bytes)| {
+        let responses = requests.map(|(method, bytes)| {
             assert!(http.send(bytes), "{method}");
-            let answer = http.response(method);
-            let header = |name| answer.header(name).map(str::to_owned);
+            let response = http.response(method);
+            let header = |name| response.header(name).map(str::to_owned);
             let headers = ["content-type", "grpc-metadata-content-type"].map(header);
-            let stays = answer.header("connection") == Some("keep-alive");
-            (answer.status, stays, headers, mask.apply(&answer.body))
+            let stays = response.header("connection") == Some("keep-alive");
+            (response.status, stays, headers, mask.apply(&response.body))
         });
         assert!(!http.more(), "the connection is still open");
         responses
     });
-    for ((_, bytes), [etcd, own]) in asked.iter().zip(pairs(responses)) {
+    for ((_, bytes), [etcd, own]) in requests.iter().zip(pairs(responses)) {
         assert_eq!(own, etcd, "{}", String::from_utf8_lossy(bytes));
     }
 }

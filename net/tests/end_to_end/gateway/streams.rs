@@ -85,12 +85,12 @@ fn a_watch_streams_events() {
     http.send(chunk(r#"{"cancel_request":{"watch_id":7}}"#).as_bytes());
     assert_eq!(line(&mut http)["result"]["canceled"], true);
     // An open watch does not delay shutdown.
-    let begun = Instant::now();
+    let started_at = Instant::now();
     server.terminate();
     assert!(
-        begun.elapsed() < Duration::from_secs(4),
+        started_at.elapsed() < Duration::from_secs(4),
         "{:?}",
-        begun.elapsed()
+        started_at.elapsed()
     );
 }
 

@@ -17,13 +17,13 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::process::resident_bytes;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{notice, run, scheduler, setting};
+use reeve_testing::{env_number, notice, run, scheduler};
 
 const MEMORY_MEGABYTES: u64 = 256;
 
 /// Scales `full`, the size of a test case at 100 percent, by `REEVE_MEMORY_PERCENT`.
 pub fn scaled(full: u64) -> u64 {
-    (full * setting("REEVE_MEMORY_PERCENT", 10) / 100).max(1)
+    (full * env_number("REEVE_MEMORY_PERCENT", 10) / 100).max(1)
 }
 
 /// A cgroup that is removed when this is dropped.
@@ -63,11 +63,11 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn new(name: &'static str) -> Fixture {
-        Fixture::with_reactors(name, setting("REEVE_MEMORY_REACTORS", 2))
+        Fixture::with_reactors(name, env_number("REEVE_MEMORY_REACTORS", 2))
     }
 
     pub fn with_reactors(name: &'static str, reactors: u64) -> Fixture {
-        let turn = scheduler::alone();
+        let turn = scheduler::exclusive();
         let cgroup = Cgroup::create();
         let mut launch = Launch::under_test()
             .memory(MEMORY_MEGABYTES)
@@ -163,7 +163,7 @@ impl Fixture {
             peak >> 20
         ));
         assert!(peak < MEMORY_MEGABYTES << 20, "{peak} bytes");
-        assert!(slowest < Duration::from_millis(setting("REEVE_MEMORY_WAIT_MS", u64::MAX)));
+        assert!(slowest < Duration::from_millis(env_number("REEVE_MEMORY_WAIT_MS", u64::MAX)));
     }
 }
 

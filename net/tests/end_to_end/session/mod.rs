@@ -42,10 +42,10 @@ fn compare(name: &str, arguments: &[&str]) {
     let expected = expected.expect("the session runs against etcd");
     let actual = actual.expect("the session runs against the server under test");
     assert!(
-        expected.mistakes.is_empty(),
+        expected.script_errors.is_empty(),
         "{} is an invalid script; its run against etcd shows:\n{}",
         path.display(),
-        expected.mistakes.join("\n")
+        expected.script_errors.join("\n")
     );
     let differences = expected.differences(&actual);
     assert!(

@@ -27,7 +27,7 @@ fn fetch_from_both<T>(oracle: &Oracle, arguments: &[&str], fetch: impl Fn(&str) 
 #[test]
 fn cors_host_whitelist_and_gateway_flags_restrict_access() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("cors, host-whitelist, enable-grpc-gateway") else {
+    let Some(oracle) = Oracle::find("cors_host_whitelist_and_gateway_flags_restrict_access") else {
         return;
     };
     let arguments = [
@@ -35,7 +35,7 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
         "--host-whitelist=known.example",
         "--enable-grpc-gateway=false",
     ];
-    let asked = [
+    let requests = [
         (
             "GET",
             "/health",
@@ -62,7 +62,7 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
         ),
     ];
     let [etcd, own] = fetch_from_both(&oracle, &arguments, |endpoint| {
-        asked.map(|(method, path, host, origin)| {
+        requests.map(|(method, path, host, origin)| {
             let origin = format!("Origin: {origin}");
             let response = Http::connect(endpoint).request(method, path, &[host, &origin], "");
             let allowed = response.header("access-control-allow-origin");
@@ -82,7 +82,7 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
 #[test]
 fn progress_notifications_follow_the_configured_interval() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("watch-progress-notify-interval") else {
+    let Some(oracle) = Oracle::find("progress_notifications_follow_the_configured_interval") else {
         return;
     };
     let arguments = ["--watch-progress-notify-interval=200ms"];
@@ -109,7 +109,7 @@ fn progress_notifications_follow_the_configured_interval() {
 #[test]
 fn stream_limit_and_keepalive_flags_take_effect() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("max-concurrent-streams, grpc-keepalive") else {
+    let Some(oracle) = Oracle::find("stream_limit_and_keepalive_flags_take_effect") else {
         return;
     };
     let arguments = [
@@ -129,22 +129,22 @@ fn stream_limit_and_keepalive_flags_take_effect() {
         let is_limited =
             frames.any(|(kind, payload)| kind == SETTINGS && payload.chunks(6).any(is_limit));
         // Without `--grpc-keepalive-min-time`, a client that pings this often is disconnected.
-        let asked = [7; 8];
+        let ping_payload = [7; 8];
         for _ in 0..5 {
-            connection.send(&frame(PING, 0, 0, &asked));
+            connection.send(&frame(PING, 0, 0, &ping_payload));
             std::thread::sleep(Duration::from_millis(10));
         }
-        let mut answered = 0;
+        let mut acks = 0;
         loop {
             match connection.frame(Duration::from_secs(10)) {
-                (PING, payload) if payload == asked => answered += 1,
+                (PING, payload) if payload == ping_payload => acks += 1,
                 // The server pings too, and gets no acknowledgement.
                 (PING, _) => break,
                 _ => {}
             }
         }
         let end = connection.drain(Duration::from_secs(10));
-        (is_limited, answered, end)
+        (is_limited, acks, end)
     });
     assert_eq!(results, [(true, 5, End::Closed); 2]);
 }
@@ -152,7 +152,7 @@ fn stream_limit_and_keepalive_flags_take_effect() {
 #[test]
 fn self_signed_certificates_have_the_configured_validity() {
     let _permit = scheduler::shared();
-    let Some(oracle) = Oracle::find("self-signed-cert-validity") else {
+    let Some(oracle) = Oracle::find("self_signed_certificates_have_the_configured_validity") else {
         return;
     };
     for program in [oracle.etcd(), under_test()] {
@@ -166,7 +166,7 @@ fn self_signed_certificates_have_the_configured_validity() {
             assert!(
                 std::time::Instant::now() < end,
                 "{}",
-                server.stderr.so_far().concat()
+                server.stderr.lines_so_far().concat()
             );
             std::thread::sleep(Duration::from_millis(50));
         }

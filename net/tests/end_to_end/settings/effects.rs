@@ -36,21 +36,21 @@ fn the_log_goes_to_the_configured_outputs() {
         .spawn();
     let is_ready = |lines: &[String]| lines.iter().any(|line| line.contains(READY));
     assert!(server.stdout.wait(Duration::from_secs(60), is_ready));
-    assert!(!is_ready(&server.stderr.so_far()));
+    assert!(!is_ready(&server.stderr.lines_so_far()));
 }
 
 #[test]
 fn a_log_file_that_cannot_be_opened_is_reported() {
     let _permit = scheduler::shared();
     let missing = folder().path().join("missing/reeve.log");
-    let refusal = Launch::under_test()
+    let exit = Launch::under_test()
         .argument(format!("--log-outputs={}", missing.display()))
-        .refused();
-    assert_eq!(refusal.code, Some(1), "{}", refusal.stderr);
+        .run_until_exit();
+    assert_eq!(exit.code, Some(1), "{}", exit.stderr);
     assert!(
-        refusal.stderr.contains(&missing.display().to_string()),
+        exit.stderr.contains(&missing.display().to_string()),
         "{}",
-        refusal.stderr
+        exit.stderr
     );
 }
 
@@ -60,7 +60,7 @@ fn the_console_log_format_has_columns() {
     let server = Launch::under_test()
         .argument("--log-format=console")
         .start();
-    let lines = server.stderr.so_far();
+    let lines = server.stderr.lines_so_far();
     let ready = lines
         .iter()
         .find(|line| line.contains(READY))
@@ -126,7 +126,7 @@ fn two_servers_share_a_port_with_so_reuseport() {
 #[test]
 fn auto_compaction_removes_old_revisions() {
     let _permit = scheduler::shared();
-    let oracle = Oracle::find("settings::effects::compaction").map(|oracle| oracle.etcd());
+    let oracle = Oracle::find("auto_compaction_removes_old_revisions").map(|oracle| oracle.etcd());
     for program in oracle.into_iter().chain([under_test()]) {
         let server = Launch::program(program)
             .argument("--auto-compaction-mode=periodic")
@@ -146,7 +146,7 @@ fn auto_compaction_removes_old_revisions() {
             assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
             std::thread::sleep(Duration::from_millis(100));
         }
-        let logged = server.stderr.so_far().concat();
+        let logged = server.stderr.lines_so_far().concat();
         assert!(
             logged.contains("completed auto periodic compaction"),
             "{logged}"
@@ -158,7 +158,8 @@ fn auto_compaction_removes_old_revisions() {
 #[test]
 fn the_minimum_lease_ttl_follows_the_election_timeout() {
     let _permit = scheduler::shared();
-    let oracle = Oracle::find("settings::effects::leases").map(|oracle| oracle.etcd());
+    let oracle = Oracle::find("the_minimum_lease_ttl_follows_the_election_timeout")
+        .map(|oracle| oracle.etcd());
     for program in oracle.into_iter().chain([under_test()]) {
         let server = Launch::program(program)
             .argument("--heartbeat-interval=450")

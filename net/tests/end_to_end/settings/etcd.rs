@@ -83,10 +83,13 @@ fn run(oracle: &Oracle, case: &Case) -> Value {
     let stderr = Log::read(child.stderr.take().expect("a pipe"));
     let tells = |line: &String| line.contains(STARTING) || line.contains(STARTED);
     let has_started = |lines: &[String]| lines.iter().any(tells);
-    if stderr.wait(START_TIMEOUT, has_started) || has_started(&stdout.so_far()) {
+    if stderr.wait(START_TIMEOUT, has_started) || has_started(&stdout.lines_so_far()) {
         let _ = child.kill();
         let _ = child.wait();
-        let lines = stderr.so_far().into_iter().chain(stdout.so_far());
+        let lines = stderr
+            .lines_so_far()
+            .into_iter()
+            .chain(stdout.lines_so_far());
         let line = lines.into_iter().find(|line| line.contains(STARTING));
         return line.map_or(Value::Null, |line| settings(&line));
     }
@@ -132,7 +135,7 @@ fn regenerates() -> bool {
 fn chosen(test: &str) -> Vec<Case> {
     let mut cases = cases::all();
     let all = cases.len() as u64;
-    let first = Random::announced(test).below(all) as usize;
+    let first = Random::with_logged_seed(test).below(all) as usize;
     cases.rotate_left(first);
     let wanted = if regenerates() {
         all

@@ -43,7 +43,7 @@ fn random_requests_agree_with_etcd() {
             Side::start(servers::reeve(), false),
         ],
         generator: Generator {
-            random: Random::announced("random_requests_agree_with_etcd"),
+            random: Random::with_logged_seed("random_requests_agree_with_etcd"),
             recent: Vec::new(),
         },
         requests: 0,

@@ -105,9 +105,9 @@ fn once_during_load(
         }
         // Let the load become steady first.
         std::thread::sleep(Duration::from_secs(1));
-        let began = Instant::now();
+        let started_at = Instant::now();
         work()?;
-        took = Some(began.elapsed().as_secs_f64());
+        took = Some(started_at.elapsed().as_secs_f64());
         Ok(())
     };
     let (result, _) = repeat_during(once, || load(lab, server))?;

@@ -52,11 +52,11 @@ fn failed(error: &impl ToString) -> BackupError {
 
 impl Bucket {
     /// Opens `BUCKET` or `BUCKET/PREFIX`.
-    pub(crate) async fn open(place: &str, settings: &Settings) -> Result<Self, BackupError> {
+    pub(crate) async fn open(location: &str, settings: &Settings) -> Result<Self, BackupError> {
         let invalid = |reason: &str| {
-            BackupError::Settings(format!("invalid location s3://{place}: {reason}"))
+            BackupError::Settings(format!("invalid location s3://{location}: {reason}"))
         };
-        let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let (name, prefix) = location.split_once('/').unwrap_or((location, ""));
         if !settings::is_name(name) {
             return Err(invalid("expected s3://BUCKET or s3://BUCKET/PREFIX"));
         }

@@ -274,13 +274,13 @@ async fn invalid_settings_are_refused_before_any_request() {
         );
     }
     let settings = Settings::new(environment(&mock, &KEYS), None, "");
-    for place in ["", "/prefix", "a b", "backups/a//b", "backups/../b"] {
+    for location in ["", "/prefix", "a b", "backups/a//b", "backups/../b"] {
         assert!(
             matches!(
-                Bucket::open(place, &settings).await,
+                Bucket::open(location, &settings).await,
                 Err(BackupError::Settings(_))
             ),
-            "{place}"
+            "{location}"
         );
     }
     assert!(mock.state().requests.is_empty());

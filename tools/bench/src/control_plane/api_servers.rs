@@ -11,11 +11,11 @@ use super::watches::Watches;
 use crate::clock::{Nanos, SECOND};
 use crate::error::{BenchError, BenchResult};
 use crate::http2::Status;
-use crate::links::{LinkId, Links};
 use crate::messages::{requests, responses};
 use crate::meter::Schedule;
 use crate::method::Method;
 use crate::options::RunOptions;
+use crate::pool::{ConnectionId, ConnectionPool};
 use crate::worker::{Driver, Finish, Turn};
 
 /// Writes per second in a cluster of 5,000 nodes, by resource. Over its lifetime, a pod causes 8 puts, 1 delete and 5 Kubernetes
@@ -59,7 +59,7 @@ impl Tally {
 
 /// The state of an object that the API servers last saw. The revision and version are 0 while the object does not exist.
 #[derive(Clone, Copy, Debug, Default)]
-struct Known {
+struct KnownObject {
     revision: i64,
     generation: u32,
     version: u16,
@@ -82,7 +82,7 @@ pub(super) struct ApiServers {
     stop: Arc<AtomicBool>,
     random: fastrand::Rng,
     /// The objects of each resource. Kubernetes events are written only once, so they are not tracked.
-    known: [Vec<Known>; 4],
+    known: [Vec<KnownObject>; 4],
     /// For each resource, the position of the next object to write.
     next: [u32; 4],
     /// The writes in flight, indexed by request tag.
@@ -119,7 +119,7 @@ impl ApiServers {
             tally: Arc::clone(tally),
             stop: Arc::clone(stop),
             random: fastrand::Rng::with_seed(run.data.seed),
-            known: counts.map(|count| vec![Known::default(); count as usize]),
+            known: counts.map(|count| vec![KnownObject::default(); count as usize]),
             next: [0; 4],
             writes: vec![None; clients],
             free_tags: (0..clients as u32).collect(),
@@ -174,12 +174,12 @@ impl ApiServers {
     /// otherwise get it.
     fn send(
         &mut self,
-        links: &mut Links,
+        pool: &mut ConnectionPool,
         (resource, number): (Resource, u32),
         tag: u32,
         due: Nanos,
     ) {
-        let mut event = Known::default();
+        let mut event = KnownObject::default();
         let known = self.known[resource as usize].get_mut(number as usize);
         let known = known.unwrap_or(&mut event);
         known.is_being_written = true;
@@ -201,13 +201,13 @@ impl ApiServers {
                 .write_value(name, i64::from(known.version) + 1, value);
         }
         let api_server = self.random.usize(..self.options.api_servers);
-        let link = resource as usize * self.options.api_servers + api_server;
+        let connection = resource as usize * self.options.api_servers + api_server;
         let lease = if resource == Resource::Events {
             self.lease
         } else {
             0
         };
-        links.unary(link, Method::Txn, tag, |out| {
+        pool.unary(connection, Method::Txn, tag, |out| {
             let mut txn = requests::Txn(out);
             txn.if_revision(key, known.revision);
             if deletes {
@@ -223,7 +223,7 @@ impl ApiServers {
             }
         });
         if resource == Resource::Events && number % EVENTS_PER_LEASE == 1 {
-            links.unary(link, Method::LeaseGrant, LEASE_TAG, |out| {
+            pool.unary(connection, Method::LeaseGrant, LEASE_TAG, |out| {
                 requests::lease_grant(out, EVENT_TTL_SECONDS);
             });
         }
@@ -250,7 +250,7 @@ impl ApiServers {
         let revision = responses::revision(response);
         self.revision = self.revision.max(revision);
         if let Some(known) = self.known[resource as usize].get_mut(number as usize) {
-            *known = Known {
+            *known = KnownObject {
                 revision: if write.deletes { 0 } else { revision },
                 generation: known.generation + u32::from(write.deletes),
                 version: if write.deletes { 0 } else { known.version + 1 },
@@ -267,12 +267,12 @@ impl ApiServers {
         }
     }
 
-    fn open_watches(&mut self, links: &mut Links) {
+    fn open_watches(&mut self, pool: &mut ConnectionPool) {
         let (api_servers, watchers) = (self.options.api_servers, self.options.watcher_count());
         for resource in Resource::ALL {
             let (start, end) = self.objects.keys_of(resource);
-            for link in (resource as usize * api_servers..).take(watchers) {
-                links.stream(link, Method::Watch, WATCH_TAG, |out| {
+            for connection in (resource as usize * api_servers..).take(watchers) {
+                pool.stream(connection, Method::Watch, WATCH_TAG, |out| {
                     requests::watch_create(out, &start, &end, self.revision + 1, true);
                 });
             }
@@ -281,7 +281,7 @@ impl ApiServers {
     }
 
     /// Sends the writes that are due, and returns the time at which the next write is due.
-    fn send_due(&mut self, links: &mut Links, schedule: &Schedule, now: Nanos) -> Nanos {
+    fn send_due(&mut self, pool: &mut ConnectionPool, schedule: &Schedule, now: Nanos) -> Nanos {
         while let Some(&tag) = self.free_tags.last() {
             let offset = self
                 .rate
@@ -295,16 +295,23 @@ impl ApiServers {
                 break;
             };
             self.free_tags.pop();
-            self.send(links, object, tag, due);
+            self.send(pool, object, tag, due);
         }
         schedule.end
     }
 }
 
 impl Driver for ApiServers {
-    fn ready(&mut self, _links: &mut Links, _link: LinkId, _now: Nanos) {}
+    fn ready(&mut self, _pool: &mut ConnectionPool, _connection: ConnectionId, _now: Nanos) {}
 
-    fn message(&mut self, _links: &mut Links, link: LinkId, tag: u32, payload: &[u8], now: Nanos) {
+    fn message(
+        &mut self,
+        _pool: &mut ConnectionPool,
+        connection: ConnectionId,
+        tag: u32,
+        payload: &[u8],
+        now: Nanos,
+    ) {
         self.last_response = now;
         if tag == LEASE_TAG {
             self.lease = responses::lease(payload).0;
@@ -313,8 +320,8 @@ impl Driver for ApiServers {
         } else if let Some(watches) = self.watches.as_mut().filter(|_| tag == WATCH_TAG) {
             let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
             let (resource, api_server) = (
-                link / self.options.api_servers,
-                link % self.options.api_servers,
+                connection / self.options.api_servers,
+                connection % self.options.api_servers,
             );
             let watch = api_server * Resource::ALL.len() + resource;
             let checked =
@@ -324,7 +331,14 @@ impl Driver for ApiServers {
         }
     }
 
-    fn ended(&mut self, _links: &mut Links, _link: LinkId, tag: u32, status: Status, _now: Nanos) {
+    fn ended(
+        &mut self,
+        _pool: &mut ConnectionPool,
+        _connection: ConnectionId,
+        tag: u32,
+        status: Status,
+        _now: Nanos,
+    ) {
         if !status.is_ok() || tag == WATCH_TAG {
             self.fail(format!("a call ended with {status}"));
         } else if tag != LEASE_TAG {
@@ -334,8 +348,8 @@ impl Driver for ApiServers {
 
     fn lost(
         &mut self,
-        _links: &mut Links,
-        _link: LinkId,
+        _pool: &mut ConnectionPool,
+        _connection: ConnectionId,
         _tags: &[u32],
         reason: &str,
         _now: Nanos,
@@ -349,7 +363,7 @@ impl Driver for ApiServers {
         (self.sent, self.last_response) = (0, schedule.start);
     }
 
-    fn turn(&mut self, links: &mut Links, now: Nanos) -> Turn {
+    fn turn(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Turn {
         let is_idle = self.free_tags.len() == self.writes.len();
         let is_complete = is_idle && self.watches.as_ref().is_none_or(Watches::are_complete);
         if is_complete {
@@ -364,9 +378,9 @@ impl Driver for ApiServers {
             _ if self.failure.is_some() => return Turn::Done,
             Some(schedule) if now < schedule.end => {
                 if self.watches.is_none() {
-                    self.open_watches(links);
+                    self.open_watches(pool);
                 }
-                return Turn::Until(self.send_due(links, &schedule, now));
+                return Turn::Until(self.send_due(pool, &schedule, now));
             }
             Some(_) if is_complete => return Turn::Done,
             Some(_) => {}
@@ -375,7 +389,7 @@ impl Driver for ApiServers {
                     && let Some(object) = self.next_to_create()
                 {
                     self.free_tags.pop();
-                    self.send(links, object, tag, now);
+                    self.send(pool, object, tag, now);
                 }
                 if self.free_tags.len() == self.writes.len() {
                     return Turn::Done;

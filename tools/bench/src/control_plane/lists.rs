@@ -37,7 +37,7 @@ pub(super) struct Lister<'a> {
 }
 
 /// The state of a list in progress.
-struct Reading<'a> {
+struct ListInProgress<'a> {
     objects: &'a Objects,
     checked_one_in: u64,
     listed: Listed,
@@ -49,7 +49,7 @@ struct Reading<'a> {
     violation: Option<String>,
 }
 
-impl Reading<'_> {
+impl ListInProgress<'_> {
     fn receive(&mut self, response: &[u8]) {
         for found in responses::range_keys(response) {
             if found.key <= self.last_key.as_slice() {
@@ -89,7 +89,7 @@ impl<'a> Lister<'a> {
         // Connect only now, because servers close a connection that stays idle before its first request.
         let mut client = self.servers.client()?;
         let (mut start, end) = self.objects.keys_of(Resource::Pods);
-        let mut reading = Reading {
+        let mut reading = ListInProgress {
             objects: self.objects,
             checked_one_in,
             listed: Listed {

@@ -78,8 +78,8 @@ fn write_load(
 ) -> BenchResult<Report> {
     let tally = Arc::new(Mutex::new(Tally::new()?));
     let driver = ApiServers::new(options, run, objects, &tally, stop);
-    let links = options.api_servers * Resource::ALL.len();
-    let mut worker = Worker::new(servers.target.clone(), 0, links, driver)?;
+    let connection_count = options.api_servers * Resource::ALL.len();
+    let mut worker = Worker::new(servers.target.clone(), 0, connection_count, driver)?;
     worker.prepare(now() + nanos(run.timeout), &|| stop.load(Ordering::Relaxed))?;
     let mut run_until = |end: Nanos| {
         let start = now();

@@ -100,9 +100,9 @@ impl Objects {
             return fastrand::Rng::with_seed(changed).fill(value);
         }
         let identifiers = &self.identifiers[name.resource as usize];
-        for (index, place) in identifiers.iter().enumerate() {
+        for (index, byte_range) in identifiers.iter().enumerate() {
             // Identifiers that are equal in the template stay equal. The last identifier changes with every version.
-            let original = &template[place.clone()];
+            let original = &template[byte_range.clone()];
             let seed = if index + 1 == identifiers.len() {
                 changed
             } else {
@@ -112,7 +112,7 @@ impl Objects {
                 seed.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte)
             });
             let mut random = fastrand::Rng::with_seed(seed);
-            for digits in value[place.clone()].chunks_mut(16) {
+            for digits in value[byte_range.clone()].chunks_mut(16) {
                 let bits = random.u64(..);
                 for (at, digit) in digits
                     .iter_mut()
@@ -162,8 +162,8 @@ fn identifiers(template: &[u8]) -> Vec<Range<usize>> {
     let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-');
     let mut start = 0;
     let runs = template.split(|byte| !is_digit(byte)).map(|run| {
-        let place = start..start + run.len();
-        start = place.end + 1;
+        let byte_range = start..start + run.len();
+        start = byte_range.end + 1;
         // Trim the match to the length of a UUID or digest, because the protobuf tag after an identifier can look like a
         // hexadecimal digit.
         let length = if run.contains(&b'-') {
@@ -171,7 +171,7 @@ fn identifiers(template: &[u8]) -> Vec<Range<usize>> {
         } else {
             run.len() / 32 * 32
         };
-        place.start..place.end.min(place.start + length)
+        byte_range.start..byte_range.end.min(byte_range.start + length)
     });
     runs.filter(|run| run.len() >= IDENTIFIER_BYTES).collect()
 }

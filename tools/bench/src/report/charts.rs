@@ -52,20 +52,20 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
     let points = || lines.iter().flat_map(|line| line.points.iter());
     let positive = |value: f64| !axes.log_y || value > 0.0;
     let ys = || points().map(|(_, y)| *y).filter(|y| positive(*y));
-    let x_least = points().map(|(x, _)| *x).fold(f64::INFINITY, f64::min);
-    let x_most = points().map(|(x, _)| *x).fold(f64::NEG_INFINITY, f64::max);
-    let y_least = ys().fold(f64::INFINITY, f64::min);
-    let y_most = ys().fold(f64::NEG_INFINITY, f64::max);
-    if !(x_least.is_finite() && y_most.is_finite()) {
+    let x_min = points().map(|(x, _)| *x).fold(f64::INFINITY, f64::min);
+    let x_max = points().map(|(x, _)| *x).fold(f64::NEG_INFINITY, f64::max);
+    let y_min = ys().fold(f64::INFINITY, f64::min);
+    let y_max = ys().fold(f64::NEG_INFINITY, f64::max);
+    if !(x_min.is_finite() && y_max.is_finite()) {
         return String::new();
     }
-    let x_range = x_least..x_most.max(x_least + 1e-9);
+    let x_range = x_min..x_max.max(x_min + 1e-9);
     let mut marks: Vec<f64> = axes.x_marks.to_vec();
     marks.retain(|x| x_range.contains(x));
     if axes.x_marks.is_empty() {
         marks = RangedCoordf64::from(x_range.clone()).key_points(12);
     }
-    let x_range = Marked {
+    let x_range = TickedAxis {
         range: x_range.into(),
         marks,
     };
@@ -75,8 +75,8 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
     let drawn = {
         let root = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
         if axes.log_y {
-            let decades = (y_most / y_least).max(10.0);
-            let range = (y_least * 0.8)..(y_most * decades.powf(headroom) * 1.2);
+            let decades = (y_max / y_min).max(10.0);
+            let range = (y_min * 0.8)..(y_max * decades.powf(headroom) * 1.2);
             draw(&root, title, axes, lines, x_range, range.log_scale())
         } else {
             draw(
@@ -85,7 +85,7 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
                 axes,
                 lines,
                 x_range,
-                0.0..(y_most * (1.05 + headroom)).max(1e-9),
+                0.0..(y_max * (1.05 + headroom)).max(1e-9),
             )
         }
     };
@@ -97,12 +97,12 @@ pub fn lines(title: &str, axes: &Axes<'_>, lines: &[Line]) -> String {
 }
 
 /// An axis range with explicit grid line positions.
-struct Marked {
+struct TickedAxis {
     range: RangedCoordf64,
     marks: Vec<f64>,
 }
 
-impl Ranged for Marked {
+impl Ranged for TickedAxis {
     type FormatOption = DefaultFormatting;
     type ValueType = f64;
 
@@ -124,7 +124,7 @@ fn draw<Y>(
     title: &str,
     axes: &Axes<'_>,
     lines: &[Line],
-    x_range: Marked,
+    x_range: TickedAxis,
     y_range: Y,
 ) -> Option<()>
 where

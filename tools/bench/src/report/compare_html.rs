@@ -60,7 +60,7 @@ fn figures_table(comparison: &Comparison) -> String {
     let mut text =
         "<table><tr><th>median of the rounds<th>A<th>B<th>B / A<th>spread</tr>".to_owned();
     for figure in &comparison.figures {
-        let (ratio, least, greatest) = figure.ratio;
+        let (ratio, min, max) = figure.ratio;
         let _ = write!(
             text,
             "<tr><td>{}<td>{}<td>{}<td>{}<td>{}</tr>",
@@ -68,7 +68,7 @@ fn figures_table(comparison: &Comparison) -> String {
             number(figure.a),
             number(figure.b),
             number(ratio),
-            spread(least, greatest),
+            spread(min, max),
         );
     }
     text + "</table>"

@@ -148,11 +148,11 @@ fn operation_table(result: &RunResult) -> String {
             seen.mean, seen.p50, seen.p90, seen.p99, seen.p999, seen.p9999, seen.max,
         ];
         for value in values {
-            let shown = match operation.count {
+            let displayed = match operation.count {
                 0 => "-".to_owned(),
                 _ => latency(value),
             };
-            let _ = write!(text, "<td>{shown}");
+            let _ = write!(text, "<td>{displayed}");
         }
         let _ = write!(text, "<td>{}</tr>", operation.failures);
     }

@@ -17,8 +17,8 @@ pub fn number(value: f64) -> String {
 
 /// Formats a minimum and maximum as a range.
 #[must_use]
-pub fn spread(least: f64, greatest: f64) -> String {
-    format!("{} to {}", number(least), number(greatest))
+pub fn spread(min: f64, max: f64) -> String {
+    format!("{} to {}", number(min), number(max))
 }
 
 /// Formats a value as an integer with thousands separators.

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 
 use crate::http2::Status;
-use crate::links::LinkId;
 use crate::messages::{requests, responses};
 use crate::method::Method;
+use crate::pool::ConnectionId;
 use crate::session::{Caller, Next, Session};
 
 /// The clients of one worker.
@@ -23,14 +23,14 @@ impl KeepAliveSession {
     /// Operation index of the renewal.
     pub const KEEP_ALIVE: usize = 1;
 
-    /// Creates `clients` clients on `links` connections, with leases of `ttl` seconds.
+    /// Creates `clients` clients on `connection_count` connections, with leases of `ttl` seconds.
     #[must_use]
-    pub fn new(ttl: i64, clients: usize, links: usize) -> Self {
+    pub fn new(ttl: i64, clients: usize, connection_count: usize) -> Self {
         Self {
             ttl,
             leases: vec![0; clients],
             clients_of: HashMap::new(),
-            open: vec![false; links],
+            open: vec![false; connection_count],
             expired: 0,
         }
     }
@@ -45,7 +45,7 @@ impl Session for KeepAliveSession {
             });
             return Self::GRANT;
         }
-        let open = !std::mem::replace(&mut self.open[caller.link()], true);
+        let open = !std::mem::replace(&mut self.open[caller.connection()], true);
         caller.on_stream(Method::LeaseKeepAlive, open, |out| {
             requests::lease(out, lease)
         });
@@ -66,7 +66,7 @@ impl Session for KeepAliveSession {
         }
     }
 
-    fn streamed(&mut self, _link: LinkId, payload: &[u8]) -> Option<u32> {
+    fn streamed(&mut self, _connection: ConnectionId, payload: &[u8]) -> Option<u32> {
         let (lease, ttl) = responses::lease(payload);
         let client = *self.clients_of.get(&lease)?;
         if ttl <= 0 {
@@ -76,8 +76,8 @@ impl Session for KeepAliveSession {
         Some(client)
     }
 
-    fn stream_ended(&mut self, link: LinkId) {
-        self.open[link] = false;
+    fn stream_ended(&mut self, connection: ConnectionId) {
+        self.open[connection] = false;
     }
 
     fn reset(&mut self, client: u32) {

@@ -58,7 +58,7 @@ enum Verdict<'a> {
 }
 
 /// One step of the search: the linearized operation, and the state to restore when backtracking.
-struct Placed<'a> {
+struct SearchStep<'a> {
     operation: usize,
     value_before: Option<&'a str>,
     /// The candidate to try next after backtracking.
@@ -98,7 +98,7 @@ impl<'a> Search<'a> {
     }
 
     fn run(mut self) -> Verdict<'a> {
-        let mut path: Vec<Placed<'a>> = Vec::new();
+        let mut path: Vec<SearchStep<'a>> = Vec::new();
         let mut candidate = 0;
         loop {
             self.advance_low();
@@ -107,13 +107,13 @@ impl<'a> Search<'a> {
             }
             if let Some((number, operation, value)) = self.next_step(candidate) {
                 let value_before = self.value;
-                self.place(operation, value);
+                self.linearize(operation, value);
                 if self.visited.len() > MAX_STATES {
                     return Verdict::Undecided;
                 }
                 if self.visited.insert(self.state()) {
                     self.record_progress(path.len() + 1);
-                    path.push(Placed {
+                    path.push(SearchStep {
                         operation,
                         value_before,
                         next_candidate: number + 1,
@@ -199,7 +199,7 @@ impl<'a> Search<'a> {
         first.map(|(index, _)| index)
     }
 
-    fn place(&mut self, operation: usize, value: Option<&'a str>) {
+    fn linearize(&mut self, operation: usize, value: Option<&'a str>) {
         self.placed[operation] = true;
         self.unplaced_answered -= usize::from(self.operations[operation].answer.is_some());
         self.value = value;

@@ -82,7 +82,7 @@ fn swap(
     operation(id, call, times.0, Some(times.1), Some(answer))
 }
 
-fn culprit(operations: Vec<Operation>) -> Option<usize> {
+fn violating_operation(operations: Vec<Operation>) -> Option<usize> {
     let history = History {
         operations,
         changes: Vec::new(),
@@ -101,11 +101,11 @@ fn overlapping_operations_may_come_in_any_order() {
     for value in ["a", "b"] {
         let mut history = writes();
         history.push(get(2, Some(value), 20, 30));
-        assert_eq!(culprit(history), None);
+        assert_eq!(violating_operation(history), None);
     }
     let mut history = writes();
     history.push(get(2, None, 20, 30));
-    assert_eq!(culprit(history), Some(2));
+    assert_eq!(violating_operation(history), Some(2));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_stale_read_is_a_violation() {
         put(1, "b", 20, Some(30)),
         get(2, Some("a"), 40, 50),
     ];
-    assert_eq!(culprit(history), Some(2));
+    assert_eq!(violating_operation(history), Some(2));
     let history = vec![
         put(0, "a", 0, Some(10)),
         put(1, "b", 20, Some(90)),
@@ -123,7 +123,7 @@ fn a_stale_read_is_a_violation() {
         get(3, Some("a"), 50, 60),
     ];
     assert_eq!(
-        culprit(history),
+        violating_operation(history),
         Some(3),
         "a read saw the new value, a later one the old"
     );
@@ -138,7 +138,7 @@ fn unknown_outcomes_may_happen_late_or_never() {
             get(2, Some("a"), 30, 40),
             get(3, Some(value), 1_000, 1_010),
         ];
-        assert_eq!(culprit(history), None);
+        assert_eq!(violating_operation(history), None);
     }
     let history = vec![
         put(1, "b", 20, None),
@@ -146,7 +146,7 @@ fn unknown_outcomes_may_happen_late_or_never() {
         get(3, None, 50, 60),
     ];
     assert!(
-        culprit(history).is_some(),
+        violating_operation(history).is_some(),
         "an observed write cannot disappear"
     );
 }
@@ -160,7 +160,7 @@ fn two_swaps_of_one_value_cannot_both_succeed() {
             swap(2, Some("a"), "c", both, (20, 40)),
         ]
     };
-    assert!(culprit(history(true)).is_some());
+    assert!(violating_operation(history(true)).is_some());
     let mut right = history(false);
     // The failed swap read the value that the other one wrote.
     if let Some(answer) = &mut right[2].answer {
@@ -171,7 +171,7 @@ fn two_swaps_of_one_value_cannot_both_succeed() {
             version: 0,
         });
     }
-    assert_eq!(culprit(right), None);
+    assert_eq!(violating_operation(right), None);
 }
 
 /// Whether any order of the operations explains the history, determined by trying all of them.
@@ -237,7 +237,7 @@ fn the_search_agrees_with_brute_force() {
         let explained = brute_force(&operations, &mut Vec::new(), None);
         wrong += u32::from(!explained);
         assert_eq!(
-            culprit(operations.clone()).is_none(),
+            violating_operation(operations.clone()).is_none(),
             explained,
             "{operations:#?}"
         );

@@ -14,7 +14,7 @@ fn verify(fault: Fault) -> (Output, String) {
 /// Runs `verify`. If it finds no violation on a faulty server, retries with a longer run, because a busy machine completes few
 /// operations in a second.
 fn verify_at(endpoint: &str, fault: Fault) -> (Output, String) {
-    // The final read of each key is retried for 5 s if the server is down.
+    // Use one key if the server crashes, because `verify` retries each key's final read for 5 s.
     let keys = if fault == Fault::Dies { "1" } else { "3" };
     let first = verify_for("1s", keys, endpoint);
     if fault == Fault::None || first.0.status.code() != Some(0) {
@@ -111,8 +111,9 @@ fn a_server_crash_makes_the_result_inconclusive() {
     assert!(errors.contains("the watcher did not catch up"), "{errors}");
 }
 
-const STALE: &str = "a linearizable read is not older than any operation that completed before it";
-const SHARED: &str = "each write has its own revision";
+const FRESH_READ_RULE: &str =
+    "a linearizable read is not older than any operation that completed before it";
+const UNIQUE_REVISION_RULE: &str = "each write has its own revision";
 
 /// Checks that `verify` accepts a correct proxy, and rejects one that serves stale reads and one that drops acknowledged writes.
 fn assert_faulty_proxies_are_detected(endpoint: &str) {
@@ -125,19 +126,19 @@ fn assert_faulty_proxies_are_detected(endpoint: &str) {
     assert!(text.contains("linearizable, and consistent"), "{text}");
     assert_found(
         &proxied(Fault::StaleRead),
-        STALE,
+        FRESH_READ_RULE,
         "linearizable get verify/",
     );
     // The proxy acknowledges a dropped put with the revision of another write, and no read ever returns the dropped value.
     let mut dropped = proxied(Fault::DroppedWrite);
-    // Without revisions, a lost write is detected only if the key happens to be read before its next write.
+    // The linearizability checker ignores revisions, so it detects a lost write only if the key is read before its next write.
     for _ in 0..12 {
         if dropped.1.contains("VIOLATION of \"linearizability\"") {
             break;
         }
         dropped = proxied(Fault::DroppedWrite);
     }
-    assert_found(&dropped, SHARED, "put verify/");
+    assert_found(&dropped, UNIQUE_REVISION_RULE, "put verify/");
     assert_found(&dropped, "linearizability", "verify/");
 }
 

@@ -56,8 +56,8 @@ fn segment(path: &Path, from: u64, lines: &mut Lines) -> Result<(), Failure> {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
             Err(error) => {
-                let damage = Line::new("damage").text("segment", &name);
-                lines.write(&damage.text("what", error));
+                let corruption_line = Line::new("damage").text("segment", &name);
+                lines.write(&corruption_line.text("what", error));
                 break;
             }
         }
@@ -73,8 +73,8 @@ fn segment(path: &Path, from: u64, lines: &mut Lines) -> Result<(), Failure> {
                 }
                 Err(what) => {
                     // Without the segment header, the remaining blocks cannot be interpreted.
-                    let damage = Line::new("damage").text("segment", &name);
-                    lines.write(&damage.text("what", what));
+                    let corruption_line = Line::new("damage").text("segment", &name);
+                    lines.write(&corruption_line.text("what", what));
                     break;
                 }
             }

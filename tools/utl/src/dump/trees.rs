@@ -75,7 +75,7 @@ fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, detail: Detail) {
             }
             match record(tree, entry, space) {
                 Ok(line) => lines.write(&line),
-                Err(damage) => lines.write(&damaged(&damage)),
+                Err(corruption) => lines.write(&corruption_line(&corruption)),
             }
         });
         let Some(seen) = seen else {
@@ -84,8 +84,8 @@ fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, detail: Detail) {
         if detail == Detail::Pages {
             lines.write(&page(tree, &seen));
         }
-        if let Some(damage) = &seen.damage {
-            lines.write(&damaged(damage));
+        if let Some(corruption) = &seen.damage {
+            lines.write(&corruption_line(corruption));
         }
     }
 }
@@ -100,8 +100,8 @@ fn page(tree: TreeId, page: &InspectedPage) -> Line {
         .number("generation", page.generation)
 }
 
-fn damaged(damage: &Corruption) -> Line {
-    Line::new("damage").text("what", damage)
+fn corruption_line(corruption: &Corruption) -> Line {
+    Line::new("damage").text("what", corruption)
 }
 
 fn record(tree: TreeId, entry: &Entry<'_>, space: &PageSpace) -> Result<Line, Corruption> {

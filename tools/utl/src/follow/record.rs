@@ -28,13 +28,13 @@ impl MigrationRecord {
         };
         let record = serde_json::from_slice(&bytes).ok();
         let record = record.as_ref().and_then(MigrationRecord::of);
-        let damaged = || {
+        let corruption_error = || {
             Failure::at(
                 &path,
                 "corrupt migration record: remove its directory to start over",
             )
         };
-        record.map(Some).ok_or_else(damaged)
+        record.map(Some).ok_or_else(corruption_error)
     }
 
     fn of(record: &Value) -> Option<Self> {

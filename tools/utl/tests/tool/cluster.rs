@@ -85,13 +85,13 @@ fn members_restore_from_one_snapshot_and_another_joins() {
     );
     joined.wait();
     members.push(joined);
-    let asked = members.iter().map(|member| {
+    let hashes = members.iter().map(|member| {
         let hash = member.ctl("endpoint hashkv --rev=3001 -w json");
         let hash = hash.split("\"hash\":").nth(1).unwrap().to_owned();
         let count = member.ctl("get key/ --prefix --count-only -w fields");
         assert!(count.ends_with("\"Count\" : 3000\n"), "{count}");
         hash
     });
-    let hashes: Vec<String> = asked.collect();
+    let hashes: Vec<String> = hashes.collect();
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 }

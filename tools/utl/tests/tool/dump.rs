@@ -67,7 +67,7 @@ fn dump_reports_and_skips_corruption() {
     assert!(!(log + &revisions + &auth).contains("secret"));
 
     // Corrupt the WAL group with the first put, and the leaf page with the keys.
-    let damage = |path: &Path, offset: u64| {
+    let corrupt = |path: &Path, offset: u64| {
         let file = OpenOptions::new().write(true).open(path).unwrap();
         file.write_all_at(&[0x55; 100], offset).unwrap();
     };
@@ -77,7 +77,7 @@ fn dump_reports_and_skips_corruption() {
     };
     let log = dump(&data, &["log"]).stdout;
     let put = log.lines().find(|line| line.contains("key=\"a\"")).unwrap();
-    damage(&segment(&data), number(put, "offset") + 500);
+    corrupt(&segment(&data), number(put, "offset") + 500);
     let log = dump(&data, &["log"]).stdout;
     assert!(log.contains("damage offset="), "{log}");
     assert!(
@@ -90,7 +90,7 @@ fn dump_reports_and_skips_corruption() {
         .find(|line| line.contains("tree=\"revisions\""))
         .unwrap();
     let bytes = reeve_engine::pages::PAGE_BYTES as u64;
-    damage(
+    corrupt(
         &data.join("member/reeve.pages"),
         number(leaf, "page") * bytes + 500,
     );

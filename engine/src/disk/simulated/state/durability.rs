@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::super::contents::{Change, Contents, NameChange, Node, SECTOR_BYTES};
-use super::super::crash::{Fate, FateRng, Unflushed};
+use super::super::crash::{CrashOutcome, CrashRng, Unflushed};
 use super::{OpenFile, State, describe};
 use crate::disk::{DiskError, Operation};
 
@@ -43,15 +43,15 @@ impl State {
         let Some(at) = self.unflushed.iter().position(is_this_change) else {
             return;
         };
-        let fate = FateRng::new(number).fate(self.unflushed[at].at_risk());
+        let outcome = CrashRng::new(number).outcome(self.unflushed[at].at_risk());
         if let (
-            Fate::Torn(kept),
+            CrashOutcome::Torn(kept),
             Change::Write {
                 inode,
                 offset,
                 bytes,
             },
-        ) = (&fate, &self.unflushed[at].change)
+        ) = (&outcome, &self.unflushed[at].change)
         {
             // Lost sectors keep their old contents.
             let mut result = bytes.to_vec();
@@ -74,7 +74,8 @@ impl State {
                 bytes: result.into(),
             };
         }
-        if fate == Fate::Lost || self.complete_change(number, operation, target).is_err() {
+        if outcome == CrashOutcome::Lost || self.complete_change(number, operation, target).is_err()
+        {
             self.drop_change(number);
         }
     }

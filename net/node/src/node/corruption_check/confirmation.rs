@@ -5,7 +5,7 @@
 //! no longer available, the next check reports the member again.
 
 use super::wire::{DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, Report};
-use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, differ, majority, parcel};
+use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, differ, majority, node_message};
 use crate::node::{Node, Turn};
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::Digest;
@@ -19,7 +19,7 @@ pub(super) struct Confirmation {
     index: u64,
     /// This member's digest at `index`.
     own: Digest,
-    begun: u64,
+    start_tick: u64,
     /// The tick at which requests are sent or resent.
     due: u64,
     /// This member's digest, and those received directly from the others.
@@ -49,7 +49,7 @@ impl<D: Disk> Node<D> {
                 from,
                 index: report.index,
                 own,
-                begun: tick,
+                start_tick: tick,
                 due: tick,
                 digests: BTreeMap::from([(self.options.member_id, own)]),
             });
@@ -80,7 +80,7 @@ impl<D: Disk> Node<D> {
             }
             None => {}
         }
-        if tick - confirmation.begun >= CHECK_TIMEOUT_TICKS {
+        if tick - confirmation.start_tick >= CHECK_TIMEOUT_TICKS {
             return;
         }
         if tick >= confirmation.due {
@@ -91,7 +91,7 @@ impl<D: Disk> Node<D> {
                 .iter()
                 .filter(|voter| !confirmation.digests.contains_key(*voter));
             turn.parcels
-                .extend(silent.map(|voter| parcel(*voter, KIND_DIGEST_REQUEST, &request)));
+                .extend(silent.map(|voter| node_message(*voter, KIND_DIGEST_REQUEST, &request)));
         }
         self.corruption_checks.confirmation = Some(confirmation);
     }

@@ -22,8 +22,8 @@ pub(super) use wire::{
 };
 
 use crate::node::{Node, Turn};
-use crate::parcel::encode_parcel;
-use crate::{NodeError, Parcel};
+use crate::node_message::encode_node_message;
+use crate::{NodeError, NodeMessage};
 use confirmation::Confirmation;
 use reeve_engine::command::ALARM_FORMAT;
 use reeve_engine::disk::Disk;
@@ -68,9 +68,9 @@ pub(crate) struct CorruptionChecks {
     /// Voters of an earlier `split` whose alarm an operator has disarmed.
     accepted: BTreeSet<MemberId>,
     /// The index at which each requesting member wants this member's digest.
-    asked: BTreeMap<MemberId, u64>,
+    pending_requests: BTreeMap<MemberId, u64>,
     /// The digests that this member has sent.
-    answers: RecentReplies,
+    recent_replies: RecentReplies,
     /// Members that differ from the majority.
     differing: BTreeSet<MemberId>,
     /// Set while this member verifies a report that it has diverged.
@@ -94,7 +94,7 @@ struct Fence {
 #[derive(Debug)]
 struct Check {
     index: u64,
-    begun: u64,
+    start_tick: u64,
     /// The tick at which unanswered requests are resent.
     due: u64,
     digests: BTreeMap<MemberId, Digest>,
@@ -150,8 +150,8 @@ impl CorruptionChecks {
 
     /// Discards all digests and reports after a snapshot has replaced this member's state.
     pub(crate) fn forget(&mut self) {
-        self.asked.clear();
-        self.answers = RecentReplies::default();
+        self.pending_requests.clear();
+        self.recent_replies = RecentReplies::default();
         self.confirmation = None;
         self.differing.clear();
     }
@@ -181,7 +181,7 @@ impl<D: Disk> Node<D> {
 
     /// Responds to digest requests, and starts or continues a check.
     pub(crate) fn check_corruption(&mut self, turn: &mut Turn) {
-        self.answer_digest_requests(turn);
+        self.serve_digest_requests(turn);
         self.note_ended_alarms();
         turn.notices.append(&mut self.corruption_checks.warnings);
         let corruption_checks = &mut self.corruption_checks;
@@ -211,28 +211,28 @@ impl<D: Disk> Node<D> {
         self.propose_alarms(turn);
     }
 
-    fn answer_digest_requests(&mut self, turn: &mut Turn) {
-        if self.corruption_checks.asked.is_empty() {
+    fn serve_digest_requests(&mut self, turn: &mut Turn) {
+        if self.corruption_checks.pending_requests.is_empty() {
             return;
         }
         let applied = self.pipeline.applier().state().applied_index;
         let ready = |index: &u64| *index <= applied;
-        let mut asked = std::mem::take(&mut self.corruption_checks.asked);
-        for (from, index) in asked.extract_if(.., |_, index| ready(index)) {
+        let mut pending_requests = std::mem::take(&mut self.corruption_checks.pending_requests);
+        for (from, index) in pending_requests.extract_if(.., |_, index| ready(index)) {
             // If the index is too old, there is no response. The next check uses a newer index.
             if let Some(digest) = self.own_digest(index) {
                 let reply = DigestResponse { index, digest };
                 turn.parcels
-                    .push(parcel(from, KIND_DIGEST_RESPONSE, &reply.encode()));
-                self.corruption_checks.answers.note(reply);
+                    .push(node_message(from, KIND_DIGEST_RESPONSE, &reply.encode()));
+                self.corruption_checks.recent_replies.note(reply);
             }
         }
-        self.corruption_checks.asked = asked;
+        self.corruption_checks.pending_requests = pending_requests;
     }
 
     /// This member's digest at `index`, if it was sent before or is recent.
     fn own_digest(&self, index: u64) -> Option<Digest> {
-        let sent = self.corruption_checks.answers.at(index);
+        let sent = self.corruption_checks.recent_replies.at(index);
         sent.or_else(|| self.pipeline.digest_at(index))
     }
 
@@ -248,7 +248,7 @@ impl<D: Disk> Node<D> {
         let before = turn.parcels.len();
         turn.parcels.extend(
             self.other_members()
-                .map(|member| parcel(member, KIND_DIGEST_REQUEST, &request)),
+                .map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)),
         );
         if turn.parcels.len() == before {
             // A single member is its own majority.
@@ -256,11 +256,11 @@ impl<D: Disk> Node<D> {
             return;
         }
         self.corruption_checks
-            .answers
+            .recent_replies
             .note(DigestResponse { index, digest });
         self.corruption_checks.check = Some(Check {
             index,
-            begun: self.corruption_checks.tick,
+            start_tick: self.corruption_checks.tick,
             due: self.corruption_checks.tick + RETRY_TICKS,
             digests: BTreeMap::from([(own, digest)]),
             named: BTreeSet::new(),
@@ -279,11 +279,11 @@ impl<D: Disk> Node<D> {
             return;
         };
         let configuration = self.raft.configuration();
-        let all_have_answered = configuration
+        let all_have_responded = configuration
             .members()
             .all(|member| check.digests.contains_key(&member));
-        let is_over =
-            all_have_answered || self.corruption_checks.tick - check.begun >= CHECK_TIMEOUT_TICKS;
+        let is_over = all_have_responded
+            || self.corruption_checks.tick - check.start_tick >= CHECK_TIMEOUT_TICKS;
         let voters = configuration.voters();
         match majority(&check.digests, voters) {
             Some(digest) => {
@@ -315,7 +315,7 @@ impl<D: Disk> Node<D> {
                 .other_members()
                 .filter(|member| !check.digests.contains_key(member));
             turn.parcels
-                .extend(silent.map(|member| parcel(member, KIND_DIGEST_REQUEST, &request)));
+                .extend(silent.map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)));
         }
         self.corruption_checks.check = Some(check);
     }
@@ -367,14 +367,14 @@ impl<D: Disk> Node<D> {
 
     /// Sends a report to all other members, each in the encoding that it supports.
     fn broadcast_report(&self, report: &Report, turn: &mut Turn) {
-        let (with_names, verdict) = (report.encode(), report.encode_legacy());
+        let (with_names, legacy_report) = (report.encode(), report.encode_legacy());
         let records = &self.member_records().members;
         let others = self.other_members().map(|member| {
             let format = records.get(&member).map_or(0, |record| record.format);
             if format >= ALARM_FORMAT {
-                parcel(member, KIND_REPORT, &with_names)
+                node_message(member, KIND_REPORT, &with_names)
             } else {
-                parcel(member, KIND_LEGACY_REPORT, &verdict)
+                node_message(member, KIND_LEGACY_REPORT, &legacy_report)
             }
         });
         turn.parcels.extend(others);
@@ -383,7 +383,9 @@ impl<D: Disk> Node<D> {
     /// Queues another member's digest request.
     pub(crate) fn handle_digest_request(&mut self, from: MemberId, request: &DigestRequest) {
         if self.raft.configuration().contains(from) {
-            self.corruption_checks.asked.insert(from, request.index);
+            self.corruption_checks
+                .pending_requests
+                .insert(from, request.index);
         }
     }
 
@@ -449,11 +451,11 @@ impl<D: Disk> Node<D> {
     }
 }
 
-fn parcel(to: MemberId, kind: u8, body: &[u8]) -> Parcel {
-    Parcel {
+fn node_message(to: MemberId, kind: u8, body: &[u8]) -> NodeMessage {
+    NodeMessage {
         to,
         bulk: false,
-        bytes: encode_parcel(kind, body),
+        bytes: encode_node_message(kind, body),
     }
 }
 

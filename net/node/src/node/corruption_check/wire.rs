@@ -1,4 +1,4 @@
-//! The wire format of the corruption check: the bodies of four kinds of parcel (a peer message outside Raft).
+//! The wire format of the corruption check: the bodies of four kinds of node message (a peer message outside Raft).
 //!
 //! ```text
 //! request           response          report, from the leader
@@ -13,18 +13,18 @@
 //! Older releases send and accept only the legacy report, which omits the agreeing members and their number. Numbers are
 //! little-endian.
 
-use crate::parcel::ParcelError;
+use crate::node_message::NodeMessageError;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use reeve_engine::mvcc::Digest;
 use reeve_raft::MemberId;
 
-/// Parcel kind of a digest request.
+/// Node message kind of a digest request.
 pub(crate) const KIND_DIGEST_REQUEST: u8 = 32;
-/// Parcel kind of a digest response.
+/// Node message kind of a digest response.
 pub(crate) const KIND_DIGEST_RESPONSE: u8 = 33;
-/// Parcel kind of a report that lists only the diverged members.
+/// Node message kind of a report that lists only the diverged members.
 pub(crate) const KIND_LEGACY_REPORT: u8 = 34;
-/// Parcel kind of a report that lists agreeing and diverged members.
+/// Node message kind of a report that lists agreeing and diverged members.
 pub(crate) const KIND_REPORT: u8 = 35;
 
 const REQUEST_BYTES: usize = 8;
@@ -42,9 +42,9 @@ impl DigestRequest {
         self.index.to_le_bytes().to_vec()
     }
 
-    pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
+    pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
         if body.len() != REQUEST_BYTES {
-            return Err(ParcelError::Malformed(
+            return Err(NodeMessageError::Malformed(
                 "digest request with an invalid length",
             ));
         }
@@ -68,9 +68,9 @@ impl DigestResponse {
         body
     }
 
-    pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
+    pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
         if body.len() != RESPONSE_BYTES {
-            return Err(ParcelError::Malformed(
+            return Err(NodeMessageError::Malformed(
                 "digest response with an invalid length",
             ));
         }
@@ -115,9 +115,9 @@ impl Report {
         body
     }
 
-    pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
+    pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
         if body.len() < RESPONSE_BYTES + NUMBER_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
-            return Err(ParcelError::Malformed(
+            return Err(NodeMessageError::Malformed(
                 "corruption report with an invalid length",
             ));
         }
@@ -126,7 +126,7 @@ impl Report {
         let mut members = numbers(body);
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         if count > members.len() {
-            return Err(ParcelError::Malformed("truncated corruption report"));
+            return Err(NodeMessageError::Malformed("truncated corruption report"));
         }
         let differing = members.split_off(count);
         Ok(Report {
@@ -137,9 +137,9 @@ impl Report {
         })
     }
 
-    pub(crate) fn decode_legacy(mut body: Bytes) -> Result<Self, ParcelError> {
+    pub(crate) fn decode_legacy(mut body: Bytes) -> Result<Self, NodeMessageError> {
         if body.len() < RESPONSE_BYTES || !body.len().is_multiple_of(NUMBER_BYTES) {
-            return Err(ParcelError::Malformed(
+            return Err(NodeMessageError::Malformed(
                 "corruption verdict with an invalid length",
             ));
         }
@@ -235,7 +235,7 @@ mod tests {
     /// The bytes were recorded from an earlier release.
     #[test]
     fn the_encoding_matches_an_earlier_release() {
-        let bytes = |text: &str| crate::parcel::from_hex(text);
+        let bytes = |text: &str| crate::node_message::from_hex(text);
         let request = DigestRequest { index: 7 };
         let reply = DigestResponse {
             index: 7,

@@ -103,10 +103,10 @@ impl<D: Disk> Node<D> {
 /// Passes an applied grant or revoke to the lessor. Returns whether the result was one of those.
 pub(in crate::node) fn note_lease(
     lessor: &mut Lessor,
-    answered: &CommandResult,
+    result: &CommandResult,
     now_ms: u64,
 ) -> bool {
-    match answered.outcome {
+    match result.outcome {
         Ok(Applied::LeaseGranted { id, ttl, .. }) => lessor.granted(id, ttl, now_ms),
         Ok(Applied::LeaseRevoked { id, .. }) => lessor.revoked(id),
         _ => return false,

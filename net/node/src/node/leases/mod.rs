@@ -1,9 +1,9 @@
 //! Lease keepalive and TTL requests. Any member accepts them, but only the leader can answer.
 //!
-//! A follower forwards requests in parcels (peer messages outside Raft), and resends them after a timeout or a leader change. The
-//! leader first renews the lease and then confirms its leadership with a ReadIndex round. Any later leader is elected after that
-//! round began and gives every lease its full TTL again, so the renewal survives a leader change. When the round completes, all
-//! entries of earlier terms are applied too, so a lease that one of those entries revoked is not reported as alive.
+//! A follower forwards requests in node messages (peer messages outside Raft), and resends them after a timeout or a leader change.
+//! The leader first renews the lease and then confirms its leadership with a ReadIndex round. Any later leader is elected after
+//! that round began and gives every lease its full TTL again, so the renewal survives a leader change. When the round completes,
+//! all entries of earlier terms are applied too, so a lease that one of those entries revoked is not reported as alive.
 
 mod expiry;
 mod wire;
@@ -12,7 +12,7 @@ pub(super) use expiry::{Expiry, note_lease};
 pub(super) use wire::{KIND_LEASE_REQUESTS, KIND_LEASE_RESPONSES};
 
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, ParcelError, encode_parcel};
+use crate::node_message::{NodeMessage, NodeMessageError, encode_node_message};
 use reeve_engine::disk::Disk;
 use reeve_engine::lease::Renewal;
 use reeve_raft::{MemberId, ReadId};
@@ -79,7 +79,7 @@ struct PendingRequest {
     request: LeaseRequest,
     since: u64,
     /// The tick at which the request was last sent to the leader; `None` while it waits to be sent.
-    asked: Option<u64>,
+    sent_at_tick: Option<u64>,
 }
 
 /// A request that this member handles as the leader.
@@ -141,9 +141,9 @@ impl LeaseRequests {
             return;
         }
         for (number, open) in &mut self.open {
-            let is_late = |asked| self.ticks.saturating_sub(asked) >= RETRY_TICKS;
-            if open.asked.is_some_and(is_late) {
-                open.asked = None;
+            let is_late = |sent_at| self.ticks.saturating_sub(sent_at) >= RETRY_TICKS;
+            if open.sent_at_tick.is_some_and(is_late) {
+                open.sent_at_tick = None;
                 self.due.push(*number);
             }
         }
@@ -170,16 +170,16 @@ impl LeaseRequests {
         self.rounds.clear();
         self.expiring.clear();
         for open in self.open.values_mut() {
-            open.asked = None;
+            open.sent_at_tick = None;
         }
         self.due = self.open.keys().copied().collect();
     }
 
     /// The number of one peer's requests that this leader holds.
     fn count_of(&self, member: MemberId) -> usize {
-        let asked = self.rounds.values().flatten().chain(&self.arrived);
-        let requesters = asked
-            .map(|asked| &asked.requester)
+        let pending = self.rounds.values().flatten().chain(&self.arrived);
+        let requesters = pending
+            .map(|pending| &pending.requester)
             .chain(self.expiring.keys());
         requesters
             .filter(|requester| matches!(requester, Requester::Peer(peer, _) if *peer == member))
@@ -194,7 +194,7 @@ impl LeaseRequests {
             name,
             request,
             since: self.ticks,
-            asked: None,
+            sent_at_tick: None,
         };
         self.open.insert(number, open);
         self.due.push(number);
@@ -206,7 +206,7 @@ impl LeaseRequests {
         for number in std::mem::take(&mut self.due) {
             // The request may have been answered or have expired.
             if let Some(open) = self.open.get_mut(&number) {
-                open.asked = Some(self.ticks);
+                open.sent_at_tick = Some(self.ticks);
                 taken.push((number, open.request));
             }
         }
@@ -260,21 +260,24 @@ impl<D: Disk> Node<D> {
     fn forward_lease_requests(&mut self, leader: MemberId, turn: &mut Turn) {
         let term = self.raft.term();
         let due = self.lease_requests.take_due();
-        for requests in due.chunks(wire::MAX_PER_PARCEL) {
-            turn.parcels.push(Parcel {
+        for requests in due.chunks(wire::MAX_PER_MESSAGE) {
+            turn.parcels.push(NodeMessage {
                 to: leader,
                 bulk: false,
-                bytes: encode_parcel(KIND_LEASE_REQUESTS, &wire::encode_requests(term, requests)),
+                bytes: encode_node_message(
+                    KIND_LEASE_REQUESTS,
+                    &wire::encode_requests(term, requests),
+                ),
             });
         }
     }
 
     /// Renews leases, and starts one ReadIndex round for all requests that can then be answered.
     fn process_lease_requests(&mut self, now_ms: u64) {
-        let mut asked = std::mem::take(&mut self.lease_requests.arrived);
+        let mut pending = std::mem::take(&mut self.lease_requests.arrived);
         if std::mem::take(&mut self.lease_requests.has_changed) {
             let expiring = std::mem::take(&mut self.lease_requests.expiring);
-            asked.extend(
+            pending.extend(
                 expiring
                     .into_iter()
                     .map(|(requester, request)| LeaderRequest {
@@ -284,11 +287,11 @@ impl<D: Disk> Node<D> {
                     }),
             );
         }
-        if asked.is_empty() {
+        if pending.is_empty() {
             return;
         }
         let mut group = Vec::new();
-        for mut request in asked {
+        for mut request in pending {
             let renewal = match request.request {
                 LeaseRequest::KeepAlive(id) => self.lessor.renew(id, now_ms),
                 LeaseRequest::TimeToLive(_) => Renewal::Unknown,
@@ -321,46 +324,52 @@ impl<D: Disk> Node<D> {
     /// Removes the completed lease rounds from the turn's reads, and responds to their requests.
     pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
         let ended: Vec<ReadId> = turn.reads.extract_if(.., |id| *id >= FIRST_ROUND).collect();
-        let mut answers: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
+        let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
         for id in ended {
             // Rounds started before a leader change have been discarded.
             let group = self.lease_requests.rounds.remove(&id);
-            for asked in group.into_iter().flatten() {
-                let Some(answer) = self.lease_response(asked, now_ms) else {
+            for pending in group.into_iter().flatten() {
+                let Some(response) = self.lease_response(pending, now_ms) else {
                     turn.work_left = true;
                     continue;
                 };
-                match asked.requester {
-                    Requester::Here(number) => self.complete_lease_request(number, answer, turn),
+                match pending.requester {
+                    Requester::Here(number) => self.complete_lease_request(number, response, turn),
                     Requester::Peer(member, number) => {
-                        answers.entry(member).or_default().push((number, answer));
+                        responses
+                            .entry(member)
+                            .or_default()
+                            .push((number, response));
                     }
                 }
             }
         }
-        for (to, answers) in answers {
-            for answers in answers.chunks(wire::MAX_PER_PARCEL) {
-                turn.parcels.push(Parcel {
+        for (to, responses) in responses {
+            for responses in responses.chunks(wire::MAX_PER_MESSAGE) {
+                turn.parcels.push(NodeMessage {
                     to,
                     bulk: false,
-                    bytes: encode_parcel(KIND_LEASE_RESPONSES, &wire::encode_responses(answers)),
+                    bytes: encode_node_message(
+                        KIND_LEASE_RESPONSES,
+                        &wire::encode_responses(responses),
+                    ),
                 });
             }
         }
     }
 
     /// The response to a request, now that leadership is confirmed. `None` if the request was queued again.
-    fn lease_response(&mut self, asked: LeaderRequest, now_ms: u64) -> Option<LeaseResponse> {
-        let id = asked.request.lease();
-        match asked.request {
+    fn lease_response(&mut self, pending: LeaderRequest, now_ms: u64) -> Option<LeaseResponse> {
+        let id = pending.request.lease();
+        match pending.request {
             LeaseRequest::KeepAlive(_) if !self.lessor.contains(id) => {
                 Some(LeaseResponse::KeptAlive(0))
             }
-            LeaseRequest::KeepAlive(_) => match asked.renewed {
+            LeaseRequest::KeepAlive(_) => match pending.renewed {
                 Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
                 // The lease was granted only after the renewal attempt, so try the renewal again.
                 None => {
-                    self.lease_requests.arrived.push(asked);
+                    self.lease_requests.arrived.push(pending);
                     None
                 }
             },
@@ -372,9 +381,9 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    fn complete_lease_request(&mut self, number: u64, answer: LeaseResponse, turn: &mut Turn) {
+    fn complete_lease_request(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
         if let Some(open) = self.lease_requests.open.remove(&number) {
-            turn.lease_answers.push((open.name, answer));
+            turn.lease_answers.push((open.name, response));
         }
     }
 
@@ -383,7 +392,7 @@ impl<D: Disk> Node<D> {
         &mut self,
         from: MemberId,
         bytes: &[u8],
-    ) -> Result<(), ParcelError> {
+    ) -> Result<(), NodeMessageError> {
         let (term, requests) = wire::decode_requests(bytes)?;
         if !self.raft.is_leader()
             || self.raft.term() != term
@@ -408,16 +417,16 @@ impl<D: Disk> Node<D> {
     }
 
     /// Queues the leader's responses for the next turn.
-    pub(crate) fn handle_lease_responses(&mut self, bytes: &[u8]) -> Result<(), ParcelError> {
-        let answers = wire::decode_responses(bytes)?;
-        self.lease_requests.answered.extend(answers);
+    pub(crate) fn handle_lease_responses(&mut self, bytes: &[u8]) -> Result<(), NodeMessageError> {
+        let responses = wire::decode_responses(bytes)?;
+        self.lease_requests.answered.extend(responses);
         Ok(())
     }
 
     /// Passes the responses received from the leader to the host.
     fn deliver_lease_responses(&mut self, turn: &mut Turn) {
-        for (number, answer) in std::mem::take(&mut self.lease_requests.answered) {
-            self.complete_lease_request(number, answer, turn);
+        for (number, response) in std::mem::take(&mut self.lease_requests.answered) {
+            self.complete_lease_request(number, response, turn);
         }
     }
 }

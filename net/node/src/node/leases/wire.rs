@@ -1,23 +1,23 @@
 //! The wire format of lease requests and responses. Numbers are little-endian.
 
 use super::{LeaseRequest, LeaseResponse};
-use crate::parcel::ParcelError;
+use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, BytesMut};
 
-/// Parcel kind of requests to the leader.
+/// Node message kind of requests to the leader.
 pub(crate) const KIND_LEASE_REQUESTS: u8 = 16;
-/// Parcel kind of the leader's responses.
+/// Node message kind of the leader's responses.
 pub(crate) const KIND_LEASE_RESPONSES: u8 = 17;
 
-/// Maximum number of requests or responses in one parcel.
-pub(super) const MAX_PER_PARCEL: usize = 4096;
+/// Maximum number of requests or responses in one node message.
+pub(super) const MAX_PER_MESSAGE: usize = 4096;
 
 const KEEP_ALIVE: u8 = 1;
 const TIME_TO_LIVE: u8 = 2;
 const NO_SUCH_LEASE: u8 = 3;
 
-fn truncated(_: bytes::TryGetError) -> ParcelError {
-    ParcelError::Malformed("truncated lease message")
+fn truncated(_: bytes::TryGetError) -> NodeMessageError {
+    NodeMessageError::Malformed("truncated lease message")
 }
 
 /// Encodes the term and the numbered requests.
@@ -37,12 +37,14 @@ pub(super) fn encode_requests(term: u64, requests: &[(u64, LeaseRequest)]) -> By
 
 pub(super) fn decode_requests(
     mut bytes: &[u8],
-) -> Result<(u64, Vec<(u64, LeaseRequest)>), ParcelError> {
+) -> Result<(u64, Vec<(u64, LeaseRequest)>), NodeMessageError> {
     let term = bytes.try_get_u64_le().map_err(truncated)?;
     let mut requests = Vec::new();
     while bytes.has_remaining() {
-        if requests.len() == MAX_PER_PARCEL {
-            return Err(ParcelError::Malformed("too many items in a lease message"));
+        if requests.len() == MAX_PER_MESSAGE {
+            return Err(NodeMessageError::Malformed(
+                "too many items in a lease message",
+            ));
         }
         let number = bytes.try_get_u64_le().map_err(truncated)?;
         let kind = bytes.try_get_u8().map_err(truncated)?;
@@ -51,7 +53,7 @@ pub(super) fn decode_requests(
             KEEP_ALIVE => LeaseRequest::KeepAlive(lease),
             TIME_TO_LIVE => LeaseRequest::TimeToLive(lease),
             _ => {
-                return Err(ParcelError::Malformed("unknown lease message type"));
+                return Err(NodeMessageError::Malformed("unknown lease message type"));
             }
         };
         requests.push((number, request));
@@ -75,11 +77,15 @@ pub(super) fn encode_responses(responses: &[(u64, LeaseResponse)]) -> BytesMut {
     out
 }
 
-pub(super) fn decode_responses(mut bytes: &[u8]) -> Result<Vec<(u64, LeaseResponse)>, ParcelError> {
+pub(super) fn decode_responses(
+    mut bytes: &[u8],
+) -> Result<Vec<(u64, LeaseResponse)>, NodeMessageError> {
     let mut responses = Vec::new();
     while bytes.has_remaining() {
-        if responses.len() == MAX_PER_PARCEL {
-            return Err(ParcelError::Malformed("too many items in a lease message"));
+        if responses.len() == MAX_PER_MESSAGE {
+            return Err(NodeMessageError::Malformed(
+                "too many items in a lease message",
+            ));
         }
         let number = bytes.try_get_u64_le().map_err(truncated)?;
         let kind = bytes.try_get_u8().map_err(truncated)?;
@@ -90,7 +96,7 @@ pub(super) fn decode_responses(mut bytes: &[u8]) -> Result<Vec<(u64, LeaseRespon
             TIME_TO_LIVE => LeaseResponse::TimeToLive(Some((first, second))),
             NO_SUCH_LEASE => LeaseResponse::TimeToLive(None),
             _ => {
-                return Err(ParcelError::Malformed("unknown lease message type"));
+                return Err(NodeMessageError::Malformed("unknown lease message type"));
             }
         };
         responses.push((number, response));
@@ -141,7 +147,7 @@ mod tests {
             (7, LeaseRequest::KeepAlive(-1)),
             (8, LeaseRequest::TimeToLive(5)),
         ];
-        let recorded = crate::parcel::from_hex(
+        let recorded = crate::node_message::from_hex(
             "0900000000000000070000000000000001ffffffffffffffff080000000000000002050000000000\
                  0000",
         );
@@ -152,7 +158,7 @@ mod tests {
             (2, LeaseResponse::TimeToLive(Some((60, 59)))),
             (3, LeaseResponse::TimeToLive(None)),
         ];
-        let recorded = crate::parcel::from_hex(
+        let recorded = crate::node_message::from_hex(
             "0100000000000000013c0000000000000000000000000000000200000000000000023c0000000000\
                  00003b0000000000000003000000000000000300000000000000000000000000000000",
         );

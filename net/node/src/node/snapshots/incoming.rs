@@ -9,7 +9,7 @@ use super::{TOKEN_BUILDER, page_files};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, encode_parcel};
+use crate::node_message::{NodeMessage, encode_node_message};
 use crate::phrases::SNAPSHOT_NOT_STORED;
 use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
@@ -28,18 +28,18 @@ const PART_OVERHEAD: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Incoming {
     tick: u64,
-    pub(super) receiving: Option<Receiving>,
+    pub(super) receiving: Option<IncomingSnapshot>,
     /// The sender, ID and final status of the last finished transfer.
     last: Option<(MemberId, SnapshotId, AckStatus)>,
     /// Acknowledgements to send in the next turn.
-    parcels: Vec<Parcel>,
+    node_messages: Vec<NodeMessage>,
     /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
 }
 
 /// A snapshot that is being received.
 #[derive(Debug)]
-pub(super) struct Receiving {
+pub(super) struct IncomingSnapshot {
     pub(super) from: MemberId,
     pub(super) id: SnapshotId,
     term: u64,
@@ -80,7 +80,7 @@ fn buffered_size(content: &Content) -> usize {
         }
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     fn is_aborting(&self) -> bool {
         matches!(self.stage, Stage::Aborting)
     }
@@ -157,10 +157,10 @@ impl Incoming {
     }
 
     fn send_ack(&mut self, to: MemberId, ack: Ack) {
-        self.parcels.push(Parcel {
+        self.node_messages.push(NodeMessage {
             to,
             bulk: false,
-            bytes: encode_parcel(KIND_ACK, &ack.encode()),
+            bytes: encode_node_message(KIND_ACK, &ack.encode()),
         });
     }
 
@@ -172,8 +172,8 @@ impl Incoming {
         self.send_ack(from, ack);
     }
 
-    /// Moves the due acknowledgements into `parcels`.
-    fn collect(&mut self, parcels: &mut Vec<Parcel>) {
+    /// Moves the due acknowledgements into `node_messages`.
+    fn collect(&mut self, node_messages: &mut Vec<NodeMessage>) {
         if let Some(receiving) = &mut self.receiving
             && std::mem::take(&mut receiving.needs_ack)
             && !receiving.is_aborting()
@@ -186,7 +186,7 @@ impl Incoming {
             let to = receiving.from;
             self.send_ack(to, ack);
         }
-        parcels.append(&mut self.parcels);
+        node_messages.append(&mut self.node_messages);
     }
 }
 
@@ -270,7 +270,7 @@ impl<D: Disk> Node<D> {
             input_bytes: self.options.snapshots.part_bytes,
         };
         let path = page_files::path_of(self.page_files.path(), point.point);
-        self.incoming.receiving = Some(Receiving {
+        self.incoming.receiving = Some(IncomingSnapshot {
             from,
             id,
             term,
@@ -383,7 +383,7 @@ impl<D: Disk> Node<D> {
 
     /// Loads the new store's leases in advance, so that the installation is quick.
     fn load_snapshot_leases(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
-        let Some(Receiving {
+        let Some(IncomingSnapshot {
             stage,
             builder,
             from,
@@ -405,7 +405,7 @@ impl<D: Disk> Node<D> {
             Ok(_) => return Ok(()),
             // Blocking is acceptable, because these pages were just written.
             Err(Stop::NeedPages(faults)) => {
-                return store.space().bring_in(&faults).map_err(NodeError::Damage);
+                return store.space().load_pages(&faults).map_err(NodeError::Damage);
             }
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }
@@ -455,7 +455,7 @@ mod tests {
     use reeve_engine::btree::StoreOptions;
     use reeve_raft::{ConfigurationState, LogPoint};
 
-    fn receiving() -> Receiving {
+    fn receiving() -> IncomingSnapshot {
         let options = BuilderOptions {
             store: StoreOptions::default(),
             identity: [1, 2],
@@ -464,7 +464,7 @@ mod tests {
             sync_bytes: 1 << 16,
             input_bytes: 1 << 16,
         };
-        Receiving {
+        IncomingSnapshot {
             from: 1,
             id: SnapshotId {
                 incarnation: 1,

@@ -1,6 +1,6 @@
 //! Installs a received snapshot: records it in the WAL, renames its file, and replaces the store.
 
-use super::incoming::{Receiving, Stage};
+use super::incoming::{IncomingSnapshot, Stage};
 use super::part::AckStatus;
 use super::{TOKEN_BUILDER, TOKEN_CLOSE, TOKEN_RENAME, page_files};
 use crate::NodeError;
@@ -75,7 +75,7 @@ impl<D: Disk> Node<D> {
         // retries the installation.
         completion.result?;
         if completion.token == TOKEN_RENAME
-            && let Some(Receiving {
+            && let Some(IncomingSnapshot {
                 stage: Stage::Installing(_, installation),
                 ..
             }) = &mut self.incoming.receiving
@@ -92,7 +92,7 @@ impl<D: Disk> Node<D> {
     ) -> Result<(), NodeError> {
         let durable = self.wal.durable_position();
         let swaps_early = self.options.planted.swaps_early();
-        let Some(Receiving {
+        let Some(IncomingSnapshot {
             stage: Stage::Installing(_, installation),
             builder,
             ..
@@ -123,7 +123,7 @@ impl<D: Disk> Node<D> {
 
     /// Replaces the store with the snapshot's.
     fn swap_store(&mut self, now_ms: u64, turn: &mut Turn) -> Result<(), NodeError> {
-        let Some(Receiving {
+        let Some(IncomingSnapshot {
             stage: Stage::Installing(lessor, _),
             builder,
             from,

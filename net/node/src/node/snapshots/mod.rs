@@ -1,6 +1,6 @@
 //! Snapshot transfer to a member that needs entries which the leader's log no longer holds.
 //!
-//! The leader pins its published root (a consistent version of its store) and streams it in parcels, which are peer messages
+//! The leader pins its published root (a consistent version of its store) and streams it in node messages, which are peer messages
 //! outside Raft ([`outgoing`]). The receiver builds a new page file while it keeps serving ([`incoming`]), and then installs that
 //! file ([`install`]). Each step is durable before the next one starts:
 //!
@@ -34,13 +34,13 @@ const TOKEN_CLOSE: u64 = OWNER << 56 | 3;
 /// Settings for snapshot transfers between members.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotOptions {
-    /// Approximate bytes of the stream per parcel.
+    /// Approximate bytes of the stream per node message.
     pub part_bytes: usize,
     /// Maximum unacknowledged bytes per receiver. They are kept in memory.
     pub window_bytes: usize,
     /// Bytes that this member may send per tick, excluding resends.
     pub bytes_per_tick: u64,
-    /// Ticks after which unacknowledged parcels are resent.
+    /// Ticks after which unacknowledged node messages are resent.
     pub resend_ticks: u64,
     /// Ticks of silence from the other member after which the transfer is aborted.
     pub patience_ticks: u64,

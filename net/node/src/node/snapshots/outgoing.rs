@@ -9,7 +9,7 @@ use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
 use crate::NodeError;
 use crate::measured::{Transfer, TransferStep};
 use crate::node::{Node, Turn};
-use crate::parcel::{Parcel, encode_parcel};
+use crate::node_message::{NodeMessage, encode_node_message};
 use bytes::Bytes;
 use reeve_engine::btree::{Pinned, Reader};
 use reeve_engine::disk::Disk;
@@ -39,8 +39,8 @@ pub(crate) struct Outgoing {
     allowance: u64,
     /// Requested pages have not been loaded yet.
     waits_for_pages: bool,
-    /// Parcels to send in the next turn.
-    parcels: Vec<Parcel>,
+    /// Node messages to send in the next turn.
+    node_messages: Vec<NodeMessage>,
     /// Transfers that the receiver reported as failed.
     failed: Vec<(MemberId, SnapshotId, AbortReason)>,
     /// Members that have installed a snapshot and still need the entries after it. Each has its match index and the tick at which
@@ -68,7 +68,7 @@ struct OutgoingSnapshot {
     next: u64,
     /// The last part was sent.
     is_last_part_sent: bool,
-    /// Unacknowledged parcels, with their sequence numbers.
+    /// Unacknowledged node messages, with their sequence numbers.
     unacknowledged: VecDeque<(u64, Bytes)>,
     unacknowledged_bytes: usize,
     begun: u64,
@@ -118,7 +118,7 @@ impl AbortReason {
 }
 
 /// Why a transfer stopped sending in this turn.
-enum Sent {
+enum PauseReason {
     /// The transfer waits for an acknowledgement or the next tick.
     Enough,
     /// There is more to send.
@@ -140,15 +140,15 @@ impl OutgoingSnapshot {
         }
     }
 
-    fn send(&mut self, content: Content, parcels: &mut Vec<Parcel>) -> u64 {
+    fn send(&mut self, content: Content, node_messages: &mut Vec<NodeMessage>) -> u64 {
         let part = self.part(self.next, content);
-        let bytes = encode_parcel(KIND_PART, &part.encode());
+        let bytes = encode_node_message(KIND_PART, &part.encode());
         self.next += 1;
         self.unacknowledged
             .push_back((part.sequence, bytes.clone()));
         self.unacknowledged_bytes += bytes.len();
         let length = bytes.len() as u64;
-        parcels.push(Parcel {
+        node_messages.push(NodeMessage {
             to: self.peer,
             bulk: true,
             bytes,
@@ -161,8 +161,8 @@ impl OutgoingSnapshot {
         &mut self,
         options: &SnapshotOptions,
         allowance: &mut u64,
-        parcels: &mut Vec<Parcel>,
-    ) -> Result<Sent, Stop> {
+        node_messages: &mut Vec<NodeMessage>,
+    ) -> Result<PauseReason, Stop> {
         let is_first_unacknowledged = self
             .unacknowledged
             .front()
@@ -170,17 +170,17 @@ impl OutgoingSnapshot {
         for _ in 0..PARTS_PER_TURN {
             let is_full = self.unacknowledged_bytes >= options.window_bytes;
             if self.is_last_part_sent || is_first_unacknowledged || is_full || *allowance == 0 {
-                return Ok(Sent::Enough);
+                return Ok(PauseReason::Enough);
             }
             if self.rest.is_empty() && !self.is_read {
                 let mut bytes = Vec::with_capacity(options.part_bytes);
                 let Some(view) = self.reader.view_pinned(&self.pin) else {
-                    return Ok(Sent::Unpinned);
+                    return Ok(PauseReason::Unpinned);
                 };
                 match self.stream.step(&view, options.part_bytes, &mut bytes) {
                     Ok(is_read) => self.is_read = is_read,
                     Err(Stop::NeedPages(faults)) if bytes.is_empty() => {
-                        return Ok(Sent::Pages(faults));
+                        return Ok(PauseReason::Pages(faults));
                     }
                     // Send the bytes already read before waiting for pages.
                     Err(Stop::NeedPages(_)) => {}
@@ -190,19 +190,19 @@ impl OutgoingSnapshot {
             }
             let sent = if self.rest.is_empty() {
                 self.is_last_part_sent = true;
-                self.send(Content::Last(self.stream.summary()), parcels)
+                self.send(Content::Last(self.stream.summary()), node_messages)
             } else {
                 let bytes = self.rest.split_to(options.part_bytes.min(self.rest.len()));
-                self.send(Content::Middle(bytes), parcels)
+                self.send(Content::Middle(bytes), node_messages)
             };
             *allowance = allowance.saturating_sub(sent);
         }
-        Ok(Sent::More)
+        Ok(PauseReason::More)
     }
 
-    fn resend(&mut self, parcels: &mut Vec<Parcel>) {
+    fn resend(&mut self, node_messages: &mut Vec<NodeMessage>) {
         for (_, bytes) in self.unacknowledged.iter().take(PARTS_PER_RESEND) {
-            parcels.push(Parcel {
+            node_messages.push(NodeMessage {
                 to: self.peer,
                 bulk: true,
                 bytes: bytes.clone(),
@@ -271,7 +271,7 @@ impl Outgoing {
             self.note(sending.peer, TransferStep::Failed);
         }
         self.following.clear();
-        self.parcels.clear();
+        self.node_messages.clear();
         self.failed.clear();
         self.waits_for_pages = false;
     }
@@ -331,7 +331,7 @@ impl<D: Disk> Node<D> {
         if self.outgoing.is_idle() {
             return Ok(());
         }
-        turn.parcels.append(&mut self.outgoing.parcels);
+        turn.parcels.append(&mut self.outgoing.node_messages);
         self.end_transfers(turn);
         while self.begin_transfer(turn) {}
         if self.outgoing.waits_for_pages {
@@ -347,14 +347,14 @@ impl<D: Disk> Node<D> {
         let options = &self.options.snapshots;
         for sending in active {
             match sending.send_next(options, allowance, &mut turn.parcels) {
-                Ok(Sent::Enough) => {}
-                Ok(Sent::More) => turn.work_left = true,
-                Ok(Sent::Pages(faults)) => {
+                Ok(PauseReason::Enough) => {}
+                Ok(PauseReason::More) => turn.work_left = true,
+                Ok(PauseReason::Pages(faults)) => {
                     turn.background_faults.extend(faults);
                     *waits_for_pages = true;
                     break;
                 }
-                Ok(Sent::Unpinned) => unpinned.push((sending.peer, sending.id)),
+                Ok(PauseReason::Unpinned) => unpinned.push((sending.peer, sending.id)),
                 Err(stop) => return Err(NodeError::from_stop(stop)),
             }
         }
@@ -516,12 +516,14 @@ impl<D: Disk> Node<D> {
         }
         let pins = self.store.pins();
         let Outgoing {
-            active, parcels, ..
+            active,
+            node_messages,
+            ..
         } = &mut self.outgoing;
         for sending in active {
             if tick - sending.last_progress_tick >= options.resend_ticks {
                 sending.last_progress_tick = tick;
-                sending.resend(parcels);
+                sending.resend(node_messages);
             }
             let pin = pins.iter().find(|pin| pin.id == sending.pin.id());
             if pin.is_some_and(|pin| pin.held_bytes > options.pinned_bytes) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use reeve_engine::btree::StoreOptions;
-use reeve_engine::disk::{Disk, DiskError, Operation, Outcome, SimulatedMedium};
+use reeve_engine::disk::{Disk, DiskError, Operation, Outcome, SimulatedDevice};
 use reeve_engine::pages::{PageSource, SimulatedSource, blocking};
 use reeve_engine::wal::Wal;
 use reeve_raft::LogPoint;
@@ -107,7 +107,7 @@ pub fn recover_page_files(
 #[derive(Debug)]
 pub struct SimulatedPageFiles {
     /// The simulated disk.
-    pub medium: SimulatedMedium,
+    pub medium: SimulatedDevice,
     /// The path of the page file.
     pub path: PathBuf,
     /// The address space reserved for each page file.
@@ -134,28 +134,28 @@ impl PageFiles for SimulatedPageFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use reeve_engine::disk::simulated::Fate;
+    use reeve_engine::disk::simulated::CrashOutcome;
     use reeve_engine::wal::{Identity, WalOptions};
 
     #[test]
     fn a_rename_just_before_a_kill_survives_a_later_power_loss() {
-        let medium = SimulatedMedium::new();
+        let device = SimulatedDevice::new();
         let pages = Path::new("/pages");
         let installed = path_of(pages, LogPoint { index: 7, term: 1 });
-        medium.write_file(pages, b"old");
-        medium.write_file(&installed, b"new");
-        let mut disk = medium.attach();
+        device.write_file(pages, b"old");
+        device.write_file(&installed, b"new");
+        let mut disk = device.attach();
         let [rename, _flush] = rename_steps(pages, installed);
         blocking::perform(&mut disk, rename).unwrap();
         drop(disk);
-        let mut disk = medium.attach();
+        let mut disk = device.attach();
         let identity = Identity {
             cluster_id: 1,
             member_id: 1,
         };
         let log = Wal::open(&mut disk, Path::new("/wal"), WalOptions::new(identity)).unwrap();
         recover_page_files(&mut disk, &log.wal, pages).unwrap();
-        medium.lose_power(|_| Fate::Lost);
-        assert_eq!(medium.read_file(pages), Some(b"new".to_vec()));
+        device.lose_power(|_| CrashOutcome::Lost);
+        assert_eq!(device.read_file(pages), Some(b"new".to_vec()));
     }
 }

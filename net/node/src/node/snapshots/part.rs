@@ -1,4 +1,4 @@
-//! The wire format of snapshot transfers: the bodies of two kinds of parcel (a peer message outside Raft).
+//! The wire format of snapshot transfers: the bodies of two kinds of node message (a peer message outside Raft).
 //!
 //! ```text
 //! part, from the leader         acknowledgement, from the receiver
@@ -15,15 +15,15 @@
 //!
 //! Numbers are little-endian.
 
-use crate::parcel::ParcelError;
+use crate::node_message::NodeMessageError;
 use bytes::{Buf, BufMut, Bytes};
 use reeve_engine::btree::TreeId;
 use reeve_engine::snapshot::StreamSummary;
 use reeve_raft::{ConfigurationState, LogPoint, MAX_PLAUSIBLE, SnapshotPoint};
 
-/// Parcel kind of a snapshot part.
+/// Node message kind of a snapshot part.
 pub(crate) const KIND_PART: u8 = 1;
-/// Parcel kind of an acknowledgement.
+/// Node message kind of an acknowledgement.
 pub(crate) const KIND_ACK: u8 = 2;
 
 /// Uniquely identifies one snapshot transfer.
@@ -102,8 +102,8 @@ impl Part {
         body
     }
 
-    pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        let short = |_| ParcelError::Malformed("truncated snapshot chunk");
+    pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
+        let short = |_| NodeMessageError::Malformed("truncated snapshot chunk");
         let id = SnapshotId {
             incarnation: body.try_get_u64_le().map_err(short)?,
             number: body.try_get_u64_le().map_err(short)?,
@@ -118,7 +118,9 @@ impl Part {
                     term: body.try_get_u64_le().map_err(short)?,
                 };
                 let Ok(configuration) = ConfigurationState::from_bytes(&body) else {
-                    return Err(ParcelError::Malformed("invalid snapshot configuration"));
+                    return Err(NodeMessageError::Malformed(
+                        "invalid snapshot configuration",
+                    ));
                 };
                 Content::First(SnapshotPoint {
                     point,
@@ -127,17 +129,17 @@ impl Part {
             }
             MIDDLE => Content::Middle(body),
             LAST => Content::Last(decode_summary(body)?),
-            _ => return Err(ParcelError::Malformed("unknown snapshot chunk type")),
+            _ => return Err(NodeMessageError::Malformed("unknown snapshot chunk type")),
         };
         let is_first = matches!(content, Content::First(_));
         if is_first != (sequence == 0) {
-            return Err(ParcelError::Malformed("snapshot chunk out of order"));
+            return Err(NodeMessageError::Malformed("snapshot chunk out of order"));
         }
         let plausible = |number: u64| number <= MAX_PLAUSIBLE;
         if let Content::First(SnapshotPoint { point, .. }) = &content
             && !(plausible(point.index) && plausible(point.term) && plausible(term))
         {
-            return Err(ParcelError::Malformed("an index or term out of range"));
+            return Err(NodeMessageError::Malformed("an index or term out of range"));
         }
         Ok(Part {
             id,
@@ -148,11 +150,11 @@ impl Part {
     }
 }
 
-fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
-    let short = |_| ParcelError::Malformed("truncated snapshot checksum");
+fn decode_summary(mut body: Bytes) -> Result<StreamSummary, NodeMessageError> {
+    let short = |_| NodeMessageError::Malformed("truncated snapshot checksum");
     let mut summary = StreamSummary::default();
     if usize::from(body.try_get_u8().map_err(short)?) != TreeId::SNAPSHOT_COUNT {
-        return Err(ParcelError::Malformed(
+        return Err(NodeMessageError::Malformed(
             "unexpected number of trees in the snapshot",
         ));
     }
@@ -162,7 +164,7 @@ fn decode_summary(mut body: Bytes) -> Result<StreamSummary, ParcelError> {
     summary.bytes = body.try_get_u64_le().map_err(short)?;
     summary.checksum = body.try_get_u64_le().map_err(short)?;
     if body.has_remaining() {
-        return Err(ParcelError::Malformed("snapshot checksum is too long"));
+        return Err(NodeMessageError::Malformed("snapshot checksum is too long"));
     }
     Ok(summary)
 }
@@ -204,8 +206,8 @@ impl Ack {
         body
     }
 
-    pub(crate) fn decode(mut body: Bytes) -> Result<Self, ParcelError> {
-        let short = |_| ParcelError::Malformed("truncated snapshot acknowledgement");
+    pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
+        let short = |_| NodeMessageError::Malformed("truncated snapshot acknowledgement");
         let id = SnapshotId {
             incarnation: body.try_get_u64_le().map_err(short)?,
             number: body.try_get_u64_le().map_err(short)?,
@@ -219,13 +221,13 @@ impl Ack {
             4 => AckStatus::Failed,
             5 => AckStatus::Unknown,
             _ => {
-                return Err(ParcelError::Malformed(
+                return Err(NodeMessageError::Malformed(
                     "unknown snapshot acknowledgement type",
                 ));
             }
         };
         if body.has_remaining() {
-            return Err(ParcelError::Malformed(
+            return Err(NodeMessageError::Malformed(
                 "snapshot acknowledgement is too long",
             ));
         }
@@ -331,7 +333,7 @@ mod tests {
                 sequence,
                 content,
             };
-            let recorded = crate::parcel::from_hex(recorded);
+            let recorded = crate::node_message::from_hex(recorded);
             assert_eq!(Part::decode(recorded.clone()), Ok(part.clone()));
             assert_eq!(part.encode(), recorded);
         }
@@ -341,7 +343,7 @@ mod tests {
             status: AckStatus::Unknown,
         };
         let recorded =
-            crate::parcel::from_hex("07000000000000000800000000000000030000000000000005");
+            crate::node_message::from_hex("07000000000000000800000000000000030000000000000005");
         assert_eq!(ack.encode(), recorded);
         assert_eq!(Ack::decode(recorded), Ok(ack));
     }

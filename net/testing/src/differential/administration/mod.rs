@@ -143,9 +143,9 @@ impl Side {
         if let Some(token) = token {
             client = client.with("token", token);
         }
-        let answer = client.call_raw(path, translate::to_wire(method.request, request));
-        match timeout(REQUEST_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => Ok(translate::to_json(method.response, answer)),
+        let response = client.call_raw(path, translate::to_wire(method.request, request));
+        match timeout(REQUEST_TIMEOUT, response).await {
+            Ok(Ok(response)) => Ok(translate::to_json(method.response, response)),
             Ok(Err(status)) => Err((status.code() as i32, status.message().to_owned())),
             Err(_) => panic!("timed out: no response to {path} {request}"),
         }
@@ -161,8 +161,8 @@ impl Side {
         self.servers.select(member);
         let mut request = step.request.clone();
         self.fill_in(&mut request);
-        let mut answer = self.send(step.path, &request, step.caller, as_json).await;
-        match &mut answer {
+        let mut response = self.send(step.path, &request, step.caller, as_json).await;
+        match &mut response {
             Ok(result) => {
                 self.learn(step, result);
                 self.mask(result);
@@ -173,7 +173,7 @@ impl Side {
                 *text = text.replace("member ID already exist", "Peer URLs already exists");
             }
         }
-        answer
+        response
     }
 
     /// Records tokens and the IDs of new members.
@@ -242,12 +242,12 @@ pub fn test(setup: &Setup) {
     let Some(oracle) = Oracle::find("differential::administration") else {
         return;
     };
-    let mut random = Random::announced("differential::administration");
+    let mut random = Random::with_logged_seed("differential::administration");
     run(compare(setup, &oracle, &mut random, setup.requests));
 }
 
 async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64) {
-    let mut pair = Pair {
+    let mut pair = ClusterPair {
         etcd: Side::new(setup, oracle.etcd()).await,
         own: Side::new(setup, under_test()).await,
         random: Random::new(random.next()),
@@ -280,7 +280,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
 }
 
 /// The two clusters being compared.
-struct Pair {
+struct ClusterPair {
     etcd: Side,
     own: Side,
     /// Chooses the member for each request.
@@ -288,7 +288,7 @@ struct Pair {
     tally: Tally,
 }
 
-impl Pair {
+impl ClusterPair {
     /// Sends a request to both clusters, counts it, asserts that the responses are equal, and returns the response.
     async fn count(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
         let result = self.send(step, as_json).await;

@@ -12,7 +12,7 @@ use reeve_bench::messages::{self, responses::bytes_of, responses::number_of};
 use reeve_bench::method::Method;
 use reeve_bench::target::{Target, TlsFiles};
 
-use super::{Fault, Out, Request, Shared, reply, write_message};
+use super::{Fault, Request, Shared, SharedWriter, reply, write_message};
 
 /// Age of a stale response, in reads of the same key.
 const STALE_BY: usize = 20;
@@ -55,7 +55,7 @@ pub(super) fn forward(
     stream: u32,
     request: &Request,
     upstream: &mut Client,
-    out: &Out,
+    out: &SharedWriter,
     shared: &Arc<Shared>,
 ) {
     let method = METHODS
@@ -109,7 +109,7 @@ fn perhaps_stale(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<u8> {
     old.filter(|_| due).unwrap_or(response)
 }
 
-fn watch(stream: u32, create: Vec<u8>, out: Out, shared: Arc<Shared>) {
+fn watch(stream: u32, create: Vec<u8>, out: SharedWriter, shared: Arc<Shared>) {
     std::thread::spawn(move || {
         let upstream = shared.upstream.as_ref().unwrap();
         let mut client = upstream.connect(Duration::from_millis(100));

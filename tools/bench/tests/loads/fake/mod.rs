@@ -50,7 +50,7 @@ const REQUESTS_PER_TOKEN: u64 = 300;
 /// Duration of a put with [`Fault::Slow`].
 pub(crate) const PUT_DURATION: Duration = Duration::from_millis(5);
 
-type Out = Arc<Mutex<Box<dyn Write + Send>>>;
+type SharedWriter = Arc<Mutex<Box<dyn Write + Send>>>;
 
 /// A running server; it stops accepting when dropped.
 pub(crate) struct Fake {
@@ -190,14 +190,14 @@ fn serve(socket: TcpStream, tls: Option<Arc<rustls::ServerConfig>>, shared: &Arc
     let whole = socket.try_clone().unwrap();
     match tls {
         None => {
-            let out: Out = Arc::new(Mutex::new(Box::new(socket.try_clone().unwrap())));
+            let out: SharedWriter = Arc::new(Mutex::new(Box::new(socket.try_clone().unwrap())));
             serve_frames(socket, &out, shared);
         }
         Some(config) => {
             let session = rustls::ServerConnection::new(config).unwrap();
             let stream = rustls::StreamOwned::new(session, socket);
             let stream = TlsStream(Arc::new(Mutex::new(stream)));
-            let out: Out = Arc::new(Mutex::new(Box::new(stream.clone())));
+            let out: SharedWriter = Arc::new(Mutex::new(Box::new(stream.clone())));
             serve_frames(stream, &out, shared);
         }
     }
@@ -213,7 +213,7 @@ struct Request {
 }
 
 /// Handles frames until the client disconnects.
-fn serve_frames(mut input: impl Read, out: &Out, shared: &Arc<Shared>) {
+fn serve_frames(mut input: impl Read, out: &SharedWriter, shared: &Arc<Shared>) {
     let mut preface = [0; 24];
     if input.read_exact(&mut preface).is_err() || preface != *frame::PREFACE {
         return;
@@ -282,7 +282,7 @@ fn serve_frames(mut input: impl Read, out: &Out, shared: &Arc<Shared>) {
     }
 }
 
-fn respond(stream: u32, request: &Request, out: &Out, shared: &Arc<Shared>) {
+fn respond(stream: u32, request: &Request, out: &SharedWriter, shared: &Arc<Shared>) {
     if shared.fault == Fault::Dies && shared.requests.fetch_add(1, Ordering::Relaxed) >= 500 {
         shared.stopped.store(true, Ordering::Relaxed);
         for socket in shared.sockets.lock().unwrap().drain(..) {
@@ -329,7 +329,7 @@ fn respond(stream: u32, request: &Request, out: &Out, shared: &Arc<Shared>) {
     reply(out, stream, result);
 }
 
-fn reply(out: &Out, stream: u32, result: Result<Vec<u8>, (u32, &str)>) {
+fn reply(out: &SharedWriter, stream: u32, result: Result<Vec<u8>, (u32, &str)>) {
     let mut bytes = Vec::new();
     let mut trailers = Vec::new();
     let (code, text) = result.as_ref().err().copied().unwrap_or((0, ""));

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use reeve_bench::http2::frame;
 use reeve_bench::messages::{self, Fields, responses::bytes_of, responses::number_of};
 
-use super::{Fault, Out, PUT_DURATION, Shared, write_message};
+use super::{Fault, PUT_DURATION, Shared, SharedWriter, write_message};
 
 #[derive(Clone)]
 struct Version {
@@ -18,7 +18,7 @@ struct Version {
 }
 
 struct Watcher {
-    connection: Out,
+    connection: SharedWriter,
     stream: u32,
     key: Vec<u8>,
     end: Vec<u8>,
@@ -257,7 +257,7 @@ pub(super) fn txn(body: &[u8], shared: &Shared) -> Vec<u8> {
     response
 }
 
-pub(super) fn watch(stream: u32, body: &[u8], out: &Out, shared: &Shared) {
+pub(super) fn watch(stream: u32, body: &[u8], out: &SharedWriter, shared: &Shared) {
     let create = bytes_of(body, 1);
     let mut store = shared.store.lock().unwrap();
     let mut message = header(store.revision);

@@ -1,25 +1,25 @@
-//! A worker's connections ("links"), and the interface through which its driver sends requests.
+//! A worker's connections, and the interface through which its driver sends requests.
 
 use mio::Registry;
 
 use super::clock::Nanos;
 use super::error::BenchResult;
 use super::http2::Connection;
-use super::link::{Link, State};
 use super::method::Method;
+use super::pooled_connection::{PooledConnection, State};
 use super::target::Target;
 
 /// The index of a connection within its worker.
-pub type LinkId = usize;
+pub type ConnectionId = usize;
 
 /// The connections of one worker.
-pub struct Links {
-    pub(super) links: Vec<Link>,
-    pub(super) dirty: Vec<LinkId>,
+pub struct ConnectionPool {
+    pub(super) connections: Vec<PooledConnection>,
+    pub(super) dirty: Vec<ConnectionId>,
     pub(super) registry: Registry,
     pub(super) target: Target,
-    /// Links that failed while a driver was using them, for the worker to report.
-    pub(super) failed: Vec<(LinkId, String)>,
+    /// Connections that failed while a driver was using them, for the worker to report.
+    pub(super) failed: Vec<(ConnectionId, String)>,
     /// The generation number of the auth token in use, and the time when it was adopted.
     pub(super) token_number: u64,
     pub(super) token_since: Nanos,
@@ -31,15 +31,15 @@ pub struct Links {
     pub(super) login_wanted: bool,
 }
 
-impl Links {
-    /// Creates `count` links, assigned to the endpoints round-robin starting at index `first`.
+impl ConnectionPool {
+    /// Creates `count` connections, assigned to the endpoints round-robin starting at index `first`.
     pub(super) fn new(target: Target, registry: Registry, first: usize, count: usize) -> Self {
         let endpoints = target.endpoints.len();
-        let links = (0..count)
-            .map(|index| Link::new((first + index) % endpoints))
+        let connections = (0..count)
+            .map(|index| PooledConnection::new((first + index) % endpoints))
             .collect();
         Self {
-            links,
+            connections,
             dirty: Vec::new(),
             registry,
             token_number: target
@@ -55,23 +55,23 @@ impl Links {
         }
     }
 
-    /// Number of links, whether connected or not.
+    /// Number of connections, whether connected or not.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.links.len()
+        self.connections.len()
     }
 
-    /// Whether there are no links at all.
+    /// Whether there are no connections at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.links.is_empty()
+        self.connections.is_empty()
     }
 
-    /// Whether calls can be made on the link.
+    /// Whether calls can be made on the connection.
     #[must_use]
-    pub fn usable(&self, link: LinkId) -> bool {
-        let link = &self.links[link];
-        link.state == State::Up && !link.connection.is_going_away() && !self.logging_in
+    pub fn usable(&self, connection: ConnectionId) -> bool {
+        let connection = &self.connections[connection];
+        connection.state == State::Up && !connection.http2.is_going_away() && !self.logging_in
     }
 
     /// Requests a new auth token because a stream message reported the current one as invalid.
@@ -86,89 +86,94 @@ impl Links {
         self.logging_in || sent <= self.token_since
     }
 
-    /// Number of links that are up.
+    /// Number of connections that are up.
     #[must_use]
     pub fn up(&self) -> usize {
-        self.links
+        self.connections
             .iter()
-            .filter(|link| link.state == State::Up)
+            .filter(|connection| connection.state == State::Up)
             .count()
     }
 
-    /// The index of the link's endpoint.
+    /// The index of the connection's endpoint.
     #[must_use]
-    pub fn endpoint(&self, link: LinkId) -> usize {
-        self.links[link].endpoint
+    pub fn endpoint(&self, connection: ConnectionId) -> usize {
+        self.connections[connection].endpoint
     }
 
-    /// When the link's current connection attempt started.
+    /// When the connection's current connection attempt started.
     #[must_use]
-    pub fn opened_at(&self, link: LinkId) -> Nanos {
-        self.links[link].opened_at
+    pub fn opened_at(&self, connection: ConnectionId) -> Nanos {
+        self.connections[connection].opened_at
     }
 
     /// Starts a unary call; its events carry `tag`.
     pub fn unary(
         &mut self,
-        link: LinkId,
+        connection: ConnectionId,
         method: Method,
         tag: u32,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.touch(link).call(method, tag, true, encode);
+        self.touch(connection).call(method, tag, true, encode);
     }
 
     /// Starts a streaming call with its first message.
     pub fn stream(
         &mut self,
-        link: LinkId,
+        connection: ConnectionId,
         method: Method,
         tag: u32,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.touch(link).call(method, tag, false, encode);
+        self.touch(connection).call(method, tag, false, encode);
     }
 
     /// Sends another message on a streaming call. Returns false if the call has ended.
-    pub fn send(&mut self, link: LinkId, tag: u32, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
-        self.touch(link).send(tag, false, encode)
+    pub fn send(
+        &mut self,
+        connection: ConnectionId,
+        tag: u32,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> bool {
+        self.touch(connection).send(tag, false, encode)
     }
 
     /// Cancels a call. It produces no further events.
-    pub fn cancel(&mut self, link: LinkId, tag: u32) {
-        self.touch(link).cancel(tag);
+    pub fn cancel(&mut self, connection: ConnectionId, tag: u32) {
+        self.touch(connection).cancel(tag);
     }
 
-    /// Starts connecting a link that is down.
+    /// Starts connecting a connection that is down.
     ///
     /// # Errors
     /// Only for invalid TLS settings. Connection failures are reported to the driver instead.
-    pub fn open(&mut self, link: LinkId, now: Nanos) -> BenchResult<()> {
+    pub fn open(&mut self, connection: ConnectionId, now: Nanos) -> BenchResult<()> {
         let Self {
-            links,
+            connections,
             registry,
             target,
             failed,
             ..
         } = self;
-        if let Err(error) = links[link].open(target, registry, link, now)? {
-            failed.push((link, links[link].reason(target, &error)));
+        if let Err(error) = connections[connection].open(target, registry, connection, now)? {
+            failed.push((connection, connections[connection].reason(target, &error)));
         }
         Ok(())
     }
 
-    /// Closes a link at once; its calls yield no further events, and it stays down.
-    pub fn close(&mut self, link: LinkId) {
-        self.links[link].connection.abandon();
-        self.links[link].close();
+    /// Closes a connection at once; its calls yield no further events, and it stays down.
+    pub fn close(&mut self, connection: ConnectionId) {
+        self.connections[connection].http2.abandon();
+        self.connections[connection].close();
     }
 
-    fn touch(&mut self, link: LinkId) -> &mut Connection {
-        let slot = &mut self.links[link];
+    fn touch(&mut self, connection: ConnectionId) -> &mut Connection {
+        let slot = &mut self.connections[connection];
         if !slot.dirty {
             slot.dirty = true;
-            self.dirty.push(link);
+            self.dirty.push(connection);
         }
-        &mut slot.connection
+        &mut slot.http2
     }
 }

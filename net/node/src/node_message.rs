@@ -1,4 +1,4 @@
-//! Parcels: the envelope for messages between members other than Raft messages.
+//! Node messages: the envelope for messages between members other than Raft messages.
 //!
 //! ```text
 //!  0  u8   envelope version
@@ -8,8 +8,8 @@
 //! -8  u64  xxh3-64 of all preceding bytes
 //! ```
 //!
-//! Numbers are little-endian. A parcel that cannot be decoded is rejected as a whole. A newer release may send kinds that this one
-//! does not know, and must then cope without a response.
+//! Numbers are little-endian. A node message that cannot be decoded is rejected as a whole. A newer release may send kinds that
+//! this one does not know, and must then cope without a response.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use reeve_raft::MemberId;
@@ -22,19 +22,19 @@ const CHECKSUM_BYTES: usize = 8;
 
 /// A message to another member other than a Raft message. It may be lost, duplicated, delayed or reordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parcel {
+pub struct NodeMessage {
     /// The recipient.
     pub to: MemberId,
-    /// Whether the parcel is bulk data, which must not delay latency-sensitive messages.
+    /// Whether the node message is bulk data, which must not delay latency-sensitive messages.
     pub bulk: bool,
-    /// The encoded parcel, for the recipient's [`Node::take_parcel`](crate::Node::take_parcel).
+    /// The encoded node message, for the recipient's [`Node::step_node_message`](crate::Node::step_node_message).
     pub bytes: Bytes,
 }
 
-/// Why a parcel cannot be decoded.
+/// Why a node message cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ParcelError {
-    /// The parcel is corrupt.
+pub enum NodeMessageError {
+    /// The node message is corrupt.
     #[error("checksum mismatch")]
     Checksum,
     /// The envelope is from a newer release.
@@ -54,7 +54,7 @@ pub enum ParcelError {
 }
 
 /// Wraps a body in an envelope.
-pub(crate) fn encode_parcel(kind: u8, body: &[u8]) -> Bytes {
+pub(crate) fn encode_node_message(kind: u8, body: &[u8]) -> Bytes {
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES + body.len() + CHECKSUM_BYTES);
     bytes.put_slice(&[VERSION, kind, 0, 0]);
     bytes.put_slice(body);
@@ -63,21 +63,21 @@ pub(crate) fn encode_parcel(kind: u8, body: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// Verifies a parcel and returns its kind and body.
-pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), ParcelError> {
+/// Verifies a node message and returns its kind and body.
+pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), NodeMessageError> {
     let Some(end) = bytes
         .len()
         .checked_sub(CHECKSUM_BYTES)
         .filter(|end| *end >= HEADER_BYTES)
     else {
-        return Err(ParcelError::Malformed("shorter than an envelope"));
+        return Err(NodeMessageError::Malformed("shorter than an envelope"));
     };
     if bytes[end..] != xxh3_64(&bytes[..end]).to_le_bytes() {
-        return Err(ParcelError::Checksum);
+        return Err(NodeMessageError::Checksum);
     }
     let (version, flags) = (bytes[0], u16::from_le_bytes([bytes[2], bytes[3]]));
     if version != VERSION || flags != 0 {
-        return Err(ParcelError::Version { version, flags });
+        return Err(NodeMessageError::Version { version, flags });
     }
     Ok((bytes[1], bytes.slice(HEADER_BYTES..end)))
 }
@@ -98,25 +98,25 @@ mod tests {
     #[test]
     fn the_encoding_matches_an_earlier_release() {
         let recorded = from_hex("01070000626f647950df19f9649c7f5e");
-        assert_eq!(encode_parcel(7, b"body"), recorded);
+        assert_eq!(encode_node_message(7, b"body"), recorded);
         assert_eq!(open(&recorded), Ok((7, Bytes::from_static(b"body"))));
     }
 
     #[test]
-    fn parcels_round_trip() {
-        let parcel = encode_parcel(7, b"body");
-        assert_eq!(open(&parcel), Ok((7, Bytes::from_static(b"body"))));
-        assert_eq!(open(&encode_parcel(0, b"")), Ok((0, Bytes::new())));
+    fn node_messages_round_trip() {
+        let node_message = encode_node_message(7, b"body");
+        assert_eq!(open(&node_message), Ok((7, Bytes::from_static(b"body"))));
+        assert_eq!(open(&encode_node_message(0, b"")), Ok((0, Bytes::new())));
     }
 
     #[test]
     fn corruption_and_truncation_are_detected() {
-        let parcel = encode_parcel(7, b"body");
-        for at in 0..parcel.len() {
-            let mut corrupt = parcel.to_vec();
+        let node_message = encode_node_message(7, b"body");
+        for at in 0..node_message.len() {
+            let mut corrupt = node_message.to_vec();
             corrupt[at] ^= 1;
-            assert_eq!(open(&corrupt.into()), Err(ParcelError::Checksum));
-            assert!(open(&parcel.slice(..at)).is_err());
+            assert_eq!(open(&corrupt.into()), Err(NodeMessageError::Checksum));
+            assert!(open(&node_message.slice(..at)).is_err());
         }
     }
 
@@ -127,7 +127,7 @@ mod tests {
         let refusal = open(&later.into());
         assert!(matches!(
             refusal,
-            Err(ParcelError::Version { version: 2, .. })
+            Err(NodeMessageError::Version { version: 2, .. })
         ));
     }
 }

@@ -32,10 +32,10 @@ pub(super) enum ReadOutcome {
 }
 
 /// A connection of a worker.
-pub(super) struct Link {
+pub(super) struct PooledConnection {
     pub(super) endpoint: usize,
     pub(super) state: State,
-    pub(super) connection: Connection,
+    pub(super) http2: Connection,
     /// An incomplete frame, kept for the next read.
     pub(super) carry: Vec<u8>,
     pub(super) dirty: bool,
@@ -49,12 +49,12 @@ pub(super) struct Link {
     written: usize,
 }
 
-impl Link {
+impl PooledConnection {
     pub(super) fn new(endpoint: usize) -> Self {
         Self {
             endpoint,
             state: State::Down { retry_at: None },
-            connection: Connection::new(false, String::new(), None),
+            http2: Connection::new(false, String::new(), None),
             carry: Vec::new(),
             dirty: false,
             failures: 0,
@@ -76,7 +76,7 @@ impl Link {
     ) -> BenchResult<Result<(), io::Error>> {
         let endpoint = &target.endpoints[self.endpoint];
         self.tls = target.tls_session(endpoint)?;
-        self.connection = Connection::new(
+        self.http2 = Connection::new(
             endpoint.secure,
             endpoint.authority.clone(),
             target.login.as_ref().map(|login| login.token().text),
@@ -122,7 +122,7 @@ impl Link {
                 }
             }
         }
-        let out = self.connection.output();
+        let out = self.http2.output();
         if let Some(tls) = &mut self.tls {
             tls.writer().write_all(out)?;
             out.clear();
