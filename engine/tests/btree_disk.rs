@@ -428,15 +428,15 @@ fn leaves_and_the_overflow_pages_between_them_are_written_together() {
     let plan = rig.plan();
     let mut job = rig.store.begin_checkpoint((1, 1), plan).unwrap();
     job.sync_after(u64::MAX);
-    let (bytes, operations_before) = (job.total_bytes(), rig.medium.operations());
+    let (bytes, operations_before) = (job.total_bytes(), rig.device.operations());
     blocking::run_job(&mut rig.disk, &mut job);
-    let bytes_per_operation = bytes / (rig.medium.operations() - operations_before);
+    let bytes_per_operation = bytes / (rig.device.operations() - operations_before);
     assert!(
         bytes_per_operation > 128 << 10,
         "{bytes_per_operation} bytes per write"
     );
 
     rig.store.finish_write_out(job).unwrap();
-    let rig = Rig::open(&rig.medium, CACHE_BYTES, |_| true).unwrap();
+    let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();
     assert_eq!(rig.store.verify().unwrap().records, KEYS);
 }

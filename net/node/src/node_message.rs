@@ -70,7 +70,9 @@ pub(crate) fn open(bytes: &Bytes) -> Result<(u8, Bytes), NodeMessageError> {
         .checked_sub(CHECKSUM_BYTES)
         .filter(|end| *end >= HEADER_BYTES)
     else {
-        return Err(NodeMessageError::Malformed("the message is shorter than its header"));
+        return Err(NodeMessageError::Malformed(
+            "the message is shorter than its header",
+        ));
     };
     if bytes[end..] != xxh3_64(&bytes[..end]).to_le_bytes() {
         return Err(NodeMessageError::Checksum);

@@ -1,7 +1,7 @@
 //! Runs etcdctl 3.4 and reevectl in v2 mode, each against both Reeve and etcd 3.4, and compares their output.
 
 use crate::servers::{self, etcd_program};
-use reeve_testing::certificates::Authority;
+use reeve_testing::certificates::CertificateAuthority;
 use reeve_testing::programs::built_program;
 use reeve_testing::server::Launch;
 use regex::Regex;
@@ -104,7 +104,7 @@ fn the_v2_client_accepts_the_same_certificates_as_the_v3_client() {
         return;
     };
     let (folder, other_folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let files = Authority::new("self-signed").itself(folder.path());
+    let files = CertificateAuthority::new("self-signed").write_as_leaf(folder.path());
     let port = reeve_testing::ports::free();
     let _server = servers::reeve()
         .client_port(port)
@@ -124,7 +124,7 @@ fn the_v2_client_accepts_the_same_certificates_as_the_v3_client() {
     };
     let accepted = set(&files.certificate);
     assert_eq!(accepted.stdout, b"value\n", "{accepted:?}");
-    let rejected = set(&Authority::new("other").write(other_folder.path()));
+    let rejected = set(&CertificateAuthority::new("other").write(other_folder.path()));
     let message = String::from_utf8_lossy(&rejected.stderr);
     assert!(message.contains("unknown authority"), "{rejected:?}");
 }

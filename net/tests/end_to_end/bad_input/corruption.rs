@@ -90,7 +90,7 @@ fn offsets_to_corrupt(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usiz
 }
 
 fn start_with_corruption(clean: bool) {
-    let mut random = Random::with_logged_seed("damage");
+    let mut random = Random::with_logged_seed("bad_input::corruption");
     let mut server = Launch::under_test().start();
     run(write(&server));
     if clean {
