@@ -83,8 +83,6 @@ pub(crate) struct SequencerHandle {
     reads: RefCell<ReadRounds>,
     /// ReadIndex requests that only confirm that the auth state is current.
     auth_reads: RefCell<ReadRounds>,
-    /// When the latest successful confirmation of the auth state was requested.
-    auth_confirmed_at: Cell<Option<Instant>>,
     encoder: RefCell<Encoder>,
     applying_ms: Cell<u32>,
     pub(crate) access: Access,
@@ -116,7 +114,6 @@ impl SequencerHandle {
             slots: RefCell::new(Slots::new(SLOTS, MAX_PENDING_BYTES)),
             reads: RefCell::default(),
             auth_reads: RefCell::default(),
-            auth_confirmed_at: Cell::new(None),
             encoder: RefCell::new(Encoder::new()),
             applying_ms: Cell::new(0),
             access: Access::new(authentication),
@@ -401,20 +398,9 @@ impl SequencerHandle {
         let receiver = self.auth_reads.borrow_mut().join(requested);
         self.send_read_index(&self.auth_reads, AUTH_READ);
         match receiver.await.unwrap_or(Err(Failure::Stopped)) {
-            Ok(()) => {
-                let latest = self.auth_confirmed_at.get().max(Some(requested));
-                self.auth_confirmed_at.set(latest);
-                Ok(())
-            }
             Err(Failure::TimedOut) => Err(self.timeout_cause(requested)),
-            Err(failure) => Err(failure),
+            outcome => outcome,
         }
-    }
-
-    /// Whether the auth state was confirmed within the last election timeout.
-    pub(crate) fn is_auth_state_recent(&self) -> bool {
-        let confirmed_at = self.auth_confirmed_at.get();
-        confirmed_at.is_some_and(|at| at.elapsed() < self.settings.election)
     }
 
     /// Sends the next ReadIndex request of `rounds`, if one may be sent. `kind` is 0 or [`AUTH_READ`].

@@ -159,10 +159,10 @@ impl SequencerHandle {
     }
 
     /// Waits until this member's state is recent enough to authorize a lease request. Permissions on a lease depend on its keys, so
-    /// with auth enabled this waits like a linearizable read. With auth disabled, it is enough that the auth state was confirmed
-    /// within the last election timeout, so most requests need no round trip to the leader.
+    /// with auth enabled this waits like a linearizable read. With auth disabled, it only confirms that auth is still disabled. An
+    /// earlier confirmation cannot be reused, because `auth enable` may have been acknowledged since.
     pub(crate) async fn confirm_for_leases(&self) -> Result<(), Failure> {
-        if !self.published.auth().enabled && !self.is_auth_state_recent() {
+        if !self.published.auth().enabled {
             self.confirm_auth_state().await?;
         }
         if self.published.auth().enabled {

@@ -191,6 +191,13 @@ async fn set_up(cluster: &Cluster, change: Change) -> (Client, Client, Option<St
     let _: pb::LeaseGrantResponse = call(&mut root, lease_methods::LEASE_GRANT, grant).await;
     if change == Change::AuthEnabled {
         caller.get(b"key").await.expect("the follower is current");
+        // This request makes the follower confirm that auth is disabled. Later requests must not reuse that confirmation.
+        let ttl = pb::LeaseTimeToLiveRequest {
+            id: LEASE,
+            keys: false,
+        };
+        let path = lease_methods::LEASE_TIME_TO_LIVE;
+        let _: pb::LeaseTimeToLiveResponse = call(&mut caller, path, ttl).await;
         return (root, caller, None);
     }
     enable_auth(&mut root).await;
@@ -204,9 +211,6 @@ async fn revoke_permissions(mut root: Client, change: Change) -> Client {
     if change == Change::AuthEnabled {
         enable_auth(&mut root).await;
         let token = log_in(&mut root, "root").await;
-        // For lease requests, a member caches the confirmation that auth is disabled for one election timeout. Wait until it
-        // expires.
-        sleep(Duration::from_secs(1)).await;
         return root.with("token", token);
     }
     let name = "admin".to_owned();
