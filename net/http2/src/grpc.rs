@@ -50,8 +50,8 @@ pub const PREFIX_BYTES: usize = 5;
 /// prefix alone allocates nothing.
 const GROWTH_BYTES: usize = 64 * 1024;
 
-/// If the first piece of a message is at most this large, its buffer gets no spare capacity yet, because thousands of such messages
-/// may be waiting for flow-control window.
+/// If the first piece of a message is at most this large, or the message exceeds [`GROWTH_BYTES`], its buffer gets no spare capacity
+/// yet, because thousands of such messages may be waiting for flow-control window.
 const SMALL_START_BYTES: usize = 2 * 1024;
 
 /// The prefix of an uncompressed message of `length` bytes.
@@ -174,7 +174,8 @@ impl Messages {
             return Ok(Some(Message::Whole(head)));
         }
         if self.partial.capacity() - self.partial.len() < head.len() {
-            let is_small_start = self.partial.is_empty() && head.len() <= SMALL_START_BYTES;
+            let is_small_start = self.partial.is_empty()
+                && (head.len() <= SMALL_START_BYTES || missing > GROWTH_BYTES);
             let least = if is_small_start { 0 } else { GROWTH_BYTES };
             let step = missing.min(least.max(self.partial.len()));
             self.partial.reserve(step.max(head.len()));

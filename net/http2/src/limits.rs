@@ -79,6 +79,10 @@ pub const CONTROL_FRAMES: Rate = Rate {
 /// acknowledgements.
 pub const CONTROL_CREDIT: u32 = 4;
 
+/// Tokens of [`CONTROL_FRAMES`] earned when a response ends before its request. They pay for the frames that the client has already
+/// queued for that stream, and may exceed the burst size, because the late frames of all streams can arrive together.
+pub const LATE_FRAME_CREDIT: u32 = 2;
+
 /// SETTINGS frames (CVE-2019-9515); each costs work in proportion to the open streams.
 pub const SETTINGS_FRAMES: Rate = Rate {
     burst: 100,
@@ -133,7 +137,17 @@ impl Bucket {
     /// Returns `tokens` to the bucket as credit for useful work.
     #[inline]
     pub(crate) fn earn(&mut self, tokens: u32) {
-        self.tokens = self.tokens.saturating_add(tokens).min(self.rate.burst);
+        self.earn_up_to(tokens, self.rate.burst);
+    }
+
+    /// Like [`Bucket::earn`], but fills the bucket up to `most` tokens, which may exceed its burst size.
+    #[inline]
+    pub(crate) fn earn_up_to(&mut self, tokens: u32, most: u32) {
+        self.tokens = self
+            .tokens
+            .saturating_add(tokens)
+            .min(most)
+            .max(self.tokens);
     }
 
     #[cold]

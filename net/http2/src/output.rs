@@ -1,5 +1,6 @@
 //! The output buffer of a connection.
 
+use crate::frame::{header, kind};
 use crate::limits::COPY_BYTES;
 use bytes::{Buf as _, Bytes};
 use std::{collections::VecDeque, io::IoSlice};
@@ -21,6 +22,19 @@ pub struct Output {
     /// The shared pieces in order, each with the position in `copied` at which it is inserted.
     shared: VecDeque<(usize, Bytes)>,
     shared_bytes: usize,
+    /// The latest DATA frame, as long as more payload may be added to it.
+    open_frame: Option<OpenFrame>,
+}
+
+/// A DATA frame of which nothing has been written yet.
+#[derive(Clone, Copy, Debug)]
+struct OpenFrame {
+    stream: u32,
+    /// The position of the frame's header in the copy buffer.
+    header_at: usize,
+    payload_bytes: usize,
+    /// The length of the output up to the end of the frame. If the output is longer, another frame follows.
+    end: usize,
 }
 
 impl Output {
@@ -40,6 +54,33 @@ impl Output {
     #[inline]
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
         &mut self.copied
+    }
+
+    /// Announces `bytes` bytes of DATA payload, which the caller must append next. If the output ends with a DATA frame of the same
+    /// stream, and the combined payload is at most `largest` bytes, that frame is extended. Otherwise a new frame begins.
+    ///
+    /// Merging matters because Rust's h2 library closes a connection on which too many small DATA frames are unread.
+    #[inline]
+    pub(crate) fn begin_data(&mut self, stream: u32, bytes: usize, flags: u8, largest: usize) {
+        let length = self.len();
+        let extensible = self.open_frame.filter(|frame| {
+            frame.stream == stream && frame.end == length && frame.payload_bytes + bytes <= largest
+        });
+        let (header_at, payload_bytes) = match extensible {
+            Some(frame) => (frame.header_at, frame.payload_bytes + bytes),
+            None => (self.copied.len(), bytes),
+        };
+        let header = header(payload_bytes, kind::DATA, flags, stream);
+        match self.copied.get_mut(header_at..header_at + header.len()) {
+            Some(previous) => previous.copy_from_slice(&header),
+            None => self.copied.extend_from_slice(&header),
+        }
+        self.open_frame = Some(OpenFrame {
+            stream,
+            header_at,
+            payload_bytes,
+            end: self.len() + bytes,
+        });
     }
 
     /// Appends a payload: copied if it is small, shared otherwise.
@@ -86,6 +127,7 @@ impl Output {
     /// If `count` exceeds the length.
     pub fn written(&mut self, mut count: usize) {
         assert!(count <= self.len(), "more was written than there was");
+        self.open_frame = None;
         while count > 0 {
             let run = self.copied_run().len().min(count);
             self.consumed += run;

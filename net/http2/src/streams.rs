@@ -45,6 +45,8 @@ pub(crate) struct Stream {
     pub(crate) queued: bool,
     /// The stream has more to send, but its own window is exhausted.
     pub(crate) starved: bool,
+    /// The client has used its one DATA frame that may be tiny without counting as a control frame.
+    pub(crate) had_tiny_data: bool,
     /// The bytes that the server may still send.
     pub(crate) send_window: i64,
     /// Bytes that the client may still send.
@@ -65,6 +67,7 @@ const VACANT: Stream = Stream {
     headers_sent: false,
     queued: false,
     starved: false,
+    had_tiny_data: false,
     send_window: 0,
     receive_window: 0,
     receive_owed: 0,

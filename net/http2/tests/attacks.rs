@@ -210,12 +210,38 @@ fn control_frame_floods() {
         };
         let mut client = Client::with(config, &[]);
         client.call(1, false);
+        // The first tiny DATA frame of a stream is free.
+        client.ok(&frame(DATA, 0, 1, &[0]));
         let ended = client.call(3, true);
         client.connection.respond_unary(ended, &[]).unwrap();
         client.output();
         let (rounds, error) = until_closed(&mut client, 10_000, flood);
         assert!(rounds <= limits::CONTROL_FRAMES.burst, "{name}: {rounds}");
         assert_eq!(error.reason, "too_many_control_frames", "{name}");
+    }
+}
+
+/// Rust's hyper library starts a request body with a DATA frame of one byte, and ends it with an empty one. Both wait behind the
+/// data of all other streams.
+#[test]
+fn tiny_and_late_frames_of_many_calls_are_not_a_flood() {
+    let config = Config {
+        max_concurrent_streams: 16_384,
+        ..Config::default()
+    };
+    let mut client = Client::with(config, &[]);
+    client.ok(&frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes()));
+    let ids = (0..16_384).map(|number| 2 * number + 1);
+    let calls: Vec<_> = ids.clone().map(|id| client.call(id, false)).collect();
+    for id in ids.clone() {
+        client.ok(&frame(DATA, 0, id, &[0]));
+    }
+    for call in calls {
+        assert_eq!(client.connection.respond_unary(call, &[]), Ok(true));
+        client.output();
+    }
+    for id in ids {
+        client.ok(&frame(DATA, END_STREAM, id, &[]));
     }
 }
 

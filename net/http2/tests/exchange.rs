@@ -402,3 +402,62 @@ fn a_client_goaway_is_reported() {
     ));
     assert!(client.connection.respond_unary(handle, &[]).unwrap());
 }
+
+/// The stream and payload length of each DATA frame.
+fn data_frames(frames: &[Frame]) -> Vec<(u32, usize)> {
+    let data = frames.iter().filter(|frame| frame.kind == DATA);
+    data.map(|frame| (frame.stream, frame.payload.len()))
+        .collect()
+}
+
+#[test]
+fn consecutive_messages_of_a_stream_share_data_frames() {
+    let mut client = Client::new();
+    let stream = client.call(1, false);
+    let mut expected = Vec::new();
+    for number in 0..2000_u32 {
+        let payload = [&number.to_be_bytes()[..], b"renewed"];
+        assert_eq!(client.connection.send_message(stream, &payload), Ok(true));
+        expected.extend(message(&payload.concat()));
+    }
+    // This piece is large enough to be shared instead of copied.
+    let mut piece = Bytes::from(vec![7; 500 + reeve_http2::limits::COPY_BYTES]);
+    let frames = client.output();
+    assert_eq!(data_frames(&frames), [(1, 16_384), (1, 15_616)]);
+    assert_eq!(body(&frames), expected);
+
+    let expected = [&message(b"a"), &piece[..], &message(b"b")].concat();
+    assert_eq!(client.connection.send_message(stream, &[b"a"]), Ok(true));
+    let length = piece.len();
+    let sent = client.connection.send_data(stream, &mut piece, false);
+    assert_eq!(sent, Ok(length));
+    assert_eq!(client.connection.send_message(stream, &[b"b"]), Ok(true));
+    let frames = client.output();
+    assert_eq!(data_frames(&frames), [(1, expected.len())]);
+    assert_eq!(body(&frames), expected);
+}
+
+#[test]
+fn a_data_frame_is_not_extended_after_another_frame_or_a_partial_write() {
+    let mut client = Client::new();
+    let streams = [client.call(1, false), client.call(3, false)];
+    let send = |client: &mut Client, index: usize| {
+        let sent = client.connection.send_message(streams[index], &[b"x"]);
+        assert_eq!(sent, Ok(true));
+    };
+    for index in [0, 1, 0, 0] {
+        send(&mut client, index);
+    }
+    client.ok(&frame(PING, 0, 0, &[0; 8]));
+    send(&mut client, 0);
+    let frames = client.output();
+    assert_eq!(data_frames(&frames), [(1, 6), (3, 6), (1, 12), (1, 6)]);
+
+    // The SETTINGS acknowledgement replaces the nine written bytes, so the length of the output does not reveal the write.
+    send(&mut client, 0);
+    let mut bytes = client.output_bytes(9);
+    client.ok(&frame(SETTINGS, 0, 0, &[]));
+    send(&mut client, 0);
+    bytes.extend(client.output_bytes(usize::MAX));
+    assert_eq!(data_frames(&parse(&bytes)), [(1, 6), (1, 6)]);
+}

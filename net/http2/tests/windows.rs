@@ -122,7 +122,7 @@ fn a_message_that_does_not_fit_is_left_to_the_caller() {
     assert_eq!(connection.send_message(handle, &[&[0; 40]]), Ok(true));
     connection.send_trailers(handle, 0, "").unwrap();
     let kinds: Vec<_> = client.output().iter().map(|frame| frame.kind).collect();
-    assert_eq!(kinds, [HEADERS, DATA, DATA, HEADERS]);
+    assert_eq!(kinds, [HEADERS, DATA, HEADERS]);
 }
 
 #[test]

@@ -18,7 +18,8 @@ use tonic::Streaming;
 use crate::members::Plan;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
-use reeve_testing::server::Log;
+use reeve_testing::http2::{self, frame};
+use reeve_testing::server::{Launch, Log};
 use reeve_testing::{notice, ports, programs, run, scheduler, setting};
 
 const TTL: Duration = Duration::from_secs(10);
@@ -213,6 +214,80 @@ fn one_stream_keeps_many_leases_alive_through_the_proxy() {
 #[test]
 fn one_stream_keeps_many_leases_alive_through_the_gateway() {
     leases_survive(Route::GatewayAtFollower, 30, 1000);
+}
+
+/// Sends many renewals on one stream, and reads the responses only after the member has sent them all. Rust's h2
+/// library, which the test client uses, closes the connection if about 12,000 small DATA frames are unread.
+fn responses_may_stay_unread(uses_proxy: bool) {
+    const RENEWALS: i64 = 40_000;
+    let _permit = scheduler::shared();
+    let server = Launch::under_test().start();
+    let proxy = uses_proxy.then(|| Proxy::start(&server.endpoint()));
+    let endpoint = proxy
+        .as_ref()
+        .map_or(server.endpoint(), |(_, endpoint)| endpoint.clone());
+    run(async {
+        let Renewer::Grpc(sender, mut responses) = Renewer::grpc(&endpoint).await else {
+            unreachable!("a gRPC stream was opened");
+        };
+        for id in 1..=RENEWALS {
+            let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
+            sender.send(request.into()).expect("an open stream");
+        }
+        let begun = Instant::now();
+        while renewals_answered(&server.endpoint()) < RENEWALS {
+            assert!(
+                begun.elapsed() < TIMEOUT && !sender.is_closed(),
+                "the stream has stalled"
+            );
+            sleep(Duration::from_millis(100)).await;
+        }
+        for id in 1..=RENEWALS {
+            let message = responses.message().await.expect("a response");
+            let response = pb::LeaseKeepAliveResponse::decode(message.expect("an open stream"));
+            assert_eq!(response.expect("a valid response").id, id);
+        }
+    });
+}
+
+fn renewals_answered(endpoint: &str) -> i64 {
+    let metrics = Http::connect(endpoint)
+        .request("GET", "/metrics", &[], "")
+        .body;
+    let name = r#"grpc_server_msg_sent_total{grpc_method="LeaseKeepAlive""#;
+    let line = metrics.lines().find(|line| line.starts_with(name));
+    let count = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
+    count.unwrap_or(0)
+}
+
+#[test]
+fn a_rust_client_may_leave_many_renewals_unread() {
+    responses_may_stay_unread(false);
+}
+
+#[test]
+fn a_rust_client_of_the_proxy_may_leave_many_renewals_unread() {
+    responses_may_stay_unread(true);
+}
+
+/// Go clients send each renewal in its own DATA frame.
+#[test]
+fn the_proxy_accepts_a_window_full_of_small_frames() {
+    let _permit = scheduler::shared();
+    let server = Launch::under_test().start();
+    let (_proxy, endpoint) = Proxy::start(&server.endpoint());
+    let mut connection = http2::Connection::open(&endpoint);
+    // This client accepts no responses, so the proxy soon stops taking requests from the stream.
+    connection.send(&frame(http2::SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]));
+    while connection.frame(TIMEOUT).0 != http2::WINDOW_UPDATE {}
+    let headers = http2::call_headers(lease_methods::LEASE_KEEP_ALIVE);
+    let mut frames = frame(http2::SETTINGS, 1, 0, &[]);
+    frames.extend(frame(http2::HEADERS, http2::END_HEADERS, 1, &headers));
+    let renewal = http2::message(&pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec());
+    frames.extend(frame(http2::DATA, 0, 1, &renewal).repeat((256 << 10) / renewal.len()));
+    frames.extend(frame(http2::PING, 0, 0, &[0; 8]));
+    assert!(connection.send(&frames));
+    while connection.frame(TIMEOUT).0 != http2::PING {}
 }
 
 /// Prints the delay between the expiry of the last lease and the deletion of the last key, and the latency of the slowest

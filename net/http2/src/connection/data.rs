@@ -45,7 +45,7 @@ impl Connection {
         }
         let end_stream = frame.has(flag::END_STREAM);
         if length < MIN_DATA_BYTES && !end_stream {
-            self.spend_control()?;
+            self.charge_tiny_data(frame.stream)?;
         }
         let stream = self.data_stream(frame, events)?;
         let padded = frame.has(flag::PADDED);
@@ -64,6 +64,19 @@ impl Connection {
             Some(stream) if end_stream => self.end_of_body(stream, Piece::EMPTY, events),
             _ => Ok(()),
         }
+    }
+
+    /// Counts a tiny DATA frame as a control frame, unless it is the first one of an open stream. While the connection window is
+    /// exhausted, Rust's hyper library starts every request body with a frame of one byte.
+    #[cold]
+    fn charge_tiny_data(&mut self, id: u32) -> Result<(), ConnectionError> {
+        let handle = self.streams.find(id);
+        if let Some(stream) = handle.and_then(|handle| self.streams.get_mut(handle))
+            && !std::mem::replace(&mut stream.had_tiny_data, true)
+        {
+            return Ok(());
+        }
+        self.spend_control()
     }
 
     /// The stream that receives the payload of a DATA frame, if any.

@@ -192,6 +192,7 @@ impl Connection {
             headers_sent: false,
             queued: false,
             starved: false,
+            had_tiny_data: false,
             send_window: self.peer.initial_window,
             receive_window: i64::from(self.stream_window),
             receive_owed: 0,

@@ -6,7 +6,7 @@ use crate::{
     frame::{HEADER_BYTES, flag, header, kind},
     grpc,
     hpack::ResponseEncoder,
-    limits::CONTROL_CREDIT,
+    limits::{CONTROL_CREDIT, CONTROL_FRAMES, LATE_FRAME_CREDIT},
     streams::{Ending, Stream, StreamHandle},
 };
 use bytes::Bytes;
@@ -43,7 +43,9 @@ impl Connection {
         write_block(buffer, flag::END_HEADERS, stream.id(), |block| {
             self.encoder.grpc_headers(block);
         });
-        write_message(buffer, stream.id(), length, message);
+        let payload = length + grpc::PREFIX_BYTES;
+        buffer.extend_from_slice(&header(payload, kind::DATA, 0, stream.id()));
+        write_message(buffer, length, message);
         write_block(
             buffer,
             flag::END_HEADERS | flag::END_STREAM,
@@ -58,7 +60,7 @@ impl Connection {
     }
 
     /// Sends one gRPC message, preceded by the headers if they are not sent yet. Like [`Connection::respond_unary`], it sends the
-    /// whole message or returns false.
+    /// whole message or returns false. Consecutive small messages of a stream share a DATA frame.
     ///
     /// # Errors
     /// The stream is no longer open.
@@ -72,7 +74,9 @@ impl Connection {
         if !self.reserve_message(stream, length)? {
             return Ok(false);
         }
-        write_message(self.output.buffer(), stream.id(), length, message);
+        let (payload, largest) = (length + grpc::PREFIX_BYTES, self.largest_frame());
+        self.output.begin_data(stream.id(), payload, 0, largest);
+        write_message(self.output.buffer(), length, message);
         self.sent(1);
         Ok(true)
     }
@@ -152,6 +156,11 @@ impl Connection {
         {
             self.retire(stream, Ending::Complete);
         } else {
+            let streams = self.config.max_concurrent_streams;
+            let most = CONTROL_FRAMES
+                .burst
+                .saturating_add(streams.saturating_mul(LATE_FRAME_CREDIT));
+            self.rate_limits.control.earn_up_to(LATE_FRAME_CREDIT, most);
             self.write_rst(stream.id(), ErrorCode::NO_ERROR);
             self.retire(stream, Ending::OwnReset);
         }
@@ -282,6 +291,12 @@ impl Connection {
         Ok(accepted)
     }
 
+    /// The size limit of a DATA frame's payload.
+    #[inline]
+    fn largest_frame(&self) -> usize {
+        self.peer.max_frame_bytes.min(LARGEST_FRAME_BYTES)
+    }
+
     /// Writes `length` bytes as DATA frames. An empty frame is written only to end the stream.
     fn write_data(
         &mut self,
@@ -290,7 +305,7 @@ impl Connection {
         end_stream: bool,
         mut take: impl FnMut(usize) -> Bytes,
     ) {
-        let largest = self.peer.max_frame_bytes.min(LARGEST_FRAME_BYTES);
+        let largest = self.largest_frame();
         let mut frames = 0;
         while length > 0 || (end_stream && frames == 0) {
             let mut payload = length.min(largest);
@@ -300,9 +315,7 @@ impl Connection {
             } else {
                 0
             };
-            self.output
-                .buffer()
-                .extend(header(payload, kind::DATA, flags, id));
+            self.output.begin_data(id, payload, flags, largest);
             while payload > 0 {
                 let piece = take(payload);
                 payload -= piece.len();
@@ -388,10 +401,9 @@ fn write_block(buffer: &mut Vec<u8>, flags: u8, id: u32, encode: impl FnOnce(&mu
     buffer[start + 2] = length as u8;
 }
 
-/// Writes one gRPC message as one DATA frame.
+/// Writes one gRPC message with its length prefix.
 #[inline]
-fn write_message(buffer: &mut Vec<u8>, id: u32, length: usize, message: &[&[u8]]) {
-    buffer.extend_from_slice(&header(length + grpc::PREFIX_BYTES, kind::DATA, 0, id));
+fn write_message(buffer: &mut Vec<u8>, length: usize, message: &[&[u8]]) {
     buffer.extend_from_slice(&grpc::prefix(length as u32));
     for slice in message {
         buffer.extend_from_slice(slice);

@@ -24,7 +24,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 const MIN_KEEPALIVE: Duration = Duration::from_secs(1);
 
 /// The HTTP/2 receive windows per stream and per connection.
-const WINDOWS: (u32, u32) = (1 << 20, 8 << 20);
+///
+/// The h2 library charges each small unread DATA frame as up to 256 bytes, and closes the connection when the total exceeds half of
+/// the connection window. Go clients send each lease renewal in its own frame of 7 or more bytes, so the connection window must be
+/// large enough for a stream window full of such frames.
+const WINDOWS: (u32, u32) = (256 << 10, 20 << 20);
 
 /// A connection is closed when its client resets more than this many streams before they are accepted.
 const MAX_PENDING_RESETS: usize = 1024;
