@@ -4,7 +4,11 @@
 //! stop requests from arriving, and partly received requests never stop complete ones from being served.
 //!
 //! Charging a pool always succeeds, even above its limit. Code that is about to allocate checks its pool first, and waits or works
-//! in smaller pieces while the pool is exhausted.
+//! in smaller pieces while the pool is exhausted. Memory that cannot be used in smaller pieces needs a [`Reservation`].
+
+mod reservation;
+
+pub(crate) use reservation::{Reservation, TooSlow, UNRESERVED_BYTES};
 
 use bytes::Bytes;
 use reeve_engine::mvcc::ANSWER_BYTES;
@@ -39,6 +43,10 @@ pub(crate) struct MemoryBudget {
     pub(crate) responses: Pool,
     /// The state of watchers.
     pub(crate) watchers: Pool,
+    /// Reservations for results that are built in memory as a whole: the responses to writes, and the sort keys of sorted ranges.
+    pub(crate) results: Pool,
+    /// Reservations for the bodies of HTTP requests, which are parsed only when they are complete.
+    pub(crate) bodies: Pool,
 }
 
 impl MemoryBudget {
@@ -54,6 +62,8 @@ impl MemoryBudget {
             }),
             responses: Pool::new(memory / 8),
             watchers: Pool::new(memory / 8 * 3),
+            results: Pool::new(memory / 16),
+            bodies: Pool::new(memory / 32),
         }
     }
 
@@ -71,13 +81,26 @@ impl MemoryBudget {
         ANSWER_BYTES.min(self.responses.limit() as u64)
     }
 
+    /// The maximum size of the sort keys of one range.
+    pub(crate) fn sort_limit(&self) -> usize {
+        self.results.limit().saturating_mul(4)
+    }
+
+    /// The most memory that the responses to writes use together if their sizes were estimated correctly. The last reservation that
+    /// a pool grants may exceed the pool's limit.
+    pub(crate) fn write_responses_ceiling(&self) -> usize {
+        self.results.limit() + self.write_response_limit() as usize
+    }
+
     /// All pools, with their names in metrics.
-    pub(crate) fn pools(&self) -> [(&'static str, &Pool); 4] {
+    pub(crate) fn pools(&self) -> [(&'static str, &Pool); 6] {
         [
             ("buffered", &self.buffered),
             ("serving", &self.serving),
             ("responses", &self.responses),
             ("watchers", &self.watchers),
+            ("results", &self.results),
+            ("bodies", &self.bodies),
         ]
     }
 }
@@ -88,13 +111,16 @@ impl MemoryBudget {
 pub(crate) struct Pool {
     limit: AtomicUsize,
     used: AtomicUsize,
+    /// Held by the first of the tasks that wait for a reservation. The mutex is fair, so they are served in order of arrival.
+    queue: tokio::sync::Mutex<()>,
 }
 
 impl Pool {
-    const fn new(limit: usize) -> Self {
+    pub(crate) const fn new(limit: usize) -> Self {
         Pool {
             limit: AtomicUsize::new(limit),
             used: AtomicUsize::new(0),
+            queue: tokio::sync::Mutex::const_new(()),
         }
     }
 
@@ -153,8 +179,14 @@ impl Charge {
         self.set_exactly(bytes / STEP_BYTES * STEP_BYTES);
     }
 
+    /// The charged amount.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Sets the charged amount to `bytes`.
     #[inline]
-    fn set_exactly(&mut self, bytes: usize) {
+    pub(crate) fn set_exactly(&mut self, bytes: usize) {
         if bytes != self.bytes {
             // The addition wraps, so it subtracts when the amount shrinks.
             let difference = bytes.wrapping_sub(self.bytes);

@@ -2,7 +2,7 @@
 
 use crate::gateway::LocalCall;
 use crate::grpc::{ConnectionInfo, Metadata, Router, Status};
-use crate::http::{BodyStream, Request, Response};
+use crate::http::{BodyStream, BudgetedBody, Request, Response};
 use crate::reactor;
 use crate::transport::RemoteAddress;
 use bytes::Bytes;
@@ -10,14 +10,12 @@ use futures_lite::{StreamExt as _, stream};
 use reeve_v2::{
     Backend, Body, Credentials, LocalFuture, MemberStatus, Responses, RpcError, Service,
 };
-use std::cell::Cell;
+use std::future::poll_fn;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The requests on one HTTP/2 connection may together buffer this many times the maximum body size.
-const MAX_BODIES_PER_CONNECTION: usize = 4;
 
 /// The v2 API of one reactor (event loop thread).
 pub(crate) struct V2Api {
@@ -39,26 +37,22 @@ impl V2Api {
         reactor::spawn(async move { service.expire_keys(backend).await }).detach();
     }
 
-    /// Serves a request. `buffered` counts the body bytes of all requests on the connection.
+    /// Serves a request.
     pub(crate) async fn respond(
         &self,
         router: &Rc<Router>,
         connection: &ConnectionInfo,
-        buffered: &Cell<usize>,
         request: &Request,
         body: BodyStream,
     ) -> Response {
-        let mut buffer = BodyBuffer {
-            bytes: Vec::new(),
-            buffered,
-        };
-        let body = match buffer.fill(body, self.service.max_body_bytes()).await {
-            Ok(()) => Some(&buffer.bytes[..]),
-            Err(BodyError::TooLarge) => None,
-            Err(BodyError::Incomplete) => return Response::error(400, "incomplete request body"),
-            Err(BodyError::TooMany) => {
-                return Response::error(429, "too many large requests on this connection");
+        let limit = self.service.max_body_bytes();
+        let mut body = BudgetedBody::new(request, body, limit);
+        let bytes = match read_body(&mut body, limit).await {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                return Response::error(503, &error.to_string());
             }
+            Err(_) => return Response::error(400, "incomplete request body"),
         };
         let request = reeve_v2::Request {
             method: &request.method,
@@ -66,7 +60,7 @@ impl V2Api {
             query: request.raw_query.as_deref().unwrap_or_default(),
             content_type: request.header("content-type").unwrap_or_default(),
             authorization: request.header("authorization"),
-            body,
+            body: bytes.as_deref(),
         };
         let backend = self.backend(router, connection.remote.clone(), connection.reactor);
         to_http(self.service.respond(&backend, &request).await)
@@ -103,40 +97,18 @@ fn to_http(response: reeve_v2::Response) -> Response {
     http
 }
 
-enum BodyError {
-    TooLarge,
-    TooMany,
-    Incomplete,
-}
-
-/// A request body that counts against its connection's limit until it is dropped.
-struct BodyBuffer<'a> {
-    bytes: Vec<u8>,
-    buffered: &'a Cell<usize>,
-}
-
-impl BodyBuffer<'_> {
-    async fn fill(&mut self, mut body: BodyStream, limit: usize) -> Result<(), BodyError> {
-        while let Some(piece) = body.next().await {
-            let piece = piece.map_err(|_| BodyError::Incomplete)?;
-            if self.bytes.len() + piece.len() > limit {
-                return Err(BodyError::TooLarge);
-            }
-            let buffered = self.buffered.get() + piece.len();
-            if buffered > limit.saturating_mul(MAX_BODIES_PER_CONNECTION) {
-                return Err(BodyError::TooMany);
-            }
-            self.buffered.set(buffered);
-            self.bytes.extend_from_slice(&piece);
+/// Reads a whole body. Returns `None` if it is longer than `limit` bytes.
+async fn read_body(body: &mut BudgetedBody, limit: usize) -> io::Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    while let Some(piece) = poll_fn(|cx| body.poll_next(bytes.len(), cx)).await {
+        let piece = piece?;
+        if bytes.len() + piece.len() > limit {
+            return Ok(None);
         }
-        Ok(())
+        bytes.extend_from_slice(&piece);
     }
-}
-
-impl Drop for BodyBuffer<'_> {
-    fn drop(&mut self) {
-        self.buffered.set(self.buffered.get() - self.bytes.len());
-    }
+    body.end_message(bytes.len());
+    Ok(Some(bytes))
 }
 
 struct RouterBackend {

@@ -175,6 +175,10 @@ impl TxnProgress {
                 pairs.push(&pair);
             }
         })?;
+        if request.range_end.is_empty() {
+            // A walk over several keys charges their bytes itself. Without this charge, one slice could copy gigabytes of values.
+            budget.take_bytes(pairs.encoded_bytes() as u64);
+        }
         let summary = match step {
             Step::Done(summary) => summary,
             Step::Refused(refusal) => return Ok(Step::Refused(refusal)),

@@ -1,7 +1,7 @@
 //! Converts protobuf to JSON as Go's `protojson` does, with the field names of the `.proto` file.
 //!
-//! The message may arrive in pieces. Each field is written as soon as it is complete, so a response never has to be held in memory
-//! as a whole. This relies on the server's encoders writing the elements of a repeated field consecutively. A message that is
+//! The message may arrive in pieces. Each field is written as soon as it is complete, and large fields even earlier, so neither a
+//! response nor a value has to be held in memory as a whole. This relies on the server's encoders writing the elements of a repeated field consecutively. A message that is
 //! converted in one piece has its fields in declaration order, as in Go.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -13,10 +13,19 @@ use reeve_api::schema::{Field, Kind, Message};
 #[error("the response is not a valid message of the expected type")]
 pub struct BadMessage;
 
+/// A nested message or a byte string of at least this size is converted while it arrives.
+const STREAMED_BYTES: usize = 16 * 1024;
+
 /// Converts one message incrementally.
 #[derive(Debug)]
 pub struct JsonWriter {
     object: Object,
+    /// The large nested messages that are being converted, outermost first, each with the position at which it ends.
+    nested: Vec<(Object, usize)>,
+    /// The position at which the large byte string that is being converted ends.
+    string_end: Option<usize>,
+    /// The number of bytes that have been converted.
+    position: usize,
     /// The bytes of an incomplete field.
     partial: Vec<u8>,
 }
@@ -36,6 +45,9 @@ impl JsonWriter {
     pub fn new(descriptor: &'static Message) -> Self {
         JsonWriter {
             object: Object::new(descriptor),
+            nested: Vec::new(),
+            string_end: None,
+            position: 0,
             partial: Vec::new(),
         }
     }
@@ -43,19 +55,84 @@ impl JsonWriter {
     /// Converts the next bytes of the message.
     pub fn push(&mut self, piece: &[u8], into: &mut Vec<u8>) -> Result<(), BadMessage> {
         if self.partial.is_empty() {
-            let rest = self.object.fields(piece, into)?;
+            let rest = self.convert(piece, into)?;
             self.partial.extend_from_slice(rest);
             return Ok(());
         }
-        self.partial.extend_from_slice(piece);
-        let rest = self.object.fields(&self.partial, into)?.len();
-        self.partial.drain(..self.partial.len() - rest);
+        let mut input = std::mem::take(&mut self.partial);
+        input.extend_from_slice(piece);
+        let rest = self.convert(&input, into)?.len();
+        input.drain(..input.len() - rest);
+        self.partial = input;
         Ok(())
+    }
+
+    /// Converts as much of `input` as possible, and returns the rest.
+    fn convert<'a>(
+        &mut self,
+        mut input: &'a [u8],
+        into: &mut Vec<u8>,
+    ) -> Result<&'a [u8], BadMessage> {
+        loop {
+            if let Some(end) = self.string_end {
+                // Base64 encodes groups of three bytes, and only the last group may be shorter.
+                let missing = end - self.position;
+                let count = if missing <= input.len() {
+                    missing
+                } else {
+                    input.len() / 3 * 3
+                };
+                write_base64(self.consume(&mut input, count), into)?;
+                if count < missing {
+                    return Ok(input);
+                }
+                into.push(b'"');
+                self.string_end = None;
+            }
+            let (object, end) = match self.nested.last_mut() {
+                Some((object, end)) => (object, *end),
+                None => (&mut self.object, usize::MAX),
+            };
+            let available = input.get(..end - self.position).unwrap_or(input);
+            let converted = available.len() - object.fields(available, into)?.len();
+            if self.position + converted == end {
+                object.end(into);
+                self.nested.pop();
+                self.consume(&mut input, converted);
+                continue;
+            }
+            let (_, incomplete) = available.split_at(converted);
+            let large = large_field(incomplete, object.descriptor)?;
+            let Some((field, header_bytes, length)) = large else {
+                self.consume(&mut input, converted);
+                return Ok(input);
+            };
+            object.begin(field, into);
+            self.consume(&mut input, converted + header_bytes);
+            if length > end - self.position {
+                return Err(BadMessage);
+            }
+            if let Kind::Message(descriptor) = field.kind {
+                self.nested
+                    .push((Object::new(descriptor), self.position + length));
+            } else {
+                into.push(b'"');
+                self.string_end = Some(self.position + length);
+            }
+        }
+    }
+
+    /// Removes the first `count` bytes from `input` and returns them.
+    fn consume<'a>(&mut self, input: &mut &'a [u8], count: usize) -> &'a [u8] {
+        let (first, rest) = input.split_at(count);
+        *input = rest;
+        self.position += count;
+        first
     }
 
     /// Completes the JSON after the last piece.
     pub fn finish(mut self, into: &mut Vec<u8>) -> Result<(), BadMessage> {
-        if !self.partial.is_empty() {
+        if !self.partial.is_empty() || !self.nested.is_empty() || self.string_end.is_some() {
             return Err(BadMessage);
         }
         self.object.end(into);
@@ -149,6 +226,28 @@ fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
         }
         _ => Err(BadMessage),
     }
+}
+
+/// If `bytes` starts with a large nested message or byte string, returns its field, the length of its header and its own length.
+fn large_field(
+    bytes: &[u8],
+    descriptor: &'static Message,
+) -> Result<Option<(&'static Field, usize, usize)>, BadMessage> {
+    let mut rest = bytes;
+    let Some(key) = varint(&mut rest)? else {
+        return Ok(None);
+    };
+    let Some(length) = varint(&mut rest)? else {
+        return Ok(None);
+    };
+    let length = usize::try_from(length).map_err(|_| BadMessage)?;
+    let is_large = key & 7 == WireType::LengthDelimited as u64 && length >= STREAMED_BYTES;
+    let field = u32::try_from(key >> 3)
+        .ok()
+        .and_then(|number| descriptor.field(number));
+    let field =
+        field.filter(|field| is_large && matches!(field.kind, Kind::Message(_) | Kind::Bytes));
+    Ok(field.map(|field| (field, bytes.len() - rest.len(), length)))
 }
 
 /// Reads a varint; `None` if it is incomplete.
@@ -254,12 +353,7 @@ fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), B
         (Kind::Text, Wire::Bytes(text)) => write_text(&String::from_utf8_lossy(text), into),
         (Kind::Bytes, Wire::Bytes(bytes)) => {
             into.push(b'"');
-            let start = into.len();
-            into.resize(start + bytes.len().div_ceil(3) * 4, 0);
-            let encoded = into.get_mut(start..).unwrap_or_default();
-            STANDARD
-                .encode_slice(bytes, encoded)
-                .map_err(|_| BadMessage)?;
+            write_base64(bytes, into)?;
             into.push(b'"');
         }
         (Kind::Bool, Wire::Number(number)) => {
@@ -286,6 +380,16 @@ fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), B
         }
         _ => return Err(BadMessage),
     }
+    Ok(())
+}
+
+fn write_base64(bytes: &[u8], into: &mut Vec<u8>) -> Result<(), BadMessage> {
+    let start = into.len();
+    into.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    let encoded = into.get_mut(start..).unwrap_or_default();
+    STANDARD
+        .encode_slice(bytes, encoded)
+        .map_err(|_| BadMessage)?;
     Ok(())
 }
 

@@ -5,7 +5,6 @@ use crate::endpoints::{ClientInfo, takes_long};
 use crate::gateway::{Gateway, wants_websocket};
 use crate::grpc::ConnectionInfo;
 use crate::http::{BodyStream, Handler, HandlerFuture, Request, Response};
-use std::cell::Cell;
 use std::rc::Rc;
 
 /// The HTTP handler of one connection.
@@ -14,8 +13,6 @@ pub(super) struct Requests {
     info: Rc<ConnectionInfo>,
     is_encrypted: bool,
     gateway: Gateway,
-    /// The body bytes that the v2 requests of this connection have buffered.
-    v2_body_bytes: Cell<usize>,
 }
 
 impl Requests {
@@ -29,7 +26,6 @@ impl Requests {
             info: Rc::clone(info),
             is_encrypted,
             gateway: Gateway::new(&server.router, server.limits.max_message_bytes, info),
-            v2_body_bytes: Cell::new(0),
         })
     }
 
@@ -74,8 +70,7 @@ impl Handler for Requests {
             }
             let response = match &self.server.endpoints.v2 {
                 Some(v2) if request.is_for_v2() => {
-                    let (router, buffered) = (&self.server.router, &self.v2_body_bytes);
-                    v2.respond(router, &self.info, buffered, request, body)
+                    v2.respond(&self.server.router, &self.info, request, body)
                         .await
                 }
                 _ => self.gateway.respond(request, body).await,

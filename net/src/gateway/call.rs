@@ -1,6 +1,7 @@
 //! The gateway's implementation of `Carrier`, which takes the place of an HTTP/2 stream for one call.
 
 use super::requests::Requests;
+use crate::budget::budget;
 use crate::grpc::{CallId, Carrier, Disconnected, Status};
 use crate::reactor;
 use bytes::Bytes;
@@ -14,11 +15,23 @@ use std::time::{Duration, Instant};
 /// Each gateway call has its own carrier, so a constant ID is enough.
 const CALL_ID: CallId = CallId::of_single_call();
 
-/// The most bytes of a message that are returned in one event.
+/// The most bytes of a message that are converted to JSON at a time.
 const PIECE_BYTES: usize = 64 * 1024;
+
+/// Replaces [`PIECE_BYTES`] and [`WHOLE_BYTES`] while the memory budget for responses is exhausted.
+const STRICT_BYTES: usize = 16 * 1024;
 
 /// Larger responses are converted piece by piece, because converting them at once would block the reactor.
 const WHOLE_BYTES: usize = 512 * 1024;
+
+/// The current size limit of a piece of a response.
+pub(super) fn piece_bytes() -> usize {
+    if budget().responses.is_exhausted() {
+        STRICT_BYTES
+    } else {
+        PIECE_BYTES
+    }
+}
 
 /// An event in the response stream of a call.
 #[derive(Debug, PartialEq, Eq)]
@@ -118,10 +131,11 @@ impl ResponseReceiver {
     /// The next response event.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
+        let most = piece_bytes();
         let event = match state.events.front_mut() {
             // Split large pieces, because a piece and its JSON form are in memory at the same time.
-            Some(ResponseEvent::More(bytes)) if bytes.len() > PIECE_BYTES => {
-                Some(ResponseEvent::More(bytes.split_to(PIECE_BYTES)))
+            Some(ResponseEvent::More(bytes)) if bytes.len() > most => {
+                Some(ResponseEvent::More(bytes.split_to(most)))
             }
             _ => state.events.pop_front(),
         };
@@ -142,7 +156,7 @@ impl ResponseReceiver {
 
     /// Takes the current message in one piece, provided that it is small, has arrived completely and is the call's last message.
     pub(super) fn take_last(&self, length: usize) -> Option<Bytes> {
-        if length > WHOLE_BYTES {
+        if length > WHOLE_BYTES || length > STRICT_BYTES && budget().responses.is_exhausted() {
             return None;
         }
         let mut state = self.0.state.borrow_mut();
@@ -191,7 +205,8 @@ impl Carrier for GatewayCall {
         if let Ok(Some(message)) = &outcome {
             state.push(ResponseEvent::Begin(message.len()));
             if !message.is_empty() {
-                state.push(ResponseEvent::More(message.clone()));
+                let counted = budget().responses.count_as(message.clone(), message.len());
+                state.push(ResponseEvent::More(counted));
             }
         }
         state.end(outcome.map(|_| ()));
@@ -267,6 +282,15 @@ impl Carrier for GatewayCall {
     }
 
     fn release_response_slot(&self) {}
+
+    fn poll_capacity(
+        &self,
+        call: CallId,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<usize, Disconnected>> {
+        self.poll_unsent_below(call, 1, cx)
+            .map_ok(|()| STRICT_BYTES)
+    }
 }
 
 #[cfg(test)]

@@ -42,11 +42,8 @@ impl Gateway {
 impl Caller<'_> {
     async fn respond(&self, body: BodyStream) -> Result<Response, ApiError> {
         let route = Route::find(&self.request.path, self.console.mode)?;
-        let (limit, held) = (
-            self.gateway.max_message_bytes,
-            Rc::clone(&self.gateway.held),
-        );
-        let mut requests = JsonRequests::new(body, route.request(), limit, held);
+        let limit = self.gateway.max_message_bytes;
+        let mut requests = JsonRequests::new(self.request, body, route.request(), limit);
         if let Route::Rpc(method) = route
             && method.streams_requests
         {

@@ -22,7 +22,7 @@ use crate::grpc::{
 use crate::http::{BodyStream, Request, Response};
 use call::{GatewayCall, ResponseReceiver};
 use reeve_api::schema;
-use requests::{HeldText, JsonRequests, Requests};
+use requests::{JsonRequests, Requests};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Instant;
@@ -41,8 +41,6 @@ pub(crate) struct Gateway {
     max_message_bytes: usize,
     /// The connection that the requests arrive on.
     connection: Rc<ConnectionInfo>,
-    /// The bytes of JSON that all requests of the connection have buffered.
-    held: HeldText,
 }
 
 impl Gateway {
@@ -56,7 +54,6 @@ impl Gateway {
             router: Rc::clone(router),
             max_message_bytes,
             connection: Rc::clone(connection),
-            held: HeldText::default(),
         }
     }
 
@@ -83,8 +80,7 @@ impl Gateway {
             return Err(Status::unimplemented("Method Not Allowed"));
         }
         let timeout = headers::timeout(request)?;
-        let (limit, held) = (self.max_message_bytes, Rc::clone(&self.held));
-        let mut requests = JsonRequests::new(body, method.request, limit, held);
+        let mut requests = JsonRequests::new(request, body, method.request, self.max_message_bytes);
         let requests = if method.streams_requests {
             Requests::Read(requests)
         } else {

@@ -1,6 +1,6 @@
 //! Gateway responses: messages as JSON, and errors as a JSON code and message with an HTTP status.
 
-use super::call::{ResponseEvent, ResponseReceiver};
+use super::call::{ResponseEvent, ResponseReceiver, piece_bytes};
 use super::json::{JsonWriter, to_json, write_text};
 use crate::grpc::{Code, Status};
 use crate::http::{BodyAborted, Response};
@@ -11,9 +11,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 const JSON: &str = "application/json";
-
-/// The bytes of JSON that are buffered before they are sent.
-const PIECE_BYTES: usize = 64 * 1024;
 
 /// The HTTP response for a unary method.
 pub(super) async fn unary(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
@@ -167,7 +164,7 @@ impl Stream for Messages {
     type Item = Result<Vec<u8>, BodyAborted>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        while !self.has_ended && self.text.len() < PIECE_BYTES {
+        while !self.has_ended && self.text.len() < piece_bytes() {
             let Poll::Ready(event) = self.receiver.poll_next(cx) else {
                 if self.text.is_empty() {
                     return Poll::Pending;

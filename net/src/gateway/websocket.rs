@@ -14,6 +14,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 use tungstenite::handshake::derive_accept_key;
+use tungstenite::protocol::frame::Frame;
+use tungstenite::protocol::frame::coding::{Data, OpCode};
 use tungstenite::protocol::{Role, WebSocketConfig};
 use tungstenite::{Error, Message, WebSocket};
 
@@ -25,6 +27,9 @@ const MESSAGE_BYTES: usize = 64;
 
 /// The size of the WebSocket's read buffer.
 const BUFFER_BYTES: usize = 4 * 1024;
+
+/// A longer response message is sent in fragments, so that it is never held in memory as a whole.
+const FRAGMENT_BYTES: usize = 64 * 1024;
 
 /// Whether a request asks for a WebSocket upgrade.
 pub(super) fn is_wanted(request: &Request) -> bool {
@@ -62,6 +67,7 @@ pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> 
         })),
         line: BytesMut::new(),
         searched: 0,
+        is_fragmented: false,
     };
     let response = Response::upgrade("websocket", Box::pin(session));
     let response = response.with("Sec-WebSocket-Accept", accepted);
@@ -173,6 +179,8 @@ struct Session {
     /// An incomplete line of the response. Its first `searched` bytes contain no newline.
     line: BytesMut,
     searched: usize,
+    /// The start of that line has already been sent.
+    is_fragmented: bool,
 }
 
 impl Session {
@@ -250,13 +258,28 @@ impl Session {
             let mut line = self.line.split_to(self.searched + end + 1);
             self.searched = 0;
             line.truncate(line.len() - 1);
-            if !line.is_empty() {
-                let text = String::from_utf8_lossy(&line).into_owned();
-                self.socket.send(Message::text(text))?;
+            if !line.is_empty() || self.is_fragmented {
+                self.send_fragment(line, true)?;
             }
+        }
+        if self.line.len() >= FRAGMENT_BYTES {
+            let start = std::mem::take(&mut self.line);
+            self.send_fragment(start, false)?;
         }
         self.searched = self.line.len();
         Ok(())
+    }
+
+    /// Sends a part of a text message. The JSON writer produces only valid UTF-8, and a fragment may end inside a character.
+    fn send_fragment(&mut self, text: BytesMut, is_last: bool) -> Result<(), Error> {
+        let is_continued = std::mem::replace(&mut self.is_fragmented, !is_last);
+        let kind = if is_continued {
+            Data::Continue
+        } else {
+            Data::Text
+        };
+        let frame = Frame::message(text.freeze(), OpCode::Data(kind), is_last);
+        self.socket.send(Message::Frame(frame))
     }
 }
 

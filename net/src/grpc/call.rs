@@ -79,10 +79,7 @@ pub(crate) trait Carrier {
         &self,
         call: CallId,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<usize, Disconnected>> {
-        self.poll_unsent_below(call, 1, cx)
-            .map_ok(|()| SINK_HIGH_WATER)
-    }
+    ) -> Poll<Result<usize, Disconnected>>;
     /// Records that the handler of a unary call has released its request. This may happen long after the client has reset the call.
     fn release_request(&self, _bytes: usize) {}
 }

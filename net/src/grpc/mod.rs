@@ -27,7 +27,7 @@ pub use router::Router;
 pub use status::{Code, Status};
 
 pub(crate) use allowance::Allowance;
-pub(crate) use call::{CallId, Carrier, check_length};
+pub(crate) use call::{CallId, Carrier, ResponseSlot, check_length};
 pub(crate) use compression::{GZIP, compress, decompress};
 pub(crate) use context::ConnectionInfo;
 pub(crate) use decode::{decode, decode_streamed};

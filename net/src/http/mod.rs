@@ -2,6 +2,7 @@
 //!
 //! A [`Handler`] sees only a request and its body, not the connection, so the same handler also serves HTTP/2 requests.
 
+mod budgeted_body;
 mod connection;
 mod handler;
 mod inbox;
@@ -9,6 +10,7 @@ mod request;
 mod response;
 mod serve;
 
+pub(crate) use budgeted_body::BudgetedBody;
 pub(crate) use connection::Connection;
 pub(crate) use handler::{Handler, HandlerFuture};
 pub(crate) use request::{BodyStream, Request};

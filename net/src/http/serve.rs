@@ -5,6 +5,7 @@ use super::handler::Handler;
 use super::inbox::{BodyReader, Inbox, UNLIMITED};
 use super::request::{Body, MAX_BODY_BYTES, MAX_HEADER_BYTES, ParseError, Request};
 use super::response::{Framing, PieceStream, Response};
+use crate::budget::budget;
 use crate::reactor;
 use crate::transport::Connections;
 use bytes::{Buf, BytesMut};
@@ -188,7 +189,9 @@ impl Session<'_> {
         }
         let is_endless = response.is_endless;
         let Some(pieces) = response.pieces.take() else {
-            self.write(&response.encode(!keep, head, now)).await?;
+            let encoded = response.encode(!keep, head, now);
+            drop(response);
+            self.write(&encoded).await?;
             return Ok(keep);
         };
         let (framing, keep) = if request.accepts_chunked && response.status != 101 {
@@ -224,8 +227,9 @@ impl Session<'_> {
             };
             if framing == Framing::Chunks {
                 let length = format!("{:x}\r\n", piece.len());
-                self.write(&[length.as_bytes(), &piece, b"\r\n"].concat())
-                    .await?;
+                let chunk = [length.as_bytes(), &piece, b"\r\n"].concat();
+                drop(piece);
+                self.write(&chunk).await?;
             } else {
                 self.write(&piece).await?;
             }
@@ -238,6 +242,8 @@ impl Session<'_> {
 
     /// Writes all of `bytes`. A client that stops reading is disconnected after the timeout.
     async fn write(&self, bytes: &[u8]) -> io::Result<()> {
+        let mut charge = budget().responses.charge();
+        charge.set(bytes.len());
         for piece in bytes.chunks(WRITE_BYTES) {
             self.connection.allow(self.timeout);
             self.connection.stream.write_all(piece).await?;

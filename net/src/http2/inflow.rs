@@ -158,7 +158,15 @@ impl Calls {
         let message = match (self.is_open(id), request.is_compressed) {
             (false, _) => None,
             (true, false) => Some(request.message),
-            (true, true) => self.decompress(id, &request.message).ok(),
+            (true, true) => {
+                // Charge the largest possible size first. Otherwise every reactor could see the same free memory while this one
+                // decompresses.
+                let own = self.inflow.in_service + self.inflow.reserved;
+                self.inflow
+                    .serving_charge
+                    .set(own + self.limits.max_message_bytes);
+                self.decompress(id, &request.message).ok()
+            }
         };
         self.inflow.in_service += message.as_ref().map_or(0, Bytes::len);
         self.regulate();

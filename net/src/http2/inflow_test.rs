@@ -28,7 +28,7 @@ impl Client {
             body: message(&vec![7; bytes]),
             streams: ids.map(|id| (id, (0, 0))).collect(),
             initial_window: 64 << 10,
-            connection_window: 256 << 10,
+            connection_window: 64 << 10,
             failures: 0,
         }
     }

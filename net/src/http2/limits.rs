@@ -74,15 +74,18 @@ pub(super) const STREAM_WINDOW: u32 = 256 * 1024;
 /// Receive window of a connection, in bytes.
 const CONNECTION_WINDOW: u32 = 2 * 1024 * 1024;
 
-/// The stream window and the connection window if the memory pool for buffered requests is smaller than [`SMALL_POOL_BYTES`]. They
-/// are smaller because every connection can fill its windows before it is throttled.
-const SMALL_WINDOWS: (u32, u32) = (64 * 1024, 256 * 1024);
+/// If the memory pool for buffered requests is smaller than this, the windows are smaller too, because every connection can fill
+/// its windows before it is throttled. The connection window is then this fraction of the pool, and at least one stream window.
 const SMALL_POOL_BYTES: usize = 64 * 1024 * 1024;
+const SMALL_WINDOWS_PER_POOL: usize = 256;
+const SMALL_STREAM_WINDOW: u32 = 64 * 1024;
 
 /// The receive windows of a stream and of a connection.
 pub(super) fn windows(budget: &MemoryBudget) -> (u32, u32) {
-    if budget.buffered.limit() < SMALL_POOL_BYTES {
-        SMALL_WINDOWS
+    let pool = budget.buffered.limit();
+    if pool < SMALL_POOL_BYTES {
+        let connection = (pool / SMALL_WINDOWS_PER_POOL) as u32;
+        (SMALL_STREAM_WINDOW, connection.max(SMALL_STREAM_WINDOW))
     } else {
         (STREAM_WINDOW, CONNECTION_WINDOW)
     }

@@ -3,6 +3,7 @@
 use super::call::{Call, End, Purpose};
 use super::calls::{Calls, Ready};
 use super::serve::Connection;
+use crate::budget::budget;
 use crate::grpc::{CallId, Carrier, Disconnected};
 use crate::http::{Request, Response};
 use crate::reactor;
@@ -20,7 +21,8 @@ use std::time::{Duration, SystemTime};
 /// The limit on open plain requests per connection, which is the default of Go's servers. Each may hold a body in memory.
 const MAX_OPEN_REQUESTS: usize = 250;
 
-/// The next piece of a response is produced once fewer than this many bytes are unsent.
+/// The next piece of a response is produced once fewer than this many bytes are unsent. While the memory budget for responses is
+/// exhausted, it is produced only once all earlier pieces have been sent.
 const HIGH_WATER: usize = 64 * 1024;
 
 /// If a response ends while the client is still sending, the stream is reset, which some clients treat as an error. So the rest of
@@ -189,15 +191,21 @@ async fn send(
     if !has_body {
         return Ok(());
     }
+    let responses = &budget().responses;
     let Some(mut pieces) = pieces else {
-        connection.send(call, None, response.body.into())?;
+        connection.send(call, None, responses.count(response.body))?;
         connection.change().end_plain(call);
         return Ok(());
     };
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|_| Disconnected)?;
-        connection.send(call, None, piece.into())?;
-        poll_fn(|cx| connection.poll_unsent_below(call, HIGH_WATER, cx)).await?;
+        connection.send(call, None, responses.count(piece))?;
+        let threshold = if responses.is_exhausted() {
+            1
+        } else {
+            HIGH_WATER
+        };
+        poll_fn(|cx| connection.poll_unsent_below(call, threshold, cx)).await?;
     }
     drop(pieces);
     discard_body(connection, call).await;

@@ -31,6 +31,7 @@ mod slots;
 mod space_alarm;
 mod store_reader;
 mod task;
+mod undelivered;
 
 pub(crate) use consensus::{ConsensusQuery, MemberProgress};
 pub(crate) use event_ring::{EventBatch, EventRing};
@@ -42,6 +43,7 @@ pub(crate) use published::{Progress, Published};
 pub(crate) use store_reader::{Replacements, StoreReader};
 pub(crate) use task::{Sequencer, Wiring};
 
+use crate::budget::Charge;
 use bytes::Bytes;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Refusal, RequestId};
@@ -130,6 +132,8 @@ pub(crate) struct SlotReply {
     pub(crate) reply: Result<Reply, Failure>,
     /// How long the command took to apply, in milliseconds. Only reported for slow commands.
     pub(crate) applying_ms: u32,
+    /// Counts a large response until it has been delivered.
+    _memory: Option<Charge>,
 }
 
 /// The result of a successful submission.
@@ -186,6 +190,9 @@ pub(crate) enum Failure {
     /// The request timed out, and there was no leader at any time while it was pending, so it is not in any Raft log.
     #[error("request timed out while there was no leader")]
     Blocked,
+    /// The command was applied, but its response was larger than estimated and did not fit in the memory budget.
+    #[error("the response was dropped because memory is short")]
+    ResponseDropped,
     /// The server is stopping.
     #[error("the server is stopping")]
     Stopped,

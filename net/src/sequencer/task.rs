@@ -15,7 +15,7 @@ use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
     AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, Pager, Progress, Published,
-    Replacements, Reply, SlotReply, StoreReader, Submission, ToReactor, consensus,
+    Replacements, Reply, SlotReply, StoreReader, Submission, ToReactor, consensus, undelivered,
 };
 use crate::auth::Authentication;
 use crate::metrics::{Count, Mark, TimedDisk, count, mark};
@@ -290,6 +290,7 @@ impl Sequencer {
                 sequence,
                 reply,
                 applying_ms: 0,
+                _memory: None,
             });
         }
     }
@@ -434,14 +435,12 @@ impl Sequencer {
             mark(Mark::Applied);
             self.parked.applied(sequence);
             if let Some(replies) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
-                let reply = answered
-                    .outcome
-                    .map(Reply::Applied)
-                    .map_err(Failure::Refused);
+                let (reply, _memory) = undelivered::reply(answered.outcome);
                 replies.push(SlotReply {
                     sequence,
                     reply,
                     applying_ms: u32::try_from(answered.took_ms).unwrap_or(u32::MAX),
+                    _memory,
                 });
             }
         }

@@ -134,6 +134,10 @@ failures! {
     invalid_auth_management = InvalidArgument, "invalid auth management";
     /// The ranges of a transaction exceed the response size limit.
     response_too_large = ResourceExhausted, "the transaction reads more than 256 MiB";
+    /// A write was applied, but its response did not fit in the memory budget.
+    response_dropped = ResourceExhausted, "the request was applied, but its response was dropped because the server is short of memory";
+    /// The sort keys of a range can never fit in the memory budget.
+    too_many_keys_to_sort = ResourceExhausted, "too many keys to sort for the memory limit; set a limit or sort by key";
     /// The client ended the watch.
     watch_canceled = Canceled, "watch canceled";
 }
@@ -189,6 +193,13 @@ pub(crate) fn auth_state_outdated() -> Status {
     )
 }
 
+impl From<crate::budget::TooSlow> for Status {
+    fn from(error: crate::budget::TooSlow) -> Self {
+        // Not `Unavailable`, which would make clients repeat a write that has been applied.
+        Status::new(Code::ResourceExhausted, error.to_string())
+    }
+}
+
 impl From<AuthRefusal> for Status {
     fn from(refusal: AuthRefusal) -> Self {
         match refusal {
@@ -228,6 +239,7 @@ impl From<Failure> for Status {
             Failure::LeaderFailed => timed_out_leader_failed(),
             Failure::ConnectionLost => timed_out_connection_lost(),
             Failure::Blocked => Status::deadline_exceeded(),
+            Failure::ResponseDropped => response_dropped(),
             Failure::Stopped => stopped(),
             Failure::Corrupt(_) => corrupt(),
         }

@@ -2,6 +2,7 @@
 
 use super::nested_txn::decode_txn;
 use super::operations::{Operations, count_txn};
+use super::write_response::{WriteRequest as _, admit};
 use super::{convert, encode, errors, range};
 use crate::auth::Proposer;
 use crate::grpc::{self, RequestContext, Responder, Router, Status};
@@ -15,9 +16,6 @@ use reeve_api::etcdserverpb::kv_methods;
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Compact};
 use std::rc::Rc;
-
-/// The name of the apply stage in the slow request log.
-const APPLYING: &str = "apply the request";
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
@@ -107,8 +105,7 @@ fn put(
     message: Bytes,
     responder: Responder,
 ) {
-    let Some((request, mut responder)) =
-        decode::<pb::PutRequest>(handle, context, message, responder)
+    let Some((request, responder)) = decode::<pb::PutRequest>(handle, context, message, responder)
     else {
         return;
     };
@@ -117,24 +114,30 @@ fn put(
         ranges: u64::from(request.prev_kv || request.ignore_value || request.ignore_lease),
         ..Operations::default()
     };
-    begin_put();
-    let reply_handle = Rc::clone(handle);
-    let waiter = move |outcome: Outcome| {
-        responder.record_stage(APPLYING, reply_handle.applying());
-        responder.finish(match outcome {
-            Ok(Applied::Put { revision, previous }) => {
-                operations.count();
-                Ok(encode::put(
-                    &reply_handle.header(revision),
-                    previous.as_ref(),
-                ))
-            }
-            other => Err(unexpected(other)),
-        });
-        end_put();
-    };
-    let body = Body::Put(convert::put(&request));
-    handle.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
+    let write = (&request, &request.body());
+    admit(
+        handle,
+        context,
+        write,
+        responder,
+        move |handle, context, body, responder| {
+            begin_put();
+            let reply_handle = Rc::clone(handle);
+            let waiter = move |outcome: Outcome| {
+                let response = match outcome {
+                    Ok(Applied::Put { revision, previous }) => {
+                        operations.count();
+                        let header = reply_handle.header(revision);
+                        Ok(encode::put(&header, previous.as_ref()))
+                    }
+                    other => Err(unexpected(other)),
+                };
+                responder.finish(&reply_handle, response);
+                end_put();
+            };
+            handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
+        },
+    );
 }
 
 fn delete_range(
@@ -143,7 +146,7 @@ fn delete_range(
     message: Bytes,
     responder: Responder,
 ) {
-    let Some((request, mut responder)) =
+    let Some((request, responder)) =
         decode::<pb::DeleteRangeRequest>(handle, context, message, responder)
     else {
         return;
@@ -153,24 +156,32 @@ fn delete_range(
         ranges: u64::from(request.prev_kv),
         ..Operations::default()
     };
-    let reply_handle = Rc::clone(handle);
-    let waiter = move |outcome: Outcome| {
-        responder.record_stage(APPLYING, reply_handle.applying());
-        responder.finish(match outcome {
-            Ok(Applied::DeleteRange {
-                revision,
-                deleted,
-                previous,
-            }) => {
-                operations.count();
-                let header = reply_handle.header(revision);
-                Ok(encode::delete_range(&header, deleted, &previous))
-            }
-            other => Err(unexpected(other)),
-        });
-    };
-    let body = Body::DeleteRange(convert::delete_range(&request));
-    handle.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
+    let write = (&request, &request.body());
+    admit(
+        handle,
+        context,
+        write,
+        responder,
+        move |handle, context, body, responder| {
+            let reply_handle = Rc::clone(handle);
+            let waiter = move |outcome: Outcome| {
+                let response = match outcome {
+                    Ok(Applied::DeleteRange {
+                        revision,
+                        deleted,
+                        previous,
+                    }) => {
+                        operations.count();
+                        let header = reply_handle.header(revision);
+                        Ok(encode::delete_range(&header, deleted, &previous))
+                    }
+                    other => Err(unexpected(other)),
+                };
+                responder.finish(&reply_handle, response);
+            };
+            handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
+        },
+    );
 }
 
 fn txn(
@@ -190,20 +201,28 @@ fn txn(
         range::read_only_txn(handle, context, request, responder);
         return;
     }
-    let reply_handle = Rc::clone(handle);
     let compares = command.compares.len();
-    let waiter = move |outcome: Outcome| {
-        responder.record_stage(APPLYING, reply_handle.applying());
-        responder.finish(match outcome {
-            Ok(Applied::Txn { revision, result }) => {
-                count_txn(compares, &result);
-                Ok(encode::txn(reply_handle.header(revision), &result))
-            }
-            other => Err(unexpected(other)),
-        });
-    };
-    let body = Body::Txn(command);
-    handle.propose_with(Proposer::Client(context), &body, Priority::Client, waiter);
+    let write = (&request, &Body::Txn(command));
+    admit(
+        handle,
+        context,
+        write,
+        responder,
+        move |handle, context, body, responder| {
+            let reply_handle = Rc::clone(handle);
+            let waiter = move |outcome: Outcome| {
+                let response = match outcome {
+                    Ok(Applied::Txn { revision, result }) => {
+                        count_txn(compares, &result);
+                        Ok(encode::txn(reply_handle.header(revision), &result))
+                    }
+                    other => Err(unexpected(other)),
+                };
+                responder.finish(&reply_handle, response);
+            };
+            handle.propose_with(Proposer::Client(context), body, Priority::Client, waiter);
+        },
+    );
 }
 
 async fn compact(

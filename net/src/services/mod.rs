@@ -10,6 +10,7 @@ mod downgrade;
 mod election;
 mod encode;
 pub(crate) mod errors;
+mod estimate;
 mod health;
 mod keep_alive;
 mod kv;
@@ -27,6 +28,7 @@ mod slow;
 mod survey;
 mod watch;
 mod watch_guard;
+mod write_response;
 
 pub(crate) use cluster::{Cluster, ClusterOptions};
 pub(crate) use delivery::spawn_delivery;

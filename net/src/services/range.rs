@@ -12,8 +12,10 @@ mod txn;
 
 pub(super) use txn::read_only_txn;
 
+use super::estimate::{estimate, is_sorted, unless_closed};
 use super::pinned_read::PinnedRead;
 use super::{convert, encode, errors, kv, slow};
+use crate::budget::{Reservation, UNRESERVED_BYTES, budget};
 use crate::grpc::{RequestContext, Responder, Router, Status, decode};
 use crate::metrics::{Count, count};
 use crate::reactor::{self, yield_to_requests};
@@ -142,8 +144,13 @@ async fn range_in_task(
         return responder.finish(outcome);
     }
     let begun = Instant::now();
-    let read = PinnedRead::new(handle);
     let converted = convert::range(request);
+    let sorting = reserve_for_sorting(handle, context, [converted], 1);
+    let sorting = match unless_closed(&responder, sorting).await {
+        Ok(reservation) => reservation,
+        Err(status) => return responder.finish(Err(status)),
+    };
+    let read = PinnedRead::new(handle);
     let measured = async {
         authorize(handle, context, &read, &[Need::Read(converted.interval())]).await?;
         measure(
@@ -175,7 +182,29 @@ async fn range_in_task(
     );
     let segments = vec![Segment::of(range), Segment::Encoded(tail)];
     drop(slot);
-    respond(&read, segments, responder).await;
+    respond(&read, segments, sorting, responder).await;
+}
+
+/// Waits for the memory that sorting `ranges` needs, if `passes` passes over a range hold its sorted keys at the same time.
+/// Returns `None` if they need little or none.
+async fn reserve_for_sorting(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    ranges: impl IntoIterator<Item = RangeRequest<'_>>,
+    passes: usize,
+) -> Result<Option<Reservation>, Status> {
+    let sorted: Vec<RangeRequest<'_>> = ranges.into_iter().filter(is_sorted).collect();
+    if sorted.is_empty() {
+        return Ok(None);
+    }
+    let bytes = estimate(handle, context, &sorted).await?.sort * passes;
+    if bytes > budget().sort_limit() {
+        return Err(errors::too_many_keys_to_sort());
+    }
+    if bytes <= UNRESERVED_BYTES {
+        return Ok(None);
+    }
+    Ok(Some(budget().results.reserve(bytes).await.into()))
 }
 
 /// Checks the caller's permissions against the root that will be read.

@@ -40,6 +40,12 @@ impl Http {
         }
     }
 
+    /// Sets how long a read may wait.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        let socket = &self.socket;
+        socket.set_read_timeout(Some(timeout)).expect("a timeout");
+    }
+
     /// Sends raw bytes. Returns `false` if the write fails.
     pub fn send(&mut self, bytes: &[u8]) -> bool {
         self.socket.write_all(bytes).is_ok()

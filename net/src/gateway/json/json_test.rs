@@ -227,3 +227,43 @@ fn responses_are_written_whole_and_in_pieces() {
     assert_eq!(text(to_json(&[], descriptor).unwrap()), "{}");
     assert!(to_json(&message[..20], descriptor).is_err());
 }
+
+#[test]
+fn large_nested_messages_and_values_are_converted_while_they_arrive() {
+    use reeve_api::etcdserverpb as pb;
+    let pair = |bytes: usize| reeve_api::mvccpb::KeyValue {
+        key: "key".into(),
+        value: (0..=250).cycle().take(bytes).collect(),
+        lease: 7,
+        ..Default::default()
+    };
+    let range = pb::RangeResponse {
+        kvs: [100_000, 5, 100_001, 100_002].map(pair).into(),
+        count: 4,
+        ..Default::default()
+    };
+    let result = pb::ResponseOp {
+        response: Some(pb::response_op::Response::ResponseRange(range)),
+    };
+    let message = prost::Message::encode_to_vec(&pb::TxnResponse {
+        responses: vec![result.clone(), result],
+        ..Default::default()
+    });
+    let descriptor = reeve_api::schema::method(pb::kv_methods::TXN)
+        .unwrap()
+        .response;
+    let whole = super::to_json(&message, descriptor).unwrap();
+    for size in [1, 1000, 4097] {
+        let (mut writer, mut text) = (super::JsonWriter::new(descriptor), Vec::new());
+        for piece in message.chunks(size) {
+            let before = text.len();
+            writer.push(piece, &mut text).unwrap();
+            assert!(text.len() - before < 2 * size + 200);
+        }
+        writer.finish(&mut text).unwrap();
+        assert!(text == whole, "pieces of {size} bytes");
+    }
+    let mut writer = super::JsonWriter::new(descriptor);
+    writer.push(&message[..50_000], &mut Vec::new()).unwrap();
+    assert!(writer.finish(&mut Vec::new()).is_err());
+}

@@ -1,8 +1,8 @@
 //! The second pass over a range, which encodes its key-values only as fast as the client reads them.
 
 use super::measure::Measured;
-use crate::budget::budget;
-use crate::grpc::{Allowance, MessageWriter, Responder, Status, check_length};
+use crate::budget::{Reservation, budget};
+use crate::grpc::{Allowance, Disconnected, MessageWriter, Responder, Status, check_length};
 use crate::services::encode;
 use crate::services::pinned_read::PinnedRead;
 use bytes::Bytes;
@@ -32,8 +32,13 @@ impl<'r> Segment<'r> {
     }
 }
 
-/// Sends a response that consists of `segments`.
-pub(super) async fn respond(read: &PinnedRead, segments: Vec<Segment<'_>>, responder: Responder) {
+/// Sends a response that consists of `segments`. `sorting` is the reservation for the sort keys of its ranges.
+pub(super) async fn respond(
+    read: &PinnedRead,
+    segments: Vec<Segment<'_>>,
+    mut sorting: Option<Reservation>,
+    responder: Responder,
+) {
     let length = segments.iter().map(Segment::len).sum();
     if let Err(status) = check_length(length) {
         return responder.finish(Err(status));
@@ -56,9 +61,10 @@ pub(super) async fn respond(read: &PinnedRead, segments: Vec<Segment<'_>>, respo
     let mut writer = responder.begin(length as u32);
     let written = async {
         for (before, request, bytes) in parts {
-            read.wait_for_client(writer.write(before)).await?;
-            write_range(read, request, bytes, &mut writer).await?;
+            wait_for_client(read, &mut sorting, writer.write(before)).await?;
+            write_range(read, request, bytes, &mut sorting, &mut writer).await?;
         }
+        drop(sorting);
         Ok::<_, Status>(read.wait_for_client(writer.write(tail)).await?)
     };
     match written.await {
@@ -67,17 +73,42 @@ pub(super) async fn respond(read: &PinnedRead, segments: Vec<Segment<'_>>, respo
     }
 }
 
+/// Awaits a future that depends on the client. Fails if the client keeps other requests waiting for the memory of `sorting`.
+pub(super) async fn wait_for_client<T>(
+    read: &PinnedRead,
+    sorting: &mut Option<Reservation>,
+    client: impl Future<Output = Result<T, Disconnected>>,
+) -> Result<T, Status> {
+    let client = read.wait_for_client(client);
+    match sorting {
+        Some(reservation) => Ok(reservation.wait_for_client(client).await??),
+        None => Ok(client.await?),
+    }
+}
+
+/// Records that `piece` has been produced for the client. An empty piece means that the range is still being sorted, which is not
+/// the client's fault.
+pub(super) fn record_progress(sorting: &mut Option<Reservation>, piece: &[u8]) {
+    match sorting {
+        Some(reservation) if piece.is_empty() => reservation.restart_timeout(),
+        Some(reservation) => reservation.record_transfer(piece.len()),
+        None => {}
+    }
+}
+
 async fn write_range(
     read: &PinnedRead,
     request: RangeRequest<'_>,
     mut missing: usize,
+    sorting: &mut Option<Reservation>,
     writer: &mut MessageWriter,
 ) -> Result<(), Status> {
     let mut pieces = Pieces::new(request);
     while missing > 0 {
-        let allowance = read.wait_for_client(writer.allowance()).await?;
+        let allowance = wait_for_client(read, sorting, writer.allowance()).await?;
         let piece = pieces.next(read, allowance, missing).await?;
         missing -= piece.len();
+        record_progress(sorting, &piece);
         writer.write(piece).await?;
     }
     Ok(())

@@ -3,9 +3,10 @@
 //! A first pass computes the size of each message just before a second pass reads its values, so no message has to be held in
 //! memory as a whole.
 
-use super::authorize;
 use super::measure::{SLICE, at_revision};
-use super::pieces::Pieces;
+use super::pieces::{Pieces, record_progress, wait_for_client};
+use super::{authorize, reserve_for_sorting};
+use crate::budget::Reservation;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode};
 use crate::sequencer::SequencerHandle;
 use crate::services::pinned_read::PinnedRead;
@@ -43,6 +44,7 @@ pub(super) async fn range_stream(
     if !request.serializable {
         handle.linearizable().await.map_err(Status::from)?;
     }
+    let sorting = reserve_for_sorting(&handle, &context, [converted], 2).await?;
     let read = PinnedRead::new(&handle);
     authorize(
         &handle,
@@ -51,13 +53,14 @@ pub(super) async fn range_stream(
         &[Need::Read(converted.interval())],
     )
     .await?;
-    send(&handle, &read, converted, &sink).await
+    send(&handle, &read, converted, sorting, &sink).await
 }
 
 async fn send(
     handle: &SequencerHandle,
     read: &PinnedRead,
     request: RangeRequest<'_>,
+    mut sorting: Option<Reservation>,
     sink: &ResponseSink,
 ) -> Result<(), Status> {
     let current = loop {
@@ -77,9 +80,10 @@ async fn send(
         let head = encode::range_stream_head(missing + tail.len());
         sink.begin(head.len() + missing + tail.len(), head)?;
         while missing > 0 {
-            let allowance = read.wait_for_client(sink.allowance()).await?;
+            let allowance = wait_for_client(read, &mut sorting, sink.allowance()).await?;
             let piece = pieces.next(read, allowance, missing).await?;
             missing -= piece.len();
+            record_progress(&mut sorting, &piece);
             sink.push_piece(piece)?;
         }
         if summary.is_some() {

@@ -1,12 +1,14 @@
 //! Transactions that contain only ranges. They are served on this reactor from one pinned version of the store, and their responses
 //! are sent like those of single ranges.
 
-use super::authorize;
 use super::measure::{SLICE, measure};
 use super::pieces::{Segment, respond};
+use super::{authorize, reserve_for_sorting};
+use crate::budget::Reservation;
 use crate::grpc::{RequestContext, Responder, Status};
 use crate::reactor::{self, yield_to_requests};
 use crate::sequencer::SequencerHandle;
+use crate::services::estimate::unless_closed;
 use crate::services::operations::count_read_only_txn;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::{convert, encode};
@@ -26,7 +28,7 @@ pub(in crate::services) fn read_only_txn(
     reactor::spawn(async move {
         let txn = convert::txn(&request);
         match measure_txn(&handle, &context, &txn, &responder).await {
-            Ok((read, segments)) => respond(&read, segments, responder).await,
+            Ok((read, segments, sorting)) => respond(&read, segments, sorting, responder).await,
             Err(status) => responder.finish(Err(status)),
         }
     })
@@ -38,13 +40,19 @@ async fn measure_txn<'r>(
     context: &RequestContext,
     txn: &'r Txn<'r>,
     responder: &Responder,
-) -> Result<(PinnedRead, Vec<Segment<'r>>), Status> {
+) -> Result<(PinnedRead, Vec<Segment<'r>>, Option<Reservation>), Status> {
     check::txn(txn, handle.settings.txn_operations)?;
     if !txn.is_serializable() {
         handle.linearizable().await.map_err(Status::from)?;
     }
     let _slot = responder.response_slot().await;
     yield_to_requests().await;
+    let operations = txn.success.iter().chain(&txn.failure);
+    let ranges = operations.filter_map(|operation| match operation {
+        Operation::Range(range) => Some(*range),
+        _ => None,
+    });
+    let sorting = unless_closed(responder, reserve_for_sorting(handle, context, ranges, 1)).await?;
     let read = PinnedRead::new(handle);
     authorize(handle, context, &read, &Need::of_txn(txn)).await?;
     let mut task = ReadTxnTask::new(txn);
@@ -79,5 +87,5 @@ async fn measure_txn<'r>(
         yield_to_requests().await;
     }
     count_read_only_txn(txn.compares.len(), succeeded, branch.len());
-    Ok((read, segments))
+    Ok((read, segments, sorting))
 }

@@ -138,7 +138,8 @@ impl Fixture {
         }
     }
 
-    fn metric(&self, name: &str) -> f64 {
+    /// The sum of a metric's samples.
+    pub fn metric(&self, name: &str) -> f64 {
         let text = Http::connect(&self.server.endpoint())
             .request("GET", "/metrics", &[], "")
             .body;

@@ -9,8 +9,10 @@
 //! | `REEVE_MEMORY_WAIT_MS` | fail if a bystander's put takes this long; otherwise the time is only printed |
 
 mod fixture;
+mod gateway;
 mod ranges;
 mod requests;
+mod results;
 mod watches;
 
 use fixture::Fixture;

@@ -189,12 +189,10 @@ fn ranges_in_transactions_are_not_held_in_memory() {
         for _ in 0..scaled(12).max(12) {
             begun.push(fetch(&fixture, kv_methods::TXN, everything()).await);
         }
-        // Read twelve responses at a time, to limit the test's own memory.
-        while !begun.is_empty() {
-            let some = begun.drain(..begun.len().min(12));
-            let checks = some.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));
-            checks.collect::<JoinSet<()>>().join_all().await;
-        }
+        // Read only twelve responses, to limit the test's own memory and time. The others stay pending in the server.
+        let some = begun.drain(..12);
+        let checks = some.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));
+        checks.collect::<JoinSet<()>>().join_all().await;
     });
     fixture.finish();
 }
@@ -214,7 +212,8 @@ fn a_range_sorted_by_value_does_not_hold_the_values() {
     run(async {
         let method = kv_methods::RANGE;
         let mut begun = Vec::new();
-        for _ in 0..12 {
+        // All values differ only in their last bytes, so every comparison reads two of them. Large runs have time for few sorts.
+        for _ in 0..(1000 / keys).clamp(1, 12) {
             begun.push(fetch(&fixture, method, sorted(SortOrder::Ascend, 0)).await);
         }
         check(method, begun.remove(0), (0..keys).rev(), MEGABYTE).await;

@@ -108,6 +108,17 @@ async fn log_in(client: &mut Client) -> String {
     response.expect("a token").token
 }
 
+/// A gRPC message with its prefix, compressed with gzip.
+fn gzipped(put: &PutRequest) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder
+        .write_all(&put.encode_to_vec())
+        .expect("compression");
+    let mut body = message(&encoder.finish().expect("compression"));
+    body[0] = 1;
+    body
+}
+
 #[test]
 fn compressed_requests_count_at_their_full_size() {
     let mut fixture = Fixture::new("gzip requests that wait");
@@ -118,12 +129,7 @@ fn compressed_requests_count_at_their_full_size() {
         value: Bytes::from(vec![0; 2_000_000]),
         ..PutRequest::default()
     };
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-    encoder
-        .write_all(&put.encode_to_vec())
-        .expect("compression");
-    let mut body = message(&encoder.finish().expect("compression"));
-    body[0] = 1;
+    let body = gzipped(&put);
     // The server holds a request until it has applied the Raft index in the request's token. This index is never reached.
     let more = header_block(&[
         ("grpc-encoding", "gzip"),
@@ -131,10 +137,10 @@ fn compressed_requests_count_at_their_full_size() {
     ]);
     let headers = [call_headers(kv_methods::PUT), more].concat();
     let mut connections = Vec::new();
-    for _ in 0..scaled(10).max(2) {
+    for _ in 0..scaled(10).max(2) * 4 {
         let mut connection = Connection::open(&fixture.server.endpoint());
         // Send as many requests as fit in the connection's flow-control window.
-        for stream in (1..200).step_by(2) {
+        for stream in (1..50).step_by(2) {
             connection.send(&frame(HEADERS, END_HEADERS, stream, &headers));
             connection.send(&frame(DATA, END_STREAM, stream, &body));
         }

@@ -15,6 +15,9 @@ use reeve_testing::{notice, run};
 
 const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
 
+/// The number of events after which a test of a large revision reads no further watchers.
+const MAX_EVENTS_READ: u64 = 4_000_000;
+
 fn everything() -> WatchCreateRequest {
     WatchCreateRequest {
         key: FIRST,
@@ -117,15 +120,19 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             prev_kv: false,
         };
         let mut client = fixture.client().await;
-        client
-            .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
-            .await
-            .expect("a delete");
+        // Deleting millions of keys can take longer than the request timeout. The delete is applied nevertheless.
+        let deleted = client.call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete);
+        if let Err(status) = deleted.await {
+            assert_eq!(status.message(), "etcdserver: request timed out");
+            fixture.wait_for_metric("etcd_debugging_mvcc_keys_total", |keys| keys == 0.0);
+        }
         // Writes are applied in order, so the bystander's put has to wait for the delete. It must not also wait for the delivery of
         // the delete events.
         fixture.start_bystander(None);
         client.put(&key(0), b"after").await.expect("a put");
-        for (accepts_fragments, mut responses) in watches {
+        // Only the first watchers are read, to limit the test's time. The events of the others stay pending in the server.
+        let read = (MAX_EVENTS_READ / keys).clamp(2, streams) as usize;
+        for (accepts_fragments, mut responses) in watches.drain(..read) {
             let (mut number, mut is_fragment) = (0, true);
             let mut later = Vec::new();
             while is_fragment {

@@ -1,0 +1,239 @@
+//! Keeps the responses to writes within the memory budget.
+//!
+//! The sequencer builds a write's response in memory while it applies the write, and it cannot wait for clients. So a write that
+//! returns key-values reserves memory for them before it is proposed. While the pool has plenty of free memory, the write reserves
+//! the most that it could return. Otherwise it estimates the size from the local store, and waits for that much.
+
+use super::estimate::{estimate, is_sorted, unless_closed};
+use super::{convert, errors};
+use crate::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
+use crate::grpc::{MessageWriter, RequestContext, Responder, ResponseSlot, Status};
+use crate::reactor;
+use crate::sequencer::SequencerHandle;
+use bytes::Bytes;
+use reeve_api::etcdserverpb as pb;
+use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn};
+use std::rc::Rc;
+
+/// The name of the apply stage in the slow request log.
+const APPLYING: &str = "apply the request";
+
+/// A decoded request that changes keys.
+pub(super) trait WriteRequest: Clone + 'static {
+    /// The request as a command.
+    fn body(&self) -> Body<'_>;
+}
+
+impl WriteRequest for pb::PutRequest {
+    fn body(&self) -> Body<'_> {
+        Body::Put(convert::put(self))
+    }
+}
+
+impl WriteRequest for pb::DeleteRangeRequest {
+    fn body(&self) -> Body<'_> {
+        Body::DeleteRange(convert::delete_range(self))
+    }
+}
+
+impl WriteRequest for pb::TxnRequest {
+    fn body(&self) -> Body<'_> {
+        Body::Txn(convert::txn(self))
+    }
+}
+
+/// The responder of a write, with the permission to build its response.
+pub(super) struct WriteResponder {
+    responder: Responder,
+    permit: Permit,
+}
+
+enum Permit {
+    /// The response has no key-values.
+    NotNeeded,
+    Reserved(Charge),
+    /// The response is small and the pool is short of memory, so only the connection's limit on responses applies.
+    Slot {
+        _slot: ResponseSlot,
+    },
+}
+
+/// Calls `propose` as soon as there is memory for the response to `request`. `body` must be the request's body.
+#[inline]
+pub(super) fn admit(
+    handle: &Rc<SequencerHandle>,
+    context: &RequestContext,
+    (request, body): (&impl WriteRequest, &Body<'_>),
+    responder: Responder,
+    propose: impl FnOnce(&Rc<SequencerHandle>, &RequestContext, &Body<'_>, WriteResponder) + 'static,
+) {
+    let permit = match worst_case_bytes(body, handle.settings.request_bytes) {
+        0 => Some(Permit::NotNeeded),
+        bytes => budget().results.reserve_spare(bytes).map(Permit::Reserved),
+    };
+    if let Some(permit) = permit {
+        return propose(handle, context, body, WriteResponder { responder, permit });
+    }
+    let (handle, context, request) = (Rc::clone(handle), context.clone(), request.clone());
+    reactor::spawn(async move {
+        let body = request.body();
+        let permit = wait_for_permit(&handle, &context, &body, &responder);
+        match unless_closed(&responder, permit).await {
+            Ok(permit) => propose(
+                &handle,
+                &context,
+                &body,
+                WriteResponder { responder, permit },
+            ),
+            Err(status) => responder.finish(Err(status)),
+        }
+    })
+    .detach();
+}
+
+/// The most memory that the response can need, if no key-value is larger than `pair_bytes`.
+#[inline]
+fn worst_case_bytes(body: &Body<'_>, pair_bytes: usize) -> usize {
+    let (mut pairs, mut sorts) = (0_usize, false);
+    visit_returned(body, &mut |range| {
+        sorts |= is_sorted(&range);
+        pairs = pairs.saturating_add(match usize::try_from(range.limit) {
+            _ if range.range_end.is_empty() => 1,
+            Ok(limit @ 1..) => limit,
+            _ => usize::MAX,
+        });
+    });
+    match pairs {
+        0 => 0,
+        _ if sorts => usize::MAX,
+        _ => pairs.saturating_mul(pair_bytes).min(response_limit()),
+    }
+}
+
+fn response_limit() -> usize {
+    budget().write_response_limit() as usize
+}
+
+async fn wait_for_permit(
+    handle: &SequencerHandle,
+    context: &RequestContext,
+    body: &Body<'_>,
+    responder: &Responder,
+) -> Result<Permit, Status> {
+    let mut ranges = Vec::new();
+    visit_returned(body, &mut |range| ranges.push(range));
+    let estimate = estimate(handle, context, &ranges).await?;
+    let bytes = estimate.response.min(response_limit()) + estimate.sort;
+    if let Some(charge) = budget().results.try_reserve(bytes) {
+        return Ok(Permit::Reserved(charge));
+    }
+    if bytes > UNRESERVED_BYTES {
+        return Ok(Permit::Reserved(budget().results.reserve(bytes).await));
+    }
+    let _slot = responder.response_slot().await;
+    if responder.is_closed() {
+        return Err(Status::canceled());
+    }
+    Ok(Permit::Slot { _slot })
+}
+
+/// Visits the key ranges whose key-values the response may contain.
+#[inline]
+fn visit_returned<'a>(body: &Body<'a>, visit: &mut impl FnMut(RangeRequest<'a>)) {
+    match body {
+        Body::Put(put) => previous_of_put(put).into_iter().for_each(visit),
+        Body::DeleteRange(delete) => previous_of_delete(delete).into_iter().for_each(visit),
+        Body::Txn(txn) => visit_txn(txn, visit),
+        _ => {}
+    }
+}
+
+fn visit_txn<'a>(txn: &Txn<'a>, visit: &mut impl FnMut(RangeRequest<'a>)) {
+    for operation in txn.success.iter().chain(&txn.failure) {
+        let returned = match operation {
+            Operation::Range(range) => (!range.count_only).then_some(*range),
+            Operation::Put(put) => previous_of_put(put),
+            Operation::DeleteRange(delete) => previous_of_delete(delete),
+            Operation::Txn(nested) => {
+                visit_txn(nested, visit);
+                None
+            }
+            Operation::Unset => None,
+        };
+        returned.into_iter().for_each(&mut *visit);
+    }
+}
+
+#[inline]
+fn previous_of_put<'a>(put: &Put<'a>) -> Option<RangeRequest<'a>> {
+    put.prev_kv.then(|| RangeRequest {
+        key: put.key,
+        ..RangeRequest::default()
+    })
+}
+
+fn previous_of_delete<'a>(delete: &DeleteRange<'a>) -> Option<RangeRequest<'a>> {
+    delete.prev_kv.then(|| RangeRequest {
+        key: delete.key,
+        range_end: delete.range_end,
+        ..RangeRequest::default()
+    })
+}
+
+impl WriteResponder {
+    /// Sends the response. A large response keeps its reservation until the client has read it.
+    #[inline]
+    pub(super) fn finish(self, handle: &SequencerHandle, outcome: Result<Bytes, Status>) {
+        let WriteResponder {
+            mut responder,
+            permit,
+        } = self;
+        responder.record_stage(APPLYING, handle.applying());
+        match outcome {
+            Ok(message) if message.len() > UNRESERVED_BYTES => {
+                finish_large(responder, permit, message);
+            }
+            outcome => responder.finish(outcome),
+        }
+    }
+}
+
+fn finish_large(responder: Responder, permit: Permit, message: Bytes) {
+    let pool = &budget().results;
+    let mut charge = match permit {
+        Permit::Reserved(charge) => charge,
+        Permit::NotNeeded | Permit::Slot { .. } => pool.charge(),
+    };
+    let is_underestimated = message.len() > charge.bytes() + UNRESERVED_BYTES;
+    if is_underestimated && pool.used() - charge.bytes() >= budget().write_responses_ceiling() {
+        return responder.finish(Err(errors::response_dropped()));
+    }
+    charge.set_exactly(message.len());
+    // The key-values of a response are limited to 256 MiB, so the length fits.
+    let mut writer = responder.begin(message.len() as u32);
+    reactor::spawn(async move {
+        match write_pieces(&mut writer, &message, charge.into()).await {
+            Ok(()) => writer.finish(),
+            Err(status) => writer.fail(status),
+        }
+    })
+    .detach();
+}
+
+async fn write_pieces(
+    writer: &mut MessageWriter,
+    mut rest: &[u8],
+    mut reservation: Reservation,
+) -> Result<(), Status> {
+    while !rest.is_empty() {
+        let allowance = reservation.wait_for_client(writer.allowance()).await??;
+        let (piece, after) = rest.split_at(allowance.bytes.min(rest.len()));
+        // The piece is copied, because a slice in the output buffer of a stalled connection would keep the whole message alive.
+        writer
+            .write(budget().responses.count(piece.to_vec()))
+            .await?;
+        reservation.record_transfer(piece.len());
+        rest = after;
+    }
+    Ok(())
+}

@@ -1,0 +1,148 @@
+//! Large requests and responses in the JSON gateway.
+
+use std::thread;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::fixture::{END, FIRST, Fixture, key, load, scaled, value};
+use reeve_testing::http1::{Http, HttpResponse};
+use reeve_testing::run;
+
+const BODIES: &str = "reeve_client_memory_bytes{pool=\"bodies\"}";
+const RESPONSES: &str = "reeve_client_memory_bytes{pool=\"responses\"}";
+
+fn request_head(path: &str, length: usize) -> String {
+    format!("POST {path} HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n")
+}
+
+fn range_of_everything() -> String {
+    let (key, end) = (STANDARD.encode(FIRST), STANDARD.encode(END));
+    format!(r#"{{"key":"{key}","range_end":"{end}"}}"#)
+}
+
+/// Waits for a response that may take longer than the client's read timeout.
+fn wait_for_response(http: &mut Http) -> HttpResponse {
+    http.set_timeout(std::time::Duration::from_secs(300));
+    http.response("POST")
+}
+
+#[test]
+fn a_burst_of_large_json_requests_is_not_refused() {
+    let mut fixture = Fixture::new("large JSON requests");
+    fixture.start_bystander(None);
+    // An unknown field makes the request large without making the store large.
+    let rest = format!(r#"","padding":"{}"}}"#, "x".repeat(3_000_000));
+    let (count, endpoint) = (scaled(30).max(80), fixture.server.endpoint());
+    thread::scope(|scope| {
+        for number in 0..count {
+            let (rest, endpoint) = (&rest, &endpoint);
+            scope.spawn(move || {
+                let start = format!(r#"{{"key":"{}"#, STANDARD.encode(key(number)));
+                let head = request_head("/v3/kv/put", start.len() + rest.len());
+                let mut http = Http::connect(endpoint);
+                assert!(http.send((head + &start).as_bytes()) && http.send(rest.as_bytes()));
+                let response = wait_for_response(&mut http);
+                assert_eq!(response.status, 200, "{}", response.body);
+            });
+        }
+    });
+    let stored = run(async { fixture.client().await.count(&FIRST, &END).await });
+    assert_eq!(stored.expect("a count") as u64, count);
+    fixture.wait_for_metric(BODIES, |bytes| bytes == 0.0);
+    fixture.finish();
+}
+
+#[test]
+fn a_json_request_that_stalls_loses_its_reservation() {
+    let fixture = Fixture::new("stalled JSON requests");
+    let endpoint = fixture.server.endpoint();
+    let start = format!(r#"{{"key":"AA==","value":"{}"#, "A".repeat(40_000));
+    let mut stalled = Http::connect(&endpoint);
+    stalled.send((request_head("/v3/kv/put", 9_000_000) + &start).as_bytes());
+    fixture.wait_for_metric(BODIES, |bytes| bytes >= 8e6);
+    let mut http = Http::connect(&endpoint);
+    let small = http.request("POST", "/v3/kv/put", &[], r#"{"key":"AA=="}"#);
+    assert_eq!((small.status, fixture.metric(BODIES) >= 8e6), (200, true));
+    let body = format!(r#"{start}{}"}}"#, "A".repeat(1_000_000));
+    http.send((request_head("/v3/kv/put", body.len()) + &body).as_bytes());
+    assert_eq!(wait_for_response(&mut http).status, 200);
+    let evicted = wait_for_response(&mut stalled);
+    assert_eq!(evicted.status, 503);
+    assert!(evicted.body.contains("short of memory"), "{}", evicted.body);
+    fixture.finish();
+}
+
+#[test]
+fn unread_json_responses_count_against_the_budget() {
+    const KEYS: u64 = 20;
+    const BYTES: usize = 1_000_000;
+    let mut fixture = Fixture::new("unread JSON responses");
+    run(async { load(&mut fixture.client().await, KEYS, BYTES).await });
+    fixture.start_bystander(None);
+    let (endpoint, range) = (fixture.server.endpoint(), range_of_everything());
+    let txn = format!(r#"{{"success":[{{"request_range":{range}}}]}}"#);
+    let requests = [("/v3/kv/range", &range), ("/v3/kv/txn", &txn)];
+    let mut unread = Vec::new();
+    for (path, body) in requests.iter().cycle().take(scaled(20).max(50) as usize) {
+        let mut http = Http::connect(&endpoint);
+        http.send((request_head(path, body.len()) + body).as_bytes());
+        unread.push(http);
+    }
+    fixture.wait_for_metric(RESPONSES, |bytes| bytes >= 20e6);
+    let mut http = Http::connect(&endpoint);
+    http.send((request_head("/v3/kv/txn", txn.len()) + &txn).as_bytes());
+    let response = serde_json::from_str::<serde_json::Value>(&wait_for_response(&mut http).body);
+    let pairs = &response.expect("JSON")["responses"][0]["response_range"]["kvs"];
+    for number in 0..KEYS {
+        assert!(pairs[number as usize]["value"] == STANDARD.encode(value(number, BYTES)));
+    }
+    drop(unread);
+    fixture.wait_for_metric(RESPONSES, |bytes| bytes == 0.0);
+    fixture.finish();
+}
+
+#[test]
+fn a_large_websocket_message_is_sent_in_fragments() {
+    const KEYS: u64 = 4;
+    let fixture = Fixture::new("large WebSocket message");
+    run(async { load(&mut fixture.client().await, KEYS, 1_000_000).await });
+    let mut http = Http::connect(&fixture.server.endpoint());
+    let upgrade = [
+        "Connection: Upgrade",
+        "Upgrade: websocket",
+        "Sec-WebSocket-Version: 13",
+        "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
+    ];
+    assert_eq!(
+        http.request("GET", "/v3/kv/range", &upgrade, "").status,
+        101
+    );
+    let request = range_of_everything();
+    http.send(
+        &[
+            &[0x81, 0x80 | request.len() as u8, 0, 0, 0, 0],
+            request.as_bytes(),
+        ]
+        .concat(),
+    );
+    let (mut text, mut is_last) = (Vec::new(), false);
+    while !is_last {
+        let head = http.take(2);
+        let number = |bytes: Vec<u8>| bytes.iter().fold(0, |sum, byte| sum << 8 | *byte as usize);
+        let length = match head[1] {
+            126 => number(http.take(2)),
+            127 => number(http.take(8)),
+            short => short.into(),
+        };
+        assert!(length < 300_000, "a frame of {length} bytes");
+        // The first frame has the opcode for text, and the others continue it.
+        assert_eq!(head[0] & 0x0f, u8::from(text.is_empty()));
+        is_last = head[0] & 0x80 != 0;
+        text.extend(http.take(length));
+    }
+    let response: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+    let last = &response["kvs"][KEYS as usize - 1]["value"];
+    assert!(*last == STANDARD.encode(value(KEYS - 1, 1_000_000)));
+    fixture.finish();
+}
