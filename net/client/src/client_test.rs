@@ -1,7 +1,7 @@
 //! Tests of endpoint failover, re-authentication and Unix sockets.
 
 use super::*;
-use crate::test_server::serve;
+use crate::test_server::{Reply, serve};
 use reeve_api::etcdserverpb::{RangeRequest, kv_methods};
 use reeve_http2::{FieldKind, RequestHead};
 use rustls::crypto::ring;
@@ -163,6 +163,58 @@ async fn authenticates_again_when_the_token_expires() {
         send_range(&client).await.unwrap();
     }
     assert_eq!(logins.load(Ordering::Relaxed), 2);
+}
+
+/// A server that rejects its first `count` requests with this status. Returns its address and a counter of its requests.
+fn rejecting_server(count: u32, status: (u32, &'static str)) -> (String, Arc<AtomicU32>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (address, requests) = (address(&listener), Arc::new(AtomicU32::new(0)));
+    let counted = Arc::clone(&requests);
+    std::thread::spawn(move || {
+        let respond = |_: &RequestHead| -> Reply {
+            if counted.fetch_add(1, Ordering::Relaxed) < count {
+                return Err(status);
+            }
+            Ok(Vec::new())
+        };
+        while let Ok((socket, _)) = listener.accept() {
+            let _ = serve(socket, respond);
+        }
+    });
+    (address, requests)
+}
+
+#[tokio::test]
+async fn tries_the_next_endpoint_when_a_learner_rejects_the_request() {
+    let server = |rejections| rejecting_server(rejections, (9, NOT_FOR_LEARNER)).0;
+    let endpoints = [server(u32::MAX), server(u32::MAX), server(0)];
+    let client = Client::new(&Connection::default(), &endpoints).unwrap();
+    client.current.set(0);
+    send_range(&client).await.unwrap();
+
+    let only_learners = [server(u32::MAX), server(u32::MAX)];
+    let client = Client::new(&Connection::default(), &only_learners).unwrap();
+    let status = send_range(&client).await.unwrap_err();
+    assert_eq!(status.message(), NOT_FOR_LEARNER);
+}
+
+#[tokio::test]
+async fn retries_a_request_that_races_with_a_change_of_users() {
+    // A configured token cannot be renewed, so a retry would fail in the same way.
+    for (token, rejections, expected_requests, succeeds) in [
+        (None, 3, 4, true),
+        (None, u32::MAX, 11, false),
+        (Some("fixed".to_owned()), 3, 1, false),
+    ] {
+        let (address, requests) = rejecting_server(rejections, (3, OLD_AUTH_REVISION));
+        let connection = Connection {
+            token,
+            ..Connection::default()
+        };
+        let client = Client::new(&connection, &[address]).unwrap();
+        assert_eq!(send_range(&client).await.is_ok(), succeeds);
+        assert_eq!(requests.load(Ordering::Relaxed), expected_requests);
+    }
 }
 
 /// Starts a server on a Unix socket that responds with the request's `:authority`.

@@ -55,6 +55,15 @@ pub const UNLIMITED: Duration = Duration::from_secs(1 << 30);
 /// etcd's error for an Authenticate request while authentication is disabled.
 const NO_LOGIN_NEEDED: &str = "authentication is not enabled";
 
+/// etcd's error for a request that only voters serve.
+const NOT_FOR_LEARNER: &str = "etcdserver: rpc not supported for learner";
+
+/// etcd's error for a request that was not executed because a user or role changed after it was authenticated.
+const OLD_AUTH_REVISION: &str = "etcdserver: revision of auth store is old";
+
+/// The maximum number of retries of a request that fails with [`OLD_AUTH_REVISION`]. Each retry can race with another change.
+const MAX_AUTH_REVISION_RETRIES: usize = 10;
+
 /// A client of one cluster. It connects on first use and reconnects when a connection fails.
 #[derive(Clone, Debug)]
 pub struct Client {
@@ -218,14 +227,25 @@ impl Client {
                 self.largest_request
             )));
         }
-        self.log_in().await?;
-        let response = self.send(path, request.clone(), max_response_bytes).await;
-        if self.login.is_none() || !response.as_ref().is_err_and(needs_login) {
-            return response;
+        let mut retries = 0;
+        loop {
+            self.log_in().await?;
+            match self.send(path, request.clone(), max_response_bytes).await {
+                Err(status) if retries < self.max_auth_retries(&status) => retries += 1,
+                response => return response,
+            }
+            self.is_logged_in.set(false);
         }
-        self.is_logged_in.set(false);
-        self.log_in().await?;
-        self.send(path, request, max_response_bytes).await
+    }
+
+    /// How many times to authenticate again and resend a request that the server rejected with this status.
+    fn max_auth_retries(&self, rejection: &Status) -> usize {
+        let has_fixed_token = self.login.is_none() && self.token.borrow().is_some();
+        // A client that is identified by its certificate has no token, but gets this error too.
+        if rejection.message() == OLD_AUTH_REVISION && !has_fixed_token {
+            return MAX_AUTH_REVISION_RETRIES;
+        }
+        usize::from(self.login.is_some() && needs_login(rejection))
     }
 
     async fn send(
@@ -236,6 +256,7 @@ impl Client {
     ) -> Result<Bytes, Status> {
         let end = Instant::now() + self.limit;
         let method = PathAndQuery::from_static(path);
+        let mut untried_endpoints = self.endpoints.len() - 1;
         loop {
             let (index, grpc) = self.ready().await?;
             let mut grpc =
@@ -244,6 +265,10 @@ impl Client {
             match self.await_response(index, end, exchange).await {
                 // Reconnecting failed, so the server has not seen the request and it is safe to retry.
                 Err(status) if is_unsent(&status) && Instant::now() < end => {}
+                // A learner rejects the request without executing it, and the next endpoint may be a voter.
+                Err(status) if status.message() == NOT_FOR_LEARNER && untried_endpoints > 0 => {
+                    untried_endpoints -= 1;
+                }
                 Err(status) => return Err(status),
                 Ok(response) => {
                     self.has_responded.set(true);
@@ -384,16 +409,14 @@ fn is_unsent(status: &Status) -> bool {
 
 /// Whether the client must authenticate again, because its token expired or authentication was enabled in the meantime.
 fn needs_login(rejection: &Status) -> bool {
-    let texts = [
-        "etcdserver: user name is empty",
-        "etcdserver: revision of auth store is old",
-    ];
+    let texts = ["etcdserver: user name is empty", OLD_AUTH_REVISION];
     rejection.code() == Code::Unauthenticated || texts.contains(&rejection.message())
 }
 
 /// Whether the failure is caused by the endpoint rather than the request, so that another endpoint may succeed.
 fn is_endpoint_failure(status: &Status) -> bool {
     is_transient(status)
+        || status.message() == NOT_FOR_LEARNER
         || matches!(
             status.code(),
             Code::Unknown | Code::Internal | Code::DataLoss
