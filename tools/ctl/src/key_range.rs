@@ -1,6 +1,8 @@
 //! Key ranges as specified by command flags.
 
 use bytes::Bytes;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 
 /// The range end that covers all keys with this prefix.
 pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
@@ -13,14 +15,19 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// The key and range end for `--prefix` and `--from-key`.
-pub(crate) fn interval(key: &str, prefix: bool, from_key: bool) -> (Bytes, Bytes) {
+pub(crate) fn interval(key: impl AsRef<OsStr>, prefix: bool, from_key: bool) -> (Bytes, Bytes) {
     let unbounded = || Bytes::from_static(&[0]);
-    match key {
-        "" if prefix || from_key => (unbounded(), unbounded()),
-        key if from_key => (key.to_owned().into(), unbounded()),
-        key if prefix => (key.to_owned().into(), prefix_end(key.as_bytes()).into()),
-        key => (key.to_owned().into(), Bytes::new()),
+    match argument_bytes(key.as_ref()) {
+        key if key.is_empty() && (prefix || from_key) => (unbounded(), unbounded()),
+        key if from_key => (key, unbounded()),
+        key if prefix => (key.clone(), prefix_end(&key).into()),
+        key => (key, Bytes::new()),
     }
+}
+
+/// A command-line argument as a key or value, which need not be UTF-8.
+pub(crate) fn argument_bytes(argument: &OsStr) -> Bytes {
+    Bytes::copy_from_slice(argument.as_bytes())
 }
 
 #[cfg(test)]

@@ -23,27 +23,18 @@ use options::{Command, Options};
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// The hint printed for an argument that is not UTF-8.
-pub(crate) const BINARY_HINT: &str =
-    "binary data is supported only as a value that put reads from stdin";
+/// The error for an argument that must be text but is not.
+const NOT_UTF8: &str = "an argument is not valid UTF-8: only the keys and values of get, put, del and watch can be binary";
 
 fn main() -> ExitCode {
     if v2::is_selected() {
         return v2::main();
     }
-    let arguments = std::env::args_os().map(|word| {
-        // A lossy conversion would modify a different key or value than intended.
-        let refused = |word: OsString| {
-            Failure::arguments(format!("{word:?} is not valid UTF-8: {BINARY_HINT}"))
-        };
-        word.into_string().map_err(refused)
-    });
     let environment = |name: &str| std::env::var(name).ok();
-    let args = arguments
-        .collect::<Result<_, Failure>>()
-        .and_then(|arguments| options::with_environment(arguments, environment));
+    let args = options::with_environment(std::env::args_os().collect(), environment);
     let outcome = args.and_then(|args| match read(args) {
         Ok(options) => run(options),
+        Err(error) if error.kind() == ErrorKind::InvalidUtf8 => Err(Failure::arguments(NOT_UTF8)),
         Err(error) => {
             if let Some(text) = options::usage_error(&error) {
                 output::print_stderr(&format!("Error: {text}"));
@@ -68,7 +59,7 @@ fn main() -> ExitCode {
 }
 
 /// Parses the command line. `help member add` is equivalent to `member add --help`.
-fn read(words: Vec<String>) -> Result<Options, clap::Error> {
+fn read(words: Vec<OsString>) -> Result<Options, clap::Error> {
     let program = words.first().cloned();
     match options::read::<Options>(words)? {
         Options {
@@ -76,7 +67,7 @@ fn read(words: Vec<String>) -> Result<Options, clap::Error> {
             ..
         } => {
             let help = words.into_iter().chain(["--help".to_owned()]);
-            options::read(program.into_iter().chain(help))
+            options::read(program.into_iter().chain(help.map(OsString::from)))
         }
         options => Ok(options),
     }

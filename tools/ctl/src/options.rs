@@ -21,6 +21,8 @@ use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, ValueEnum};
 use reeve_cli::client;
 use reeve_duration::GoDuration;
 use std::cell::OnceCell;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -284,7 +286,7 @@ fn parse_bool(text: &str) -> Result<bool, String> {
 
 /// Parses a command line, including the program name.
 pub(crate) fn read<T: CommandFactory + FromArgMatches>(
-    args: impl IntoIterator<Item = String>,
+    args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
 ) -> Result<T, clap::Error> {
     let matches = hide_globals(customize(T::command())).try_get_matches_from(args)?;
     T::from_arg_matches(&matches)
@@ -328,13 +330,13 @@ pub(crate) fn program() -> clap::Command {
 /// # Errors
 /// An option is set both by a flag and by its variable.
 pub(crate) fn with_environment(
-    arguments: Vec<String>,
+    arguments: Vec<OsString>,
     environment: impl Fn(&str) -> Option<String>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<OsString>, Failure> {
     let command = Options::command();
     let mut added = Vec::new();
     let flags = arguments.iter().take_while(|word| *word != "--");
-    let flags: Vec<&str> = flags.map(String::as_str).collect();
+    let flags: Vec<&str> = flags.filter_map(|word| word.to_str()).collect();
     for long in command.get_arguments().filter_map(clap::Arg::get_long) {
         let name = format!("ETCDCTL_{}", long.to_uppercase().replace('-', "_"));
         let Some(value) = environment(&name).filter(|value| !value.is_empty()) else {
@@ -351,7 +353,7 @@ pub(crate) fn with_environment(
                  variable or disable flag)): {name}"
             )));
         }
-        added.push(format!("{flag}={value}"));
+        added.push(format!("{flag}={value}").into());
     }
     let arguments = reorder::reordered(&program(), with_endpoints_first(arguments));
     let mut arguments = arguments.into_iter();
@@ -360,14 +362,14 @@ pub(crate) fn with_environment(
 }
 
 /// Merges all `--endpoints` flags, before and after the command, into one.
-fn with_endpoints_first(arguments: Vec<String>) -> Vec<String> {
+fn with_endpoints_first(arguments: Vec<OsString>) -> Vec<OsString> {
     const FLAG: &str = "--endpoints";
     let (mut endpoints, mut others) = (Vec::new(), Vec::new());
     let mut args = arguments.into_iter();
     while let Some(word) = args.next() {
-        match word.strip_prefix(FLAG) {
-            Some("") => endpoints.extend(args.next()),
-            Some(value) if value.starts_with('=') => endpoints.push(value[1..].to_owned()),
+        match word.as_bytes().strip_prefix(FLAG.as_bytes()) {
+            Some([]) => endpoints.extend(args.next()),
+            Some([b'=', value @ ..]) => endpoints.push(OsStr::from_bytes(value).to_owned()),
             _ if word == "--" => {
                 others.push(word);
                 break;
@@ -377,7 +379,9 @@ fn with_endpoints_first(arguments: Vec<String>) -> Vec<String> {
     }
     others.extend(args);
     if !endpoints.is_empty() && !others.is_empty() {
-        others.insert(1, format!("{FLAG}={}", endpoints.join(",")));
+        let mut flag = OsString::from(format!("{FLAG}="));
+        flag.push(endpoints.join(OsStr::new(",")));
+        others.insert(1, flag);
     }
     others
 }
@@ -405,7 +409,7 @@ mod tests {
     #[test]
     fn variables_act_as_flags_and_conflicts_are_rejected() {
         let environment = |name: &str| (name == "ETCDCTL_ENDPOINTS").then(|| "h:1,h:2".to_owned());
-        let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+        let words = |words: &[&str]| words.iter().map(OsString::from).collect();
         let with = with_environment(words(&["reevectl", "get", "a"]), environment).unwrap();
         assert_eq!(
             read::<Options>(with).unwrap().globals.endpoints,

@@ -48,9 +48,12 @@ fn invalid_arguments_exit_with_etcdctls_codes() {
 }
 
 #[test]
-fn non_utf8_arguments_are_rejected() {
+fn non_utf8_text_arguments_are_rejected() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_reevectl"));
-    let output = command.arg("del").arg(OsStr::from_bytes(b"a\xff")).output();
+    let output = command
+        .args(["user", "delete"])
+        .arg(OsStr::from_bytes(b"a\xff"))
+        .output();
     let output = output.unwrap();
     assert_eq!(output.status.code(), Some(128));
     let message = String::from_utf8_lossy(&output.stderr).into_owned();

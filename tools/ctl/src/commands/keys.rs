@@ -3,6 +3,7 @@
 use super::{Context, interval, is_serializable, lease, lease_id, only, removal};
 use crate::client::RawResponse;
 use crate::failure::Failure;
+use crate::key_range::argument_bytes;
 use crate::options::{Delete, Format, Get, Put};
 use crate::output::{print, print_stderr};
 use crate::ttl::Seconds;
@@ -83,7 +84,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
         if get.prefix || get.from_key {
             return Err(Failure::arguments(TOO_MANY));
         }
-        range_end = end.clone().into();
+        range_end = argument_bytes(end);
     }
     let (sort_target, sort_order) = sort_options(get)?;
     for (name, min, max) in [
@@ -168,7 +169,7 @@ pub(super) fn put_request(put: &Put) -> Result<pb::PutRequest, Failure> {
     }
     let value = match put.words.get(1) {
         _ if put.ignore_value => Bytes::new(),
-        Some(value) => value.clone().into(),
+        Some(value) => argument_bytes(value),
         None => {
             let mut value = Vec::new();
             let read = std::io::stdin().read_to_end(&mut value);
@@ -182,7 +183,7 @@ pub(super) fn put_request(put: &Put) -> Result<pb::PutRequest, Failure> {
         Failure::arguments(format!("bad lease ID ({reason}), expecting ID in Hex"))
     })?;
     Ok(pb::PutRequest {
-        key: key.clone().into(),
+        key: argument_bytes(key),
         value,
         lease,
         prev_kv: put.prev_kv,
@@ -229,7 +230,7 @@ pub(super) fn delete_request(delete: &Delete) -> Result<pb::DeleteRangeRequest, 
             ));
             std::thread::sleep(Duration::from_secs(2));
         }
-        range_end = end.clone().into();
+        range_end = argument_bytes(end);
     }
     Ok(pb::DeleteRangeRequest {
         key: first,

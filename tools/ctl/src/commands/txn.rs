@@ -2,7 +2,6 @@
 
 use super::Context;
 use super::keys::{delete_request, put_request, range};
-use crate::BINARY_HINT;
 use crate::client::UNLIMITED;
 use crate::failure::Failure;
 use crate::go_text::{quoted, unquoted};
@@ -12,7 +11,9 @@ use clap::{Parser, Subcommand};
 use reeve_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, request_op::Request};
 use reeve_duration::GoDuration;
+use std::ffi::OsString;
 use std::io::BufRead;
+use std::os::unix::ffi::OsStringExt as _;
 
 /// One request line of a transaction.
 #[derive(Debug, Parser)]
@@ -86,7 +87,7 @@ fn read_request(line: &str) -> Result<pb::RequestOp, Failure> {
             "invalid txn compare request: {line}"
         )));
     }
-    let parsed = read::<Line>(std::iter::once(String::new()).chain(words));
+    let parsed = read::<Line>(std::iter::once(OsString::new()).chain(words));
     let parsed = parsed.map_err(|_| Failure::input(format!("invalid txn request: {line}")))?;
     let request = match &parsed.request {
         Operation::Put(put) if put.ttl.is_some() => {
@@ -108,26 +109,23 @@ fn read_request(line: &str) -> Result<pb::RequestOp, Failure> {
 }
 
 /// Splits a line at whitespace outside quotes.
-pub(super) fn words(line: &str) -> Result<Vec<String>, Failure> {
+pub(super) fn words(line: &str) -> Result<Vec<OsString>, Failure> {
     let (mut words, mut rest) = (Vec::new(), line.trim_start());
     while let Some(first) = rest.chars().next() {
         if first == '"' {
             let found = unquoted(rest);
             let (word, after) = found.ok_or_else(|| Failure::input("invalid syntax"))?;
-            let word = String::from_utf8(word);
-            let refused =
-                |_| Failure::input(format!("{line}: a word is not valid UTF-8: {BINARY_HINT}"));
-            words.push(word.map_err(refused)?);
+            words.push(OsString::from_vec(word));
             rest = after;
         } else if let Some((word, after)) = rest
             .strip_prefix('\'')
             .and_then(|inside| inside.split_once('\''))
         {
-            words.push(word.to_owned());
+            words.push(word.into());
             rest = after;
         } else {
             let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-            words.push(rest[..end].to_owned());
+            words.push(rest[..end].into());
             rest = &rest[end..];
         }
         rest = rest.trim_start();
@@ -197,7 +195,11 @@ mod tests {
     fn parses_words_and_comparisons() {
         let found = words("put 'a b' \"c\\td\" --lease=1  e").unwrap();
         assert_eq!(found, ["put", "a b", "c\td", "--lease=1", "e"]);
-        assert!(words("put \"\\xff\" 1").is_err() && words("put \"a 1").is_err());
+        assert_eq!(
+            words("\"\\xff\"").unwrap(),
+            [OsString::from_vec(vec![0xff])]
+        );
+        assert!(words("put \"a 1").is_err());
         let compare = read_compare("mod(\"k\") > \"5\"").unwrap();
         assert_eq!(compare.target_union, Some(TargetUnion::ModRevision(5)));
         for line in [

@@ -5,6 +5,7 @@ use crate::client::{Client, RawResponse, is_unavailable};
 use crate::failure::{self, Failure};
 use crate::go_json::{self, OrderedObject};
 use crate::go_text::quoted;
+use crate::key_range::argument_bytes;
 use crate::options::{Format, Watch, read, usage_error};
 use crate::output::{Display, print, print_stderr};
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use reeve_api::mvccpb::{Event, event::EventType};
 use reeve_api::schema::{Kind, method};
 use reeve_cli::client::describe_io_error;
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::BufRead as _;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -24,7 +26,7 @@ const NO_COMMANDS: &str = "bad number of arguments (found separator --, but no c
 const CANCELED_BY_SERVER: &str = "watch is canceled by the server";
 
 pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure> {
-    let environment = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let environment = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let (key, end) = (
         environment("ETCDCTL_WATCH_KEY"),
         environment("ETCDCTL_WATCH_RANGE_END"),
@@ -34,12 +36,12 @@ pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure
             "ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={end:?}"
         )));
     }
-    let env_range: Vec<String> = key.into_iter().chain(end).collect();
+    let env_range: Vec<OsString> = key.into_iter().chain(end).collect();
     if watch.interactive {
         return interactive(context, &env_range).await;
     }
     // clap does not report a trailing `--`.
-    if ends_with_separator(std::env::args()) {
+    if ends_with_separator(std::env::args_os()) {
         return Err(Failure::arguments(NO_COMMANDS));
     }
     let request = request(&watch, &env_range)?;
@@ -55,13 +57,13 @@ pub(super) async fn watch(context: &Context, watch: Watch) -> Result<(), Failure
 }
 
 /// Whether the first `--` is the last argument.
-fn ends_with_separator(words: impl Iterator<Item = String>) -> bool {
+fn ends_with_separator(words: impl Iterator<Item = OsString>) -> bool {
     let mut rest = words.skip_while(|word| word != "--");
     rest.next().is_some() && rest.next().is_none()
 }
 
 /// Builds the watch request from the arguments, or else from the environment.
-fn request(watch: &Watch, env_range: &[String]) -> Result<pb::WatchCreateRequest, Failure> {
+fn request(watch: &Watch, env_range: &[OsString]) -> Result<pb::WatchCreateRequest, Failure> {
     let words = match (env_range, &watch.words[..]) {
         ([], []) => return Err(Failure::arguments("bad number of arguments")),
         ([], words) => words,
@@ -78,7 +80,7 @@ fn request(watch: &Watch, env_range: &[String]) -> Result<pb::WatchCreateRequest
     }
     let (key, mut range_end) = super::interval(&words[0], watch.prefix, false);
     if let Some(end) = words.get(1) {
-        range_end = end.clone().into();
+        range_end = argument_bytes(end);
     }
     Ok(pb::WatchCreateRequest {
         key,
@@ -204,7 +206,7 @@ struct Line {
     watch: Watch,
 }
 
-async fn interactive(context: &Context, env_range: &[String]) -> Result<(), Failure> {
+async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Failure> {
     let (client, display) = context.connect().await?;
     let mut lines = input();
     let mut watch_stream: Option<WatchStream> = None;
@@ -265,9 +267,9 @@ enum Requested {
     Progress,
 }
 
-fn parse_line(line: &str, env_range: &[String]) -> Result<Option<Requested>, Failure> {
+fn parse_line(line: &str, env_range: &[OsString]) -> Result<Option<Requested>, Failure> {
     let words = txn::words(line)?;
-    match words.first().map(String::as_str) {
+    match words.first().map(|word| word.to_string_lossy()).as_deref() {
         None => {
             print_stderr(&format!(
                 "Invalid command: {line} (watch and progress supported)"

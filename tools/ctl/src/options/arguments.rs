@@ -5,6 +5,7 @@ use crate::ttl::Seconds;
 use clap::{Args, Subcommand};
 use reeve_cli::Shell;
 use reeve_duration::GoDuration;
+use std::ffi::OsString;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -207,7 +208,7 @@ pub(crate) struct Get {
     #[arg(long)]
     pub(crate) stream: bool,
     /// Key and optional range end
-    pub(crate) words: Vec<String>,
+    pub(crate) words: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -228,7 +229,7 @@ pub(crate) struct Put {
     #[arg(long)]
     pub(crate) ignore_lease: bool,
     /// Key and value; the value is read from stdin if omitted
-    pub(crate) words: Vec<String>,
+    pub(crate) words: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -252,7 +253,7 @@ pub(crate) struct Delete {
     #[arg(short, long)]
     pub(crate) yes: bool,
     /// Key and optional range end
-    pub(crate) words: Vec<String>,
+    pub(crate) words: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -273,7 +274,7 @@ pub(crate) struct Watch {
     #[arg(long)]
     pub(crate) progress_notify: bool,
     /// Key and optional range end
-    pub(crate) words: Vec<String>,
+    pub(crate) words: Vec<OsString>,
     /// Command to run for each event
     #[arg(last = true)]
     pub(crate) command: Vec<String>,

@@ -1,9 +1,10 @@
 //! Reorders arguments, because etcdctl also accepts a command's flags before its name, as in `--consistency s get key`.
 
 use clap::{Arg, Command};
+use std::ffi::OsString;
 
 /// Moves the command names to the front if one of their flags precedes them.
-pub(super) fn reordered(program: &Command, args: Vec<String>) -> Vec<String> {
+pub(super) fn reordered(program: &Command, args: Vec<OsString>) -> Vec<OsString> {
     let mut reordered = args.clone();
     let mut is_needed = false;
     let mut command = program;
@@ -33,11 +34,11 @@ pub(super) fn reordered(program: &Command, args: Vec<String>) -> Vec<String> {
 fn first_name(
     program: &Command,
     command: &Command,
-    args: Option<&[String]>,
+    args: Option<&[OsString]>,
 ) -> Option<(usize, bool)> {
     let (args, mut index, mut has_unknown) = (args?, 0, false);
     loop {
-        let word = args.get(index)?;
+        let word = args.get(index)?.to_string_lossy();
         let Some(flag) = word.strip_prefix('-') else {
             return Some((index, has_unknown));
         };
@@ -65,10 +66,12 @@ fn first_name(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::ffi::OsStr;
 
     fn arrange(line: &str) -> String {
-        let args = line.split(' ').map(str::to_owned).collect();
-        reordered(&super::super::program(), args).join(" ")
+        let args = line.split(' ').map(OsString::from).collect();
+        let args = reordered(&super::super::program(), args);
+        args.join(OsStr::new(" ")).into_string().unwrap()
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Tests of `put --ttl`, `export`, `import`, `backup`, `cp`, `mv` and `del`.
 
 use crate::servers::{Server, command, oracle, run_command, with_each};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
 
 #[test]
 fn put_with_ttl_grants_a_lease() {
@@ -28,6 +30,24 @@ fn put_with_ttl_grants_a_lease() {
             );
         }
         assert_eq!(server.ctl("lease list"), leases);
+    });
+}
+
+#[test]
+fn keys_and_values_in_arguments_can_be_binary() {
+    with_each(|server, _| {
+        let run = |args: &[&[u8]]| {
+            let args = args.iter().map(|arg| OsStr::from_bytes(arg));
+            let output = server.command(&[]).args(args).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            output.stdout
+        };
+        run(&[b"put", b"a\xfe", b"\xff"]);
+        let txn = server.run_with_stdin(&["txn"], b"\nput \"a\\xff\" \"\\x80\"\n\n\n");
+        assert_eq!(txn.code, Some(0), "{txn:?}");
+        assert_eq!(run(&[b"get", b"a\xfe", b"a\xff"]), b"a\xfe\n\xff\n");
+        assert_eq!(run(&[b"del", b"--prefix", b"a\xfe"]), b"1\n");
+        assert_eq!(run(&[b"get", b"--prefix", b"a"]), b"a\xff\n\x80\n");
     });
 }
 
