@@ -27,6 +27,16 @@ pub enum Failure {
         /// The underlying error.
         source: FileError,
     },
+    /// The hash at the end of a snapshot does not match its contents. The message starts like etcdutl's.
+    #[error("expected sha256 {expected}, got {actual}: the snapshot {} is corrupt", path.display())]
+    Hash {
+        /// The snapshot.
+        path: PathBuf,
+        /// The stored hash, in hexadecimal.
+        expected: String,
+        /// The hash of the contents, in hexadecimal.
+        actual: String,
+    },
     /// Any other error, with the file or directory that it concerns.
     #[error("{}: {what}", path.display())]
     At {
@@ -58,6 +68,7 @@ impl Failure {
             Failure::Members(_)
             | Failure::Source(_)
             | Failure::File { .. }
+            | Failure::Hash { .. }
             | Failure::At { .. } => 1,
         }
     }

@@ -158,10 +158,15 @@ impl SnapshotFile {
             digest.update(&chunk[..length]);
             left -= length as u64;
         }
-        if digest.finish().as_ref() == expected {
+        let actual = digest.finish();
+        if actual.as_ref() == expected {
             return Ok(());
         }
-        let what = "the snapshot is corrupt: its SHA-256 hash does not match";
-        Err(Failure::at(&self.path, what))
+        let hex = |hash: &[u8]| hash.iter().map(|byte| format!("{byte:02x}")).collect();
+        Err(Failure::Hash {
+            path: self.path.clone(),
+            expected: hex(&expected),
+            actual: hex(actual.as_ref()),
+        })
     }
 }

@@ -74,8 +74,8 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
         .and_then(|()| std::fs::File::open(directory)?.sync_all());
     replaced.map_err(|error| Failure::at(&files.pages, error))?;
     Ok(format!(
-        "{}: {before} bytes before, {after} now\n",
-        files.pages.display()
+        "finished defragmenting directory {}: {before} bytes before, {after} now\n",
+        directory.display()
     ))
 }
 

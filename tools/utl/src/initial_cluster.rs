@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 /// The initial members, and this member's identity.
 #[derive(Debug)]
 pub(crate) struct InitialCluster {
+    records: Vec<MemberRecord>,
     members: RestoredMembers,
     identity: Identity,
 }
@@ -63,10 +64,18 @@ impl InitialCluster {
             cluster_id: identity::cluster_id(&ids),
             member_id: own.map_or(0, |own| own.id),
         };
-        match RestoredMembers::new(records) {
-            Ok(members) => Ok(InitialCluster { members, identity }),
+        match RestoredMembers::new(records.clone()) {
+            Ok(members) => Ok(InitialCluster {
+                records,
+                members,
+                identity,
+            }),
             Err(_) => refused("--initial-cluster has the same URLs twice".to_owned()),
         }
+    }
+
+    pub(crate) fn records(&self) -> &[MemberRecord] {
+        &self.records
     }
 
     pub(crate) fn members(&self) -> &RestoredMembers {

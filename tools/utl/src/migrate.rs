@@ -63,10 +63,15 @@ pub(crate) fn roll_back(options: &Rollback) -> Result<String, Failure> {
 /// Handles etcdutl's form of `migrate`, which changes the storage version. Reeve's files need no such change.
 fn change_storage_version(options: &Migrate) -> Result<String, Failure> {
     let data = &options.data_dir;
-    if options.target_version.is_none() {
+    let Some(version) = &options.target_version else {
         let what =
             "--from is missing: the data directory of a stopped etcd, or the URL of a running one";
         return Err(Failure::Arguments(what.to_owned()));
+    };
+    if version.split('.').count() != 2 || Version::parse(version).is_none() {
+        return Err(Failure::Arguments(format!(
+            "wrong target version format, expected \"X.Y\", got {version:?}"
+        )));
     }
     if Layout::new(data, options.wal_dir.as_deref()).kind() == Kind::Etcd {
         let what = "this is an etcd data directory: use etcdutl to change its version, or --from to migrate it to Reeve";

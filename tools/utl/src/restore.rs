@@ -134,8 +134,14 @@ fn fill(
     }
     store.finish(initial_cluster.members().applied())?;
     directory.begin_log(&mut disk, initial_cluster)?;
+    // The start of each line matches etcdutl's output.
+    let added = initial_cluster.records().iter().map(|member| {
+        let urls = member.peer_urls.join(",");
+        format!("added member {:x}: {}={urls}\n", member.id, member.name)
+    });
+    let added: String = added.collect();
     Ok(format!(
-        "restored revision {} with {} changes{replayed} to {}: member {:x} of cluster {:x}\n",
+        "{added}restored revision {} with {} changes{replayed} to {}: member {:x} of cluster {:x}\n",
         taken.revision,
         taken.changes,
         directory.member().display(),

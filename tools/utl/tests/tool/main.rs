@@ -239,6 +239,45 @@ fn the_wal_directory_can_be_anywhere() {
     }
 }
 
+/// etcd's end-to-end tests, and scripts, search the output for these phrases.
+#[test]
+fn messages_contain_etcdutls_phrases() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("snapshot");
+    std::fs::write(&file, [empty_snapshot(), vec![0; 32]].concat()).unwrap();
+    let file = file.to_str().unwrap();
+    let data = format!("--data-dir={}", directory.path().join("data").display());
+    for (command, code, phrase) in [
+        (
+            &["snapshot", "restore", file][..],
+            1,
+            "Error: expected sha256 0000",
+        ),
+        (
+            &["snapshot", "restore", file, "--skip-hash-check"],
+            0,
+            "added member 8e9e05c52164694d",
+        ),
+        (&["defrag"], 0, "finished defragmenting directory"),
+        (
+            &["migrate", "--target-version=abc"],
+            128,
+            "Error: wrong target version format",
+        ),
+        (
+            &["migrate", "--target-version=3.6.0"],
+            128,
+            "Error: wrong target version format",
+        ),
+        (&["migrate", "--target-version=3.6"], 0, "Nothing to do"),
+    ] {
+        let response = reeveutl(&[command, &[&data]].concat());
+        let output = response.stdout + &response.stderr;
+        assert_eq!(response.code, Some(code), "{command:?}: {output}");
+        assert!(output.contains(phrase), "{command:?}: {output}");
+    }
+}
+
 #[test]
 fn corrupt_snapshots_are_rejected_and_leave_nothing() {
     let directory = tempfile::tempdir().unwrap();
