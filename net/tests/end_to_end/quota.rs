@@ -279,6 +279,14 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
     });
 }
 
+#[test]
+fn a_skipped_startup_defragmentation_is_logged() {
+    let _permit = scheduler::shared();
+    let launch = Launch::under_test().argument("--bootstrap-defrag-threshold-megabytes=1000");
+    let log = launch.start().stderr.so_far().concat();
+    assert!(log.contains("Skipping defragmentation"), "{log}");
+}
+
 /// The transaction with which the Kubernetes API server announces a compaction is exempt from the quota.
 #[test]
 fn kubernetes_can_compact_a_store_that_is_over_its_quota() {

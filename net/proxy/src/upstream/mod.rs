@@ -151,6 +151,9 @@ impl Cluster {
         match new.collect::<Result<Vec<_>, String>>() {
             Ok(new) if new.is_empty() => {}
             Ok(new) => {
+                if !old.iter().map(|node| &node.endpoint).eq(endpoints) {
+                    log::info!("updated the endpoints from the member list", "endpoints" => endpoints);
+                }
                 *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
             }
             Err(error) => {

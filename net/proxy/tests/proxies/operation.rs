@@ -325,3 +325,20 @@ fn mutual_tls_works_towards_clients_and_the_cluster() {
         "{text}"
     );
 }
+
+#[test]
+fn auto_sync_logs_the_new_endpoints() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
+        return;
+    };
+    // The member list has the same address, but with a scheme.
+    let endpoints = format!("--endpoints={}", etcd.address);
+    let flags = [&endpoints, "--endpoints-auto-sync-interval=50ms"];
+    let (mut proxy, _) = grpc_proxy(directory.path(), &flags);
+    let message = "updated the endpoints from the member list";
+    proxy.wait_for_log(&format!(
+        r#"{message}","endpoints":["http://{}"]"#,
+        etcd.address
+    ));
+}

@@ -126,11 +126,20 @@ impl Member {
         }
     }
 
-    /// Whether the free space in the page file reaches `--bootstrap-defrag-threshold-megabytes`.
+    /// Whether the free space in the page file reaches `--bootstrap-defrag-threshold-megabytes`. Logs if the flag is set but the
+    /// threshold is not reached.
     fn needs_defragmentation(&self, status: &reeve_node::Status) -> bool {
         let free = status.file_bytes.saturating_sub(status.used_bytes);
         let threshold = self.config.bootstrap_defrag_threshold_megabytes;
-        threshold > 0 && free >> 20 >= threshold
+        if free >> 20 < threshold {
+            crate::info!(
+                "Skipping defragmentation",
+                "free-bytes" => free,
+                "bootstrap-defrag-threshold-megabytes" => threshold,
+            );
+            return false;
+        }
+        threshold > 0
     }
 
     pub(super) fn node_options(&self) -> NodeOptions {
