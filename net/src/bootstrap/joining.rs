@@ -20,7 +20,7 @@ pub(super) struct RemoteCluster {
     pub(super) id: u64,
     pub(super) members: Vec<MemberRecord>,
     /// Whether the responding member runs Reeve.
-    is_reeve: bool,
+    pub(super) is_reeve: bool,
 }
 
 /// Fetches the cluster that this member is joining, and finds this member's ID in it.

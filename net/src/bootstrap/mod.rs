@@ -182,12 +182,21 @@ impl Bootstrap {
 
     /// Refuses to bootstrap a new cluster if a cluster with another ID is already serving at the initial members' addresses. If
     /// that cluster is not serving yet, either member could have the wrong flags, so the difference is only logged.
+    ///
+    /// The difference is also only logged if nothing but `--initial-cluster-token` differs. An operator changes the token to replace
+    /// a cluster with an empty one, member by member.
     fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), String> {
         if self.founders.is_empty() || remote.id == self.cluster {
             return Ok(());
         }
         let is_serving = |member: &MemberRecord| !member.client_urls.is_empty();
-        if remote.members.iter().any(is_serving) {
+        let difference = difference(&self.founders, &remote.members);
+        // A cluster ID is derived from the IDs of the initial members. If the remote cluster's membership has changed since, its ID
+        // differs from ours even with the same token.
+        let remote_ids: Vec<u64> = remote.members.iter().map(|member| member.id).collect();
+        let has_initial_members = identity::cluster_id(&remote_ids) == remote.id;
+        let only_token_differs = difference.is_none() && has_initial_members;
+        if remote.members.iter().any(is_serving) && !only_token_differs {
             return Err(format!(
                 "the other members of --initial-cluster are already serving as cluster {:x}, and these flags would bootstrap a \
                  separate cluster. To join them, run `etcdctl member add` and start this member with \
@@ -196,7 +205,6 @@ impl Bootstrap {
                 remote.id
             ));
         }
-        let difference = difference(&self.founders, &remote.members);
         crate::warn!(
             "another member was started with different bootstrap flags: the two will not form a cluster",
             "remote-cluster-id" => format!("{:x}", remote.id),
@@ -377,6 +385,38 @@ mod tests {
             .map(|member| member.name.as_str())
             .collect();
         assert!(["a", "b", "c"].iter().all(|name| names.contains(name)));
+    }
+
+    #[test]
+    fn a_serving_cluster_can_be_replaced_only_by_changing_the_token() {
+        let ours = Bootstrap::founding(&config(THREE, "a", &["http://127.0.0.1:1"])).unwrap();
+        let serving = |initial_cluster: &str, token: &str| {
+            let config = Config {
+                initial_cluster_token: token.to_owned(),
+                ..config(initial_cluster, "b", &["http://127.0.0.1:2"])
+            };
+            let theirs = Bootstrap::founding(&config).unwrap();
+            let mut members = theirs.founders;
+            members[0].client_urls = vec!["http://127.0.0.1:2379".to_owned()];
+            RemoteCluster {
+                id: theirs.cluster,
+                members,
+                is_reeve: true,
+            }
+        };
+        assert_eq!(ours.check_same_cluster(&serving(THREE, "old")), Ok(()));
+
+        let token = Config::default().initial_cluster_token;
+        let single = serving("b=http://127.0.0.1:2", &token);
+        // The same addresses and token, but the cluster grew from one member.
+        let grown = RemoteCluster {
+            id: single.id,
+            ..serving(THREE, &token)
+        };
+        for remote in [single, grown] {
+            let error = ours.check_same_cluster(&remote).unwrap_err();
+            assert!(error.contains("already serving as cluster"), "{error}");
+        }
     }
 
     #[test]

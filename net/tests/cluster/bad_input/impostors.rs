@@ -74,11 +74,43 @@ fn a_different_cluster_token_is_rejected() {
     let impostor = launch
         .data_dir(folder.path().join("data"))
         .argument("--initial-cluster-token=another");
-    let refused = impostor.refused().stderr;
-    assert!(refused.contains("already serving as cluster"), "{refused}");
+    let impostor = assert_refused(&mut cluster, impostor, &["cluster ID mismatch"]);
+    assert_logs(
+        &impostor,
+        &["different bootstrap flags", "--initial-cluster-token"],
+    );
+    drop(impostor);
     // The real member can still rejoin.
     cluster.start_again(2);
     assert_eq!(LeaderView::of(&cluster, &[2]).0.len(), 1);
+}
+
+#[test]
+fn a_new_token_replaces_a_cluster_member_by_member() {
+    let _permit = scheduler::shared();
+    if !forms_clusters("a_new_token_replaces_a_cluster_member_by_member") {
+        return;
+    }
+    let mut cluster = Plan::new(3).directly().start();
+    cluster.leader();
+    let put = |endpoint: String| {
+        run(async {
+            let mut client = Client::connect(&endpoint).await;
+            client.put(b"key", b"value").await.expect("a put")
+        })
+    };
+    assert_eq!(put(cluster.members[0].endpoint()), 2);
+    let folder = empty_folder();
+    // The third member keeps serving as the old cluster.
+    for member in 0..2 {
+        cluster.kill(member);
+        let launch = cluster.members[member].launch();
+        let launch = launch.data_dir(folder.path().join(member.to_string()));
+        cluster.members[member] = launch.argument("--initial-cluster-token=another").spawn();
+    }
+    assert!(cluster.members[0].becomes_ready(), "{}", cluster.printed());
+    // The new cluster starts empty, so its first write has revision 2 as well.
+    assert_eq!(put(cluster.members[0].endpoint()), 2);
 }
 
 #[test]
