@@ -127,6 +127,15 @@ pub fn unpacked_length(packed: &[u8]) -> Option<usize> {
     StoredValue::from_packed(packed).map(|value| value.length())
 }
 
+/// The value that `packed` holds; `None` if it is malformed or corrupt.
+#[must_use]
+pub fn unpack(packed: &[u8]) -> Option<Cow<'_, [u8]>> {
+    match StoredValue::from_packed(packed)? {
+        StoredValue::Plain(value) => Some(Cow::Borrowed(value)),
+        StoredValue::Packed(packed) => packed.unpack(),
+    }
+}
+
 fn compressed_header(value: &[u8]) -> [u8; COMPRESSED_HEADER_BYTES] {
     let mut header = [ZSTD_KUBERNETES_1; COMPRESSED_HEADER_BYTES];
     header[1..5].copy_from_slice(&(value.len() as u32).to_le_bytes());
