@@ -4,13 +4,12 @@ use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
     Member, OpenError, Opened, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, bind_peers,
-    fit_into_memory, launch, lock_memory, open, reactor_count,
+    fit_into_memory, lock_memory, open, reactor_count,
 };
 use reeve_net::{log, reactor};
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::process::ExitCode;
-use std::sync::Arc;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -158,16 +157,8 @@ fn serve(config: &Config) -> Result<i32, OpenError> {
     log::write(log::Level::Info, caller, "starting an etcd server", &fields);
     let reactors = reactor_count(&config);
     let peers = bind_peers(&config).map_err(|error| error.to_string())?;
-    let member = Member::new(
-        config.clone(),
-        &directory,
-        bootstrap,
-        reactors,
-        peers,
-        credentials,
-    )?;
-    let shared = Arc::clone(&member);
-    launch(&config, move |setup| Arc::clone(&shared).set_up(setup)).map_err(|error| {
+    let member = Member::new(config, &directory, bootstrap, reactors, peers, credentials)?;
+    member.launch().map_err(|error| {
         if member.needs_repair() {
             OpenError::NeedsRepair(error.to_string())
         } else {

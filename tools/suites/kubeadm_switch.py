@@ -422,6 +422,7 @@ def test(options: argparse.Namespace, directory: Path, cleanup: contextlib.ExitS
     status = nodes[0].etcdctl("endpoint", "status")[0]["Status"]
     preloaded = status["header"]["revision"]
     preloaded_hash = nodes[0].hash_at(preloaded)
+    members = nodes[0].etcdctl("member", "list")["members"]
     print(f"etcd {status['version']} is running with {status['dbSize'] / 1e6:.0f} MB")
 
     api_nodes = nodes[: options.api_servers]
@@ -432,6 +433,7 @@ def test(options: argparse.Namespace, directory: Path, cleanup: contextlib.ExitS
 
     check_history(load.writes, load.events, stored)
     last = max(version.revision for version in stored.values())
+    require(nodes[0].etcdctl("member", "list")["members"] == members, "the member list has changed")
     for node in nodes:
         require((node.directory / "data/member/snap/db").is_symlink(), f"{node.name} has no Reeve data")
         header = node.etcdctl("get", "/")["header"]

@@ -95,6 +95,27 @@ impl<'a, S: Source> Records<'a, S> {
         }))
     }
 
+    /// The key of the last record, found without reading the others. Call it before [`Records::next`].
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub fn last_key(mut self) -> Result<Option<Vec<u8>>, FileError> {
+        if let Some(bucket) = self.start.take() {
+            self.begin(bucket)?;
+        }
+        while let Some((page, _)) = self.path.last() {
+            let Some(last) = page.count().checked_sub(1) else {
+                break;
+            };
+            if page.is_leaf {
+                return Ok(Some(page.bytes()[page.leaf_element(last)?.key].to_vec()));
+            }
+            let below = page.below(last)?;
+            self.descend(below)?;
+        }
+        Ok(None)
+    }
+
     fn begin(&mut self, bucket: Bucket) -> Result<(), FileError> {
         if bucket.root > 0 {
             return self.descend(bucket.root);

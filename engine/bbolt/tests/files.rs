@@ -73,6 +73,9 @@ fn a_file_round_trips() {
             assert!(expected == found, "{count} records");
         }
         let database = Database::open(&file[..]).unwrap();
+        let records = database.records(database.bucket(b"a").unwrap().unwrap());
+        let last = buckets[0].1.last().map(|(key, _)| key.clone());
+        assert_eq!(records.last_key().unwrap(), last);
         assert_eq!(database.bytes(), file.len() as u64);
         assert!(!database.has_hash());
         assert!(database.bucket(b"d").unwrap().is_none());

@@ -94,11 +94,18 @@ pub(crate) fn move_entries(
     to: &Path,
     is_selected: impl Fn(&str) -> bool,
 ) -> Result<(), Failure> {
-    for name in names(from)?.iter().filter(|name| is_selected(name)) {
-        create_directory(to)?;
-        rename(&from.join(name), &to.join(name))?;
+    let mut names = names(from)?;
+    names.retain(|name| is_selected(name));
+    let Some(first) = names.first() else {
+        return Ok(());
+    };
+    create_directory(to)?;
+    for name in &names {
+        let path = from.join(name);
+        fs::rename(&path, to.join(name)).map_err(at(&path))?;
     }
-    Ok(())
+    sync_parent(&to.join(first))?;
+    sync_parent(&from.join(first))
 }
 
 /// Renames a directory to `name`, or to `name.2` and so on if that exists. Returns the new path.

@@ -35,6 +35,21 @@ impl Compactions {
     }
 }
 
+/// The current revision of the database, found without reading its history.
+pub(crate) fn current_revision(file: &SnapshotFile) -> Result<i64, Failure> {
+    let last = file.database.records(file.bucket(schema::KEY)?).last_key();
+    let last = match last.map_err(|error| file.named(error))? {
+        Some(key) => {
+            RevisionKey::decode(&key)
+                .ok_or_else(|| file.unreadable("a revision"))?
+                .main
+        }
+        None => 1,
+    };
+    // A compaction can remove the last revision if that revision deleted a key.
+    Ok(last.max(Compactions::read(file)?.asked_for))
+}
+
 /// Calls `change` for each revision. The placeholder revision that `etcdutl snapshot restore --bump-revision` adds has an empty
 /// key.
 pub fn each_change(

@@ -7,6 +7,7 @@
 //! member/wal/*.wal         Under etcd: the WAL. Under Reeve: one text file, for scripts that test whether a member has data.
 //! member/reeve.import/     An import in progress. Renamed to etcd-original/ when it is complete.
 //! member/reeve.imported    The etcd version that was imported.
+//! member/reeve.promote     The member was a voter in etcd, and is a learner until it has received the data of the Reeve cluster.
 //! member/reeve.rollback/   A rollback in progress. Renamed to reeve-original/ when it is complete.
 //! ```
 
@@ -16,6 +17,9 @@ use crate::member_files::{LOG, MEMBER, PAGES};
 use std::fs::File;
 use std::os::unix::fs::{FileExt as _, symlink};
 use std::path::{Path, PathBuf};
+
+/// The file in the directory `member` that makes a learner request its own promotion.
+pub const PENDING_PROMOTION: &str = "reeve.promote";
 
 pub(crate) const IMPORT: &str = "reeve.import";
 pub(crate) const ROLLBACK: &str = "reeve.rollback";
@@ -110,7 +114,7 @@ impl Layout {
             .any(|directory| {
                 let names = files::names(directory).unwrap_or_default();
                 names.iter().any(|name| {
-                    etcd_segment_number(name).is_some()
+                    etcd_segment_name(name).is_some()
                         && !has_bytes_at(&directory.join(name), 0, WAL_MARKER)
                 })
             })
@@ -177,16 +181,16 @@ pub fn is_page_file(path: &Path) -> bool {
             .any(|offset| has_bytes_at(path, offset, b"reevepgs"))
 }
 
-/// The sequence number in the name of an etcd segment, `<sequence>-<first index>.wal`.
-pub(crate) fn etcd_segment_number(name: &str) -> Option<u64> {
+/// Parses the name of an etcd segment, `<sequence>-<first index>.wal`.
+pub(crate) fn etcd_segment_name(name: &str) -> Option<(u64, u64)> {
     let (sequence, index) = name.strip_suffix(".wal")?.split_once('-')?;
-    u64::from_str_radix(index, 16).ok()?;
-    u64::from_str_radix(sequence, 16).ok()
+    let number = |digits| u64::from_str_radix(digits, 16).ok();
+    number(sequence).zip(number(index))
 }
 
 /// Whether a file name in a WAL directory is that of a Reeve WAL segment, in use or spare.
 pub(crate) fn is_reeve_segment(name: &str) -> bool {
-    name.ends_with(".spare") || (name.ends_with(".wal") && etcd_segment_number(name).is_none())
+    name.ends_with(".spare") || (name.ends_with(".wal") && etcd_segment_name(name).is_none())
 }
 
 fn is_own_link(path: &Path) -> bool {

@@ -99,9 +99,23 @@ where
     S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
     F: Future<Output = Result<Service, String>> + 'static,
 {
+    launch_with(config, |_| {}, setup)
+}
+
+/// Like [`launch`], but passes the client listeners to `on_bound` before the reactors start.
+pub(super) fn launch_with<S, F>(
+    config: &Config,
+    on_bound: impl FnOnce(&[UrlListener]),
+    setup: S,
+) -> Result<i32, LaunchError>
+where
+    S: Fn(ReactorSetup) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<Service, String>> + 'static,
+{
     let descriptors = reactor::raise_descriptor_limit();
     let credentials = Credentials::for_clients(config).map_err(LaunchError::Credentials)?;
     let listeners = bind_clients(config)?;
+    on_bound(&listeners);
     let metrics = bind_metrics(config)?;
     let has_secure = listeners.iter().any(|listener| listener.is_secure);
     let count = reactor_count(config);

@@ -7,7 +7,8 @@ mod sequencer;
 mod v2;
 mod warm_up;
 
-use super::launch::{ReactorSetup, Service};
+use super::launch::{LaunchError, ReactorSetup, Service, launch_with};
+use super::switch::Joining;
 use super::waiting;
 use crate::auth::{Authentication, TokenOptions};
 use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, regain_vote};
@@ -62,6 +63,8 @@ pub struct Member {
     locks: Locks,
     identity: ServerIdentity,
     bootstrap: Bootstrap,
+    /// Set while the member completes a migration from etcd.
+    joining: Option<Joining>,
     /// Taken by the sequencer's reactor.
     peer_listeners: Mutex<Vec<UrlListener>>,
     credentials: Arc<Credentials>,
@@ -153,6 +156,7 @@ impl Member {
             locks: directory.locks(),
             identity,
             bootstrap,
+            joining: Joining::find(directory.member()),
             peer_listeners: Mutex::new(peer_listeners),
             credentials,
             authentication,
@@ -174,6 +178,21 @@ impl Member {
             needs_repair: AtomicBool::new(false),
             config,
         }))
+    }
+
+    /// Starts the reactors and serves until shutdown. Returns the signal number or another reason for the shutdown.
+    ///
+    /// # Errors
+    /// [`LaunchError`].
+    pub fn launch(self: &Arc<Self>) -> Result<i32, LaunchError> {
+        let on_bound = |listeners: &[UrlListener]| {
+            if let Some(joining) = &self.joining {
+                joining.share_listeners(listeners);
+            }
+        };
+        let member = Arc::clone(self);
+        let setup = move |setup| Arc::clone(&member).set_up(setup);
+        launch_with(&self.config, on_bound, setup)
     }
 
     /// Whether the member has failed because its data is corrupt or lost, so that a restart cannot help.
@@ -243,7 +262,7 @@ impl Member {
         let _ = peer_source.set(peer);
         let ready = async {
             if setup.index == client_reactors(setup.count).start {
-                self.enter_cluster(&handle, cluster).await
+                self.enter_cluster_forwarding(&handle, cluster).await
             } else {
                 self.until_serving(&handle).await
             }
@@ -256,6 +275,20 @@ impl Member {
         };
         futures_lite::future::or(ready, stopped).await?;
         Ok(service)
+    }
+
+    /// Enters the cluster. During a migration from etcd, clients are forwarded to other members in the meantime.
+    async fn enter_cluster_forwarding(
+        self: &Arc<Self>,
+        handle: &Rc<SequencerHandle>,
+        cluster: Rc<Cluster>,
+    ) -> Result<(), String> {
+        let entered = self.enter_cluster(handle, cluster);
+        let Some(joining) = &self.joining else {
+            return entered.await;
+        };
+        let (bootstrap, credentials) = (&self.bootstrap, &self.credentials);
+        joining.forward_until(entered, bootstrap, credentials).await
     }
 
     /// Waits until this member can serve, then publishes its attributes to the cluster. Only one reactor does this.
@@ -272,13 +305,18 @@ impl Member {
                 format!("failed to record --force-new-cluster in the data directory: {error}")
             })?;
         }
+        let (member, own_cluster) = (Arc::clone(self), Rc::clone(&cluster));
+        let publication = async move {
+            publish(own_cluster.handle(), &member.config).await;
+            if let Some(joining) = &member.joining {
+                joining.promote(&own_cluster).await;
+            }
+        };
         if self.published.waits_for_space() {
             // The disk is full, so publish the attributes in the background instead of delaying startup.
-            let (member, handle) = (Arc::clone(self), Rc::clone(handle));
-            let publication = async move { publish(&handle, &member.config).await };
             reactor::spawn(publication).detach();
         } else {
-            publish(handle, &self.config).await;
+            publication.await;
         }
         if self.bootstrap.rebuilt == Some(Rebuilt::Voter) {
             reactor::spawn(regain_vote(Rc::clone(handle), cluster)).detach();

@@ -65,8 +65,7 @@ impl Membership {
         commit: u64,
     ) -> Result<Self, Failure> {
         let stored = Self::in_database(file)?;
-        let own = wal.metadata.member;
-        let is_current = file.storage_version()?.is_some() && stored.members.contains_key(&own);
+        let is_current = Self::is_in_database(file, wal.metadata.member)?;
         let in_v2 = v2.cluster.as_ref().filter(|_| !is_current);
         let in_v2 = in_v2.map(|node| {
             Self::in_v2_store(node).ok_or_else(|| file.unreadable("a member in the v2 store"))
@@ -93,6 +92,14 @@ impl Membership {
             }
         }
         Ok(membership)
+    }
+
+    /// Whether the database of the member `own` is the source of the membership.
+    pub(super) fn is_in_database(file: &SnapshotFile, own: u64) -> Result<bool, Failure> {
+        Ok(
+            file.storage_version()?.is_some()
+                && Self::in_database(file)?.members.contains_key(&own),
+        )
     }
 
     fn voters(&self) -> Vec<u64> {

@@ -1,5 +1,6 @@
 //! Reads the database, WAL and v2 store of a stopped etcd member (versions 3.4 to 3.7).
 
+mod log;
 mod membership;
 pub(crate) mod messages;
 mod replay;
@@ -7,9 +8,12 @@ pub mod v2;
 mod v2_keys;
 pub(crate) mod wal;
 
+pub use log::{EtcdLog, LogSuffix};
 pub use membership::Membership;
 pub use messages::Entry;
 pub use replay::{Commands, Replayed};
+
+pub(crate) use replay::Alarms;
 
 use crate::election::Position;
 use crate::failure::Failure;
@@ -24,7 +28,19 @@ use reeve_engine::wal::Identity;
 use std::fs::{File, TryLockError};
 use std::path::Path;
 use v2::V2Store;
-use wal::WalContents;
+use wal::{Selection, WalContents};
+
+/// etcd commits its database ten times a second, so few entries are normally unapplied.
+const TOO_MANY_UNAPPLIED: &str = "more than 1 GiB of WAL entries are not in etcd's database yet: start etcd and stop it with SIGTERM";
+
+/// How much of the WAL to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// All segments.
+    Whole,
+    /// Only the segments that determine the log position and the membership. The v2 store may then be incomplete.
+    Recent,
+}
 
 /// The validated files of an etcd member. This value holds a lock on the database, which keeps etcd from starting.
 #[derive(Debug)]
@@ -43,8 +59,10 @@ pub struct EtcdMember {
     pub version: Version,
     /// Its v2 store.
     pub v2: V2Store,
+    /// The index of the last entry that the database includes.
+    pub(crate) applied: u64,
     /// The highest index that is known to be committed.
-    commit: u64,
+    pub(crate) commit: u64,
     /// The v3 requests in the WAL that have not been applied to the database.
     tail: Vec<Entry>,
     _lock: File,
@@ -53,13 +71,16 @@ pub struct EtcdMember {
 impl EtcdMember {
     /// Reads a member's files the way etcd does at startup, without modifying them.
     pub fn open(layout: &Layout) -> Result<Self, Failure> {
-        let lock = lock(&layout.database())?;
-        let mut file = SnapshotFile::open(&layout.database())?;
+        Self::read(layout, &layout.database(), Extent::Whole)
+    }
+
+    /// Like [`EtcdMember::open`], but with the database at the path `database`.
+    pub(crate) fn read(layout: &Layout, database: &Path, extent: Extent) -> Result<Self, Failure> {
+        let lock = lock(database)?;
+        let mut file = SnapshotFile::open(database)?;
         file.bucket(schema::KEY)?;
         let mut applied = file.meta_number(schema::CONSISTENT_INDEX)?;
-        let is_wanted =
-            |entry: &Entry| entry.index > applied || entry.kind != NORMAL || v2::is_request(entry);
-        let mut wal = wal::read(&layout.etcd_wal(), &is_wanted)?;
+        let mut wal = read_wal(layout, &file, applied, extent)?;
         let received = layout
             .snap()
             .join(format!("{:016x}.snap.db", wal.snapshot.index));
@@ -83,12 +104,7 @@ impl EtcdMember {
         let cluster_version = file.value(schema::CLUSTER, schema::CLUSTER_VERSION)?;
         let cluster_version =
             cluster_version.and_then(|text| Version::parse(&String::from_utf8_lossy(&text)));
-        let is_pending = |entry: &Entry| {
-            entry.index > applied
-                && entry.kind == NORMAL
-                && !entry.data.is_empty()
-                && !v2::is_request(entry)
-        };
+        let is_pending = |entry: &Entry| entry.index > applied && is_v3_request(entry);
         Ok(EtcdMember {
             file,
             identity,
@@ -100,6 +116,7 @@ impl EtcdMember {
                 .unwrap_or(Version::OLDEST)
                 .clamp(Version::OLDEST, Version::NEWEST),
             v2,
+            applied,
             commit,
             tail: wal.entries.into_iter().filter(is_pending).collect(),
             _lock: lock,
@@ -126,11 +143,77 @@ impl EtcdMember {
 
     /// Completes a store into which the database has been imported: applies the unapplied WAL entries, then adds the v2 keys.
     pub fn replay(&self, store: &mut NewStore<'_>) -> Result<Replayed, Failure> {
-        let mut commands = Commands::begin(store)?;
-        replay::apply_tail(self, &mut commands)?;
+        let alarms = Alarms::read(&self.file)?;
+        self.replay_after(0, alarms, store)
+    }
+
+    /// Applies the entries after the index `after`, up to and including `last`. `alarms` are the active alarms before them.
+    pub(crate) fn replay_part(
+        &self,
+        after: u64,
+        last: u64,
+        alarms: Alarms,
+        store: &mut NewStore<'_>,
+    ) -> Result<Replayed, Failure> {
+        let place = |index| self.tail.partition_point(|entry| entry.index <= index);
+        let entries = &self.tail[place(after)..place(last)];
+        let mut commands = Commands::begin(store, alarms)?;
+        replay::apply_requests(&self.file, entries, &mut commands)?;
+        commands.finish()
+    }
+
+    /// Completes a store that has the entries up to `index`: applies the later entries, then adds the v2 keys. `alarms` are the
+    /// active alarms at that index.
+    pub(crate) fn replay_after(
+        &self,
+        index: u64,
+        alarms: Alarms,
+        store: &mut NewStore<'_>,
+    ) -> Result<Replayed, Failure> {
+        let applied = self.tail.partition_point(|entry| entry.index <= index);
+        let mut commands = Commands::begin(store, alarms)?;
+        replay::apply_requests(&self.file, &self.tail[applied..], &mut commands)?;
         v2_keys::import(&self.v2, &mut commands)?;
         commands.finish()
     }
+
+    /// Replaces the end of the log with another member's entries, in memory only.
+    pub(crate) fn overwrite_log(&mut self, suffix: LogSuffix) {
+        self.v2.overwrite_requests(suffix.after, &suffix.entries);
+        self.tail.retain(|entry| entry.index <= suffix.after);
+        let entries = suffix.entries.into_iter();
+        self.tail.extend(entries.filter(is_v3_request));
+    }
+}
+
+fn is_v3_request(entry: &Entry) -> bool {
+    entry.kind == NORMAL && !entry.data.is_empty() && !v2::is_request(entry)
+}
+
+/// Reads the entries after `applied`, and the earlier entries that changed the membership or the v2 store.
+fn read_wal(
+    layout: &Layout,
+    file: &SnapshotFile,
+    applied: u64,
+    extent: Extent,
+) -> Result<WalContents, Failure> {
+    let read_from = |from| {
+        let selection = Selection {
+            from,
+            is_wanted: &|entry| {
+                entry.index > applied || entry.kind != NORMAL || v2::is_request(entry)
+            },
+            too_large: TOO_MANY_UNAPPLIED,
+        };
+        wal::read(&layout.etcd_wal(), &selection)
+    };
+    if extent == Extent::Recent && file.storage_version()?.is_some() {
+        let recent = read_from(applied)?;
+        if Membership::is_in_database(file, recent.metadata.member)? {
+            return Ok(recent);
+        }
+    }
+    read_from(0)
 }
 
 /// Drops the entries that a snapshot has superseded, and returns the position of the last entry. Returns `None` if entries are

@@ -1,9 +1,9 @@
 //! Applies the requests that are in etcd's WAL but not in its database, as etcd would at its next start.
 
-use super::EtcdMember;
 use super::messages::{Entry, InternalRequest, Request};
 use crate::failure::Failure;
 use crate::new_store::NewStore;
+use crate::snapshot_file::SnapshotFile;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::Message as _;
@@ -16,6 +16,7 @@ use reeve_engine::lease::{clamp_ttl, minimum_ttl};
 use reeve_engine::mvcc::{Refusal, State};
 use reeve_requests as convert;
 use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// etcd's default for `--bcrypt-cost`.
@@ -32,6 +33,8 @@ pub struct Replayed {
     pub is_corrupt: bool,
     /// Messages that the operator must see.
     pub warnings: Vec<String>,
+    /// The active alarms after the replay.
+    pub(crate) alarms: Alarms,
 }
 
 /// Applies commands directly to an imported store that has no WAL yet. The commands do not advance the final applied index.
@@ -44,14 +47,17 @@ pub struct Commands<'a, 'b> {
 }
 
 impl<'a, 'b> Commands<'a, 'b> {
-    pub(super) fn begin(store: &'a mut NewStore<'b>) -> Result<Self, Failure> {
+    pub(super) fn begin(store: &'a mut NewStore<'b>, alarms: Alarms) -> Result<Self, Failure> {
         let applier = store.read(Applier::open)?;
         Ok(Commands {
             before: applier.state(),
             store,
             applier,
             encoder: Encoder::new(),
-            outcome: Replayed::default(),
+            outcome: Replayed {
+                alarms,
+                ..Replayed::default()
+            },
         })
     }
 
@@ -108,9 +114,20 @@ impl<'a, 'b> Commands<'a, 'b> {
 }
 
 /// etcd's active alarms, as `(type, member ID)`. They determine which replayed requests fail, but are not imported.
-struct Alarms(BTreeSet<(i32, u64)>);
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Alarms(BTreeSet<(i32, u64)>);
 
 impl Alarms {
+    pub(crate) fn read(file: &SnapshotFile) -> Result<Self, Failure> {
+        let mut alarms = Alarms::default();
+        file.each(schema::ALARM, |key, _| {
+            let alarm = pb::AlarmMember::decode(key).map_err(|_| file.unreadable("an alarm"))?;
+            alarms.0.insert((alarm.alarm, alarm.member_id));
+            Ok(())
+        })?;
+        Ok(alarms)
+    }
+
     fn has(&self, kind: pb::AlarmType) -> bool {
         self.0.iter().any(|(raised, _)| *raised == kind as i32)
     }
@@ -137,28 +154,23 @@ impl Alarms {
     }
 }
 
-pub(super) fn apply_tail(
-    member: &EtcdMember,
+/// Applies entries that hold v3 requests. `file` is the database that error messages name.
+pub(super) fn apply_requests(
+    file: &SnapshotFile,
+    entries: &[Entry],
     commands: &mut Commands<'_, '_>,
 ) -> Result<(), Failure> {
-    let file = &member.file;
-    let mut alarms = Alarms(BTreeSet::new());
-    file.each(schema::ALARM, |key, _| {
-        let alarm = pb::AlarmMember::decode(key).map_err(|_| file.unreadable("an alarm"))?;
-        alarms.0.insert((alarm.alarm, alarm.member_id));
-        Ok(())
-    })?;
     let mut denied = 0;
-    for entry in &member.tail {
+    for entry in entries {
         let unreadable = || file.unreadable(&format!("the request in WAL entry {}", entry.index));
         let logged = InternalRequest::decode(&entry.data[..]).map_err(|_| unreadable())?;
         let request = logged.request.ok_or_else(unreadable)?;
         if let Request::Alarm(change) = &request {
-            alarms.change(change);
+            commands.outcome.alarms.change(change);
         }
         let password = password_hash(&request, entry);
         let body = body(&request, password.as_deref());
-        let Some(body) = body.filter(|_| !alarms.reject(&request)) else {
+        let Some(body) = body.filter(|_| !commands.outcome.alarms.reject(&request)) else {
             continue;
         };
         let caller = logged.header.unwrap_or_default();
@@ -176,8 +188,8 @@ pub(super) fn apply_tail(
             "{denied} writes at the end of etcd's WAL fail the permission checks of etcd 3.7 and were not applied"
         ));
     }
-    commands.outcome.requests = member.tail.len();
-    commands.outcome.is_corrupt = alarms.has(pb::AlarmType::Corrupt);
+    commands.outcome.requests = entries.len();
+    commands.outcome.is_corrupt = commands.outcome.alarms.has(pb::AlarmType::Corrupt);
     Ok(())
 }
 

@@ -54,6 +54,10 @@ pub(super) fn changes_key(entry: &Entry) -> bool {
     decode(entry).is_some_and(|request| request.path.starts_with(b"/1") && request.method != "QGET")
 }
 
+fn changes_store(entry: &&Entry) -> bool {
+    entry.kind == CONF_CHANGE || is_request(entry)
+}
+
 #[derive(Deserialize)]
 struct Stored {
     #[serde(rename = "Root")]
@@ -75,12 +79,19 @@ struct Namespaces {
 }
 
 impl V2Store {
+    /// Replaces the requests after the index `after` with those in `entries`.
+    pub(super) fn overwrite_requests(&mut self, after: u64, entries: &[Entry]) {
+        self.requests.retain(|entry| entry.index <= after);
+        let later = entries.iter().filter(changes_store);
+        self.requests.extend(later.cloned());
+        self.has_keys |= self.requests.iter().any(changes_key);
+    }
+
     pub(super) fn read(snap_directory: &Path, wal: &WalContents) -> Result<Self, Failure> {
         let later = wal
             .entries
             .iter()
             .filter(|entry| entry.index > wal.snapshot.index);
-        let changes_store = |entry: &&Entry| entry.kind == CONF_CHANGE || is_request(entry);
         let requests: Vec<Entry> = later.filter(changes_store).cloned().collect();
         let mut store = V2Store {
             has_keys: requests.iter().any(changes_key),

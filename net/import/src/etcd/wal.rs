@@ -7,29 +7,43 @@
 
 use super::messages::{Entry, HardState, Metadata, Record, WalSnapshot};
 use crate::failure::Failure;
-use crate::layout::etcd_segment_number;
+use crate::layout::etcd_segment_name;
 use crc32c::crc32c_append;
 use prost::Message;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-const METADATA: i64 = 1;
-const ENTRY: i64 = 2;
-const STATE: i64 = 3;
+pub(super) const METADATA: i64 = 1;
+pub(super) const ENTRY: i64 = 2;
+pub(super) const STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
-const SNAPSHOT: i64 = 5;
+pub(super) const SNAPSHOT: i64 = 5;
 
-/// The maximum size of the entries held in memory. etcd commits its database ten times a second, so few entries are normally
-/// unapplied.
-const MAX_KEPT_BYTES: usize = 1 << 30;
+/// The maximum size of the entries held in memory.
+pub(super) const MAX_KEPT_BYTES: usize = 1 << 30;
 
 /// The maximum size of a segment file. etcd's segments are 64 MB plus the last batch of entries.
 const MAX_FILE_BYTES: u64 = 1 << 30;
+
+/// The size of one read from a segment.
+const READ_BYTES: u64 = 1 << 20;
 
 /// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
 const CORRUPT: &str = "etcd's WAL is corrupt: replace this member, or restore member/snap/db with --skip-hash-check, which may lose \
                        the last writes";
+
+/// The part of a WAL to read.
+pub(super) struct Selection<'a> {
+    /// Segments that end before this index are skipped.
+    pub(super) from: u64,
+    /// Selects the entries to keep in memory.
+    pub(super) is_wanted: &'a dyn Fn(&Entry) -> bool,
+    /// The error message if the selected entries exceed [`MAX_KEPT_BYTES`].
+    pub(super) too_large: &'static str,
+}
 
 /// The contents of a WAL.
 #[derive(Debug, Default)]
@@ -38,6 +52,8 @@ pub(super) struct WalContents {
     pub(super) state: HardState,
     /// The newest snapshot whose index is committed. etcd ignores snapshots beyond the commit index.
     pub(super) snapshot: WalSnapshot,
+    /// All snapshots whose index is committed.
+    pub(super) snapshots: Vec<WalSnapshot>,
     /// Term and index of the last entry.
     pub(super) last: (u64, u64),
     /// The entries that the caller's filter selected, in order.
@@ -56,7 +72,6 @@ enum End {
 #[derive(Default)]
 struct Reader {
     contents: WalContents,
-    snapshots: Vec<WalSnapshot>,
     kept_bytes: usize,
     /// The running CRC, which continues from one segment to the next.
     sum: Option<u32>,
@@ -69,7 +84,7 @@ impl Reader {
         match record.kind {
             METADATA => contents.metadata = Metadata::decode(data).ok()?,
             STATE => contents.state = HardState::decode(data).ok()?,
-            SNAPSHOT => self.snapshots.push(WalSnapshot::decode(data).ok()?),
+            SNAPSHOT => contents.snapshots.push(WalSnapshot::decode(data).ok()?),
             CHECKSUM => {}
             ENTRY => {
                 let entry = Entry::decode(data).ok()?;
@@ -89,37 +104,43 @@ impl Reader {
     }
 }
 
-/// Reads all segments and verifies their checksums.
-pub(super) fn read(
-    directory: &Path,
-    is_wanted: &dyn Fn(&Entry) -> bool,
-) -> Result<WalContents, Failure> {
-    let files = segments(directory)?;
-    let mut reader = Reader::default();
-    for (index, path) in files.iter().enumerate() {
-        let end = read_file(&read_bytes(path)?, &mut reader, is_wanted);
+/// The index at which the oldest segment starts. etcd has purged the earlier entries.
+pub(super) fn first_index(directory: &Path) -> Result<u64, Failure> {
+    Ok(segments(directory)?.first().map_or(0, |(index, _)| *index))
+}
+
+/// Reads the selected segments and verifies their checksums.
+pub(super) fn read(directory: &Path, selection: &Selection<'_>) -> Result<WalContents, Failure> {
+    let mut files = segments(directory)?;
+    let first = files
+        .iter()
+        .rposition(|(index, _)| *index <= selection.from);
+    files.drain(..first.unwrap_or(0));
+    let (mut reader, mut bytes) = (Reader::default(), Vec::new());
+    for (index, (_, path)) in files.iter().enumerate() {
+        read_bytes(path, &mut bytes)?;
+        let end = read_file(&bytes, &mut reader, selection.is_wanted);
         // Only the last record of the WAL can be torn.
         if end == End::Corrupt || (end == End::Torn && index + 1 < files.len()) {
             return Err(Failure::at(path, CORRUPT));
         }
         if reader.kept_bytes > MAX_KEPT_BYTES {
-            let what = "more than 1 GiB of WAL entries are not in etcd's database yet: start etcd and stop it with SIGTERM";
-            return Err(Failure::at(directory, what));
+            return Err(Failure::at(directory, selection.too_large));
         }
     }
     let mut contents = reader.contents;
     if contents.metadata.member == 0 {
         return Err(Failure::at(directory, CORRUPT));
     }
-    let committed = reader.snapshots.into_iter();
-    let committed = committed.filter(|snapshot| snapshot.index <= contents.state.commit);
-    let newest = committed.max_by_key(|snapshot| snapshot.index);
-    contents.snapshot = newest.unwrap_or_default();
+    let (snapshots, commit) = (&mut contents.snapshots, contents.state.commit);
+    snapshots.retain(|snapshot| snapshot.index <= commit);
+    let newest = snapshots.iter().max_by_key(|snapshot| snapshot.index);
+    contents.snapshot = newest.cloned().unwrap_or_default();
     Ok(contents)
 }
 
-/// The paths of the segments, in order. Fails if a segment is missing.
-fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
+/// The first index and the path of each segment, in order. Fails if a segment is missing.
+fn segments(directory: &Path) -> Result<Vec<(u64, PathBuf)>, Failure> {
     let missing = "no etcd WAL here. If etcd ran with --wal-dir, pass that directory (to the server: --wal-dir; to reeveutl migrate: \
                    --from-wal-dir)";
     let named = |error: std::io::Error| match error.kind() {
@@ -129,8 +150,8 @@ fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(named)? {
         let entry = entry.map_err(named)?;
-        if let Some(number) = etcd_segment_number(&entry.file_name().to_string_lossy()) {
-            files.push((number, entry.path()));
+        if let Some((sequence, index)) = etcd_segment_name(&entry.file_name().to_string_lossy()) {
+            files.push((sequence, (index, entry.path())));
         }
     }
     files.sort();
@@ -139,9 +160,9 @@ fn segments(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     }
     if let Some(pair) = files.windows(2).find(|pair| pair[1].0 - pair[0].0 != 1) {
         let what = format!("the segment before this one is missing, so {CORRUPT}");
-        return Err(Failure::at(&pair[1].1, what));
+        return Err(Failure::at(&pair[1].1.1, what));
     }
-    Ok(files.into_iter().map(|(_, path)| path).collect())
+    Ok(files.into_iter().map(|(_, segment)| segment).collect())
 }
 
 /// Encodes a WAL of one segment, which starts at `snapshot` and has no entries.
@@ -159,7 +180,7 @@ pub(crate) fn segment_after(metadata: &Metadata, snapshot: &WalSnapshot) -> Vec<
     ])
 }
 
-fn encode(records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
+pub(super) fn encode(records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
     let (mut file, mut checksum) = (Vec::new(), 0);
     for (kind, data) in records {
         checksum = crc32c_append(checksum, &data);
@@ -181,25 +202,43 @@ fn encode(records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u8> {
     file
 }
 
-fn read_bytes(path: &Path) -> Result<Vec<u8>, Failure> {
+/// Replaces `bytes` with the start of a segment. Stops reading at the preallocated space, which can be most of the file.
+fn read_bytes(path: &Path, bytes: &mut Vec<u8>) -> Result<(), Failure> {
     let named = |error: std::io::Error| Failure::at(path, error);
-    let length = std::fs::metadata(path).map_err(named)?.len();
+    let file = File::open(path).map_err(named)?;
+    let length = file.metadata().map_err(named)?.len();
     if length > MAX_FILE_BYTES {
         let what = format!("it has {length} bytes, more than a file of etcd's log can have");
         return Err(Failure::at(path, what));
     }
-    std::fs::read(path).map_err(named)
+    bytes.clear();
+    let mut next_frame = 0;
+    while (&file).take(READ_BYTES).read_to_end(bytes).map_err(named)? > 0 {
+        while let Some(frame) = bytes.get(next_frame..).and_then(<[u8]>::first_chunk) {
+            let (length, padding) = decode_frame(*frame);
+            if length == 0 {
+                return Ok(());
+            }
+            next_frame = (next_frame + frame.len() + padding).saturating_add(length);
+        }
+    }
+    Ok(())
+}
+
+/// The lengths of a frame's record and of its padding.
+fn decode_frame(frame: [u8; 8]) -> (usize, usize) {
+    let frame = u64::from_le_bytes(frame);
+    let length = usize::try_from(frame & 0x00ff_ffff_ffff_ffff).unwrap_or(usize::MAX);
+    // If the top bit of the highest byte is set, that byte's low three bits are the padding length.
+    let padding = (frame >> 56) as usize;
+    (length, if padding & 0x80 != 0 { padding & 7 } else { 0 })
 }
 
 /// Passes the records of a segment to the reader.
 fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bool) -> End {
     let mut rest = bytes;
     while let Some((frame, after_frame)) = rest.split_first_chunk::<8>() {
-        let frame = u64::from_le_bytes(*frame);
-        let length = usize::try_from(frame & 0x00ff_ffff_ffff_ffff).unwrap_or(usize::MAX);
-        // If the top bit of the highest byte is set, that byte's low three bits are the padding length.
-        let padding = (frame >> 56) as usize;
-        let padding = if padding & 0x80 != 0 { padding & 7 } else { 0 };
+        let (length, padding) = decode_frame(*frame);
         if length == 0 {
             // Preallocated space.
             return End::Intact;
@@ -284,7 +323,12 @@ mod tests {
         for (name, bytes) in files {
             std::fs::write(directory.path().join(name), bytes).unwrap();
         }
-        read(directory.path(), &|entry| entry.index > 2)
+        let selection = Selection {
+            from: 0,
+            is_wanted: &|entry| entry.index > 2,
+            too_large: "",
+        };
+        read(directory.path(), &selection)
     }
 
     #[test]

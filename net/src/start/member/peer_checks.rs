@@ -44,6 +44,16 @@ impl Member {
         if !is_wanted || opened.checkpoint.applied_index == 0 {
             return Ok(None);
         }
+        let store = &opened.store;
+        let table = store.space().with_pages(|| MemberTable::load(store));
+        let members = table.map_err(|stop| stop.to_string())?.members;
+        let is_new_learner =
+            |member: &&MemberRecord| member.learner && member.client_urls.is_empty();
+        let new_learners = members.values().filter(is_new_learner).count();
+        if new_learners > 0 && new_learners + 1 == members.len() {
+            // No peer has data to compare. This is the case at the end of a migration from etcd, while writes are paused.
+            return Ok(None);
+        }
         crate::info!(
             "starting initial corruption check",
             "local-member-id" => format!("{:x}", self.identity.member),

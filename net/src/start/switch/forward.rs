@@ -1,27 +1,80 @@
-//! Forwards client connections to the remaining etcd members during a migration, as a TCP proxy. TLS is not terminated, so etcd
-//! authenticates the client itself.
+//! Forwards client connections to the members that can serve them during a migration, as a TCP proxy. TLS is not terminated, so
+//! the serving member authenticates the client itself.
 
 use crate::config::Url;
-use crate::reactor;
-use crate::transport::{Arrival, Socket, Stream, TransportStream};
+use crate::reactor::{self, Capacity, MailboxReceiver, Task, mailbox};
+use crate::transport::{
+    Acceptor, Arrival, ListenAddress, Placement, Socket, Stream, Traffic, TransportStream,
+    UrlListener,
+};
 use std::cell::RefCell;
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+/// The maximum number of client connections.
+pub(super) const MAX_CLIENTS: usize = 8192;
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A connection to etcd is dropped if sent data stays unacknowledged for this long.
+/// An upstream connection is dropped if sent data stays unacknowledged for this long.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// A client port of an etcd member.
+/// A client port of another member.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Upstream {
     pub(super) address: SocketAddr,
     pub(super) is_secure: bool,
+}
+
+/// The limit on client connections. A forwarded connection takes two file descriptors, so a low descriptor limit reduces it.
+pub(super) fn max_clients() -> usize {
+    let descriptors = usize::try_from(reactor::raise_descriptor_limit()).unwrap_or(usize::MAX);
+    MAX_CLIENTS.min(descriptors / 3)
+}
+
+/// Accepts up to `limit` concurrent connections, for as long as the tasks that this adds to `tasks` exist.
+pub(super) fn accept(
+    listeners: Vec<UrlListener>,
+    limit: usize,
+    tasks: &mut Vec<Task<()>>,
+) -> MailboxReceiver<Arrival> {
+    let (sender, arrivals) = mailbox(Capacity {
+        system: 1,
+        client: limit,
+    });
+    let placement = Placement::new(vec![sender], limit);
+    for listener in listeners {
+        tasks.push(reactor::spawn(
+            Acceptor::new(listener, placement.clone()).run(),
+        ));
+    }
+    arrivals
+}
+
+/// The TCP addresses of these listeners.
+pub(super) fn addresses(listeners: &[UrlListener]) -> Vec<SocketAddr> {
+    let address = |bound: &UrlListener| match bound.listener.address() {
+        Ok(ListenAddress::Tcp(address)) => Some(address),
+        _ => None,
+    };
+    listeners.iter().filter_map(address).collect()
+}
+
+/// The upstream addresses that match this client's TLS mode, rotated by `turn` for round-robin.
+pub(super) fn choose(upstreams: &[Upstream], arrival: &Arrival, turn: usize) -> Vec<SocketAddr> {
+    // HTTP-only ports are never forwarded, because members do not advertise theirs.
+    let fits = |upstream: &&Upstream| {
+        upstream.is_secure == arrival.is_secure && arrival.traffic != Traffic::Http
+    };
+    let fitting = upstreams.iter().filter(fits);
+    let mut addresses: Vec<SocketAddr> = fitting.map(|upstream| upstream.address).collect();
+    let first = turn.checked_rem(addresses.len()).unwrap_or(0);
+    addresses.rotate_left(first);
+    addresses
 }
 
 /// Resolves URLs to addresses, leaving out the addresses of this member's `own` listeners. Blocks.
@@ -47,7 +100,7 @@ pub(super) fn resolve(urls: &[Url], own: &[SocketAddr]) -> Vec<Upstream> {
     upstreams
 }
 
-/// The open sockets, tracked so that they can be closed when the standby server stops.
+/// The open sockets, tracked so that they can be closed when forwarding ends.
 #[derive(Default)]
 pub(super) struct OpenSockets(RefCell<Vec<Weak<Socket>>>);
 

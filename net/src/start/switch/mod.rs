@@ -2,11 +2,18 @@
 //!
 //! The member imports etcd's data and then waits in [`standby`] until a majority of the voters run Reeve; a single-member cluster
 //! does not wait. `reeve_import::election` chooses the member whose data the Reeve cluster starts from, and `reeve_import::switch`
-//! converts the files.
+//! converts the files. The member that completes the majority normally imports nothing: it sends the end of its Raft log to a
+//! member that has already imported its data (`log_transfer`). That member starts as the only voter, and the others are promoted
+//! once they have received a snapshot (`joining`).
 
 mod forward;
+mod importing;
+mod joining;
+mod log_transfer;
 mod standby;
 mod survey;
+
+pub(super) use joining::Joining;
 
 use super::notify;
 use super::opening::OpenError;
@@ -16,7 +23,8 @@ use crate::config::Config;
 use crate::peer::http::PeerClient;
 use crate::reactor;
 use crate::tls::Credentials;
-use reeve_import::election::Stage;
+use importing::Importer;
+use reeve_import::election::{Imported, Report, Stage, Step};
 use reeve_import::failure::Failure;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::switch::Switch;
@@ -32,7 +40,10 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 const STANDBY_INTERVAL: Duration = Duration::from_millis(500);
 const OUTAGE_INTERVAL: Duration = Duration::from_millis(50);
 
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// While etcd has no quorum, a member waits this long for unreachable peers before it starts an import that one of them may make
+/// unnecessary. The network of a new container often fails for the first moments.
+const IMPORT_DELAY: Duration = Duration::from_secs(5);
+
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Why the migration from etcd failed.
@@ -96,6 +107,10 @@ fn run(config: &Config, layout: Layout) -> Result<(), SwitchError> {
     let mut switch = Switch::open(layout.clone())?;
     let peers = match elect(config, &mut switch, &standby, &client) {
         Ok(peers) => peers,
+        Err(error @ SwitchError::Files(_)) => {
+            switch.abandon()?;
+            return Err(error);
+        }
         Err(error) => {
             switch.discard()?;
             return Err(error);
@@ -129,12 +144,13 @@ fn elect(
     client: &PeerClient,
 ) -> Result<Vec<MemberRecord>, SwitchError> {
     let (cluster, own) = (switch.report().cluster, switch.report().member);
-    let mut members = switch.members();
-    let (mut is_imported, mut reminder) = (false, Reminder::default());
+    let mut members = switch.status().members();
+    let (mut importer, mut reminder) = (Importer::new(client), Reminder::default());
+    let begun = Instant::now();
     loop {
         let stage = switch.report().stage;
         if stage == Stage::Seed {
-            return Ok(switch.members());
+            return Ok(switch.status().members());
         }
         let survey = Survey::take(cluster, own, &mut members, client);
         if stage == Stage::Joins {
@@ -145,24 +161,33 @@ fn elect(
         }
         let next = if !survey.reeve.is_empty() {
             check_may_join(own, &survey)?;
-            Some(Stage::Joins)
-        } else if !is_imported {
-            import(switch)?;
-            is_imported = true;
+            Some(Step::Enter(Stage::Joins))
+        } else if may_have_missed_peer(switch, &survey) && begun.elapsed() < IMPORT_DELAY {
+            std::thread::sleep(OUTAGE_INTERVAL);
+            continue;
+        } else if needs_import(config, switch, &survey)? {
+            importing::import(switch)?;
             continue;
         } else if config.force_new_cluster {
-            Some(Stage::Seed)
+            Some(switch.report().forced_step())
         } else {
-            switch.report().next_stage(&survey.reports)
+            switch.report().next_step(&survey.reports())
         };
         if let Some(next) = next {
-            switch.advance(next)?;
-            log_stage(switch);
-            standby.publish(switch.report(), &[]);
+            match next {
+                Step::Enter(stage) => {
+                    switch.advance(stage)?;
+                    log_stage(switch);
+                }
+                Step::CompleteFrom(source) => {
+                    importer.complete(switch, source, &survey, &members)?;
+                }
+            }
+            standby.publish(switch, &[]);
             continue;
         }
-        let is_forwarding = standby.publish(switch.report(), &survey.etcd_client_urls());
-        reminder.log(is_forwarding, stage, &survey);
+        let is_forwarding = standby.publish(switch, &survey.etcd_client_urls());
+        reminder.log(is_forwarding, switch.report(), &survey);
         std::thread::sleep(if is_forwarding {
             STANDBY_INTERVAL
         } else {
@@ -171,9 +196,30 @@ fn elect(
     }
 }
 
+/// Whether this member has not started its import, and an unreachable peer could be needed for a majority that runs Reeve.
+fn may_have_missed_peer(switch: &Switch, survey: &Survey) -> bool {
+    let report = switch.report();
+    (report.stage, report.imported) == (Stage::Ready, Imported::Nothing)
+        && !survey.errors.is_empty()
+        && !survey.etcd_has_quorum()
+        && report.next_step(&survey.reports()).is_none()
+}
+
+/// Whether this member must import its data before it takes further steps.
+fn needs_import(config: &Config, switch: &Switch, survey: &Survey) -> Result<bool, Failure> {
+    Ok(match (switch.report().stage, switch.report().imported) {
+        (Stage::Ready, Imported::Nothing) => {
+            config.force_new_cluster || !importing::may_skip(switch, &survey.reports())?
+        }
+        // The peer that was to provide the data has gone back to etcd.
+        (Stage::Fenced, Imported::Nothing) => survey.etcd_has_quorum(),
+        _ => false,
+    })
+}
+
 /// Joining without data is safe only for a member that has never voted or acknowledged an entry in the Reeve cluster.
 fn check_may_join(own: u64, survey: &Survey) -> Result<(), SwitchError> {
-    let records = survey.reeve.iter().flatten();
+    let records = survey.reeve.iter().flat_map(|(_, members)| members);
     let records: Vec<&MemberRecord> = records.filter(|record| record.id == own).collect();
     if records.is_empty() {
         return Err(SwitchError::NotMember(own));
@@ -184,36 +230,6 @@ fn check_may_join(own: u64, survey: &Survey) -> Result<(), SwitchError> {
     Ok(())
 }
 
-fn import(switch: &Switch) -> Result<(), Failure> {
-    let (begun, total) = (Instant::now(), switch.database_bytes());
-    let (mut done, mut logged) = (0, None::<Instant>);
-    let mut progress = |bytes: u64| {
-        done += bytes;
-        if logged.is_none_or(|logged| logged.elapsed() >= PROGRESS_INTERVAL) {
-            logged = Some(Instant::now());
-            crate::info!("importing etcd's data", "imported-bytes" => done, "database-bytes" => total);
-            notify::systemd(notify::EXTEND_TIMEOUT);
-        }
-    };
-    let Some(imported) = switch.import(&mut progress)? else {
-        return Ok(());
-    };
-    for warning in &imported.warnings {
-        crate::warn!(warning);
-    }
-    let report = switch.report();
-    crate::info!(
-        "imported etcd's data",
-        "cluster-id" => format!("{:x}", report.cluster),
-        "local-member-id" => format!("{:x}", report.member),
-        "revision" => imported.revision,
-        "wal-requests" => imported.requests as u64,
-        "last-index" => report.position.index,
-        "took" => begun.elapsed(),
-    );
-    Ok(())
-}
-
 fn log_stage(switch: &Switch) {
     match switch.report().stage {
         Stage::Ready => {}
@@ -221,10 +237,12 @@ fn log_stage(switch: &Switch) {
             crate::info!("a majority runs Reeve: etcd can no longer start on this data directory")
         }
         Stage::Follows(member) => crate::info!(
-            "another member has the more recent etcd log",
+            "the cluster continues with another member's data",
             "remote-member-id" => format!("{member:x}"),
         ),
-        Stage::Seed => crate::info!("the cluster continues with this member's data"),
+        Stage::Seed => crate::info!(
+            "the cluster continues with this member's data; any other members are learners until they have received it"
+        ),
         Stage::Joins => crate::info!("joining the Reeve cluster, which will send a snapshot"),
     }
 }
@@ -234,7 +252,7 @@ fn log_stage(switch: &Switch) {
 struct Reminder(Option<(bool, Instant)>);
 
 impl Reminder {
-    fn log(&mut self, is_forwarding: bool, stage: Stage, survey: &Survey) {
+    fn log(&mut self, is_forwarding: bool, report: &Report, survey: &Survey) {
         let is_recent = |(was, when): (bool, Instant)| {
             was == is_forwarding && when.elapsed() < REMINDER_INTERVAL
         };
@@ -249,9 +267,10 @@ impl Reminder {
         };
         crate::warn!(
             message,
-            "stage" => format!("{stage:?}"),
+            "stage" => format!("{:?}", report.stage),
+            "last-index" => report.position.index,
             "etcd-peers" => survey.etcd.len() as u64,
-            "reeve-peers" => survey.reports.len() as u64,
+            "reeve-peers" => survey.standby.len() as u64,
             "unreachable" => survey.errors.join("; "),
         );
         // Notify systemd, so that it does not time out while this member waits for the next member to be migrated.

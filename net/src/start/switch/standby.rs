@@ -1,7 +1,8 @@
 //! The standby server, which runs during a migration from etcd until the member has a store. It serves the health endpoints, and
-//! this member's election report on the peer port. While etcd has a quorum, it forwards client connections to etcd.
+//! this member's election status and etcd log on the peer port. While etcd has a quorum, it forwards client connections to etcd.
 
-use super::forward::{self, OpenSockets, Upstream};
+use super::forward::{self, MAX_CLIENTS, OpenSockets, Upstream, accept};
+use super::log_transfer::{self, CHUNK_TIMEOUT, LogServer};
 use super::survey::REPORT_HEADER;
 use crate::client_port::{MetricsPort, Server, ServerOptions};
 use crate::config::{Config, ETCD_VERSION, Url};
@@ -12,40 +13,39 @@ use crate::grpc::{Router, Status};
 use crate::http::{self, BodyStream, Handler, HandlerFuture, Request, Response};
 use crate::http2::Limits;
 use crate::reactor::{
-    self, Capacity, MailboxReceiver, MailboxSender, Priority, Reactors, Task, mailbox,
+    self, Capacity, MailboxSender, NameResolver, Priority, Reactors, Task, mailbox,
 };
 use crate::start::binding::{bind_clients, bind_metrics, bind_peers};
 use crate::start::launch::limits;
-use crate::tls::Credentials;
+use crate::tls::{Credentials, check_origin};
 use crate::transport::{
-    Acceptor, Arrival, Connections, ListenAddress, Placement, TlsStream, Traffic, TransportStream,
-    UrlListener,
+    Arrival, Connections, RemoteAddress, TlsStream, Traffic, TransportStream, UrlListener,
 };
 use futures_lite::FutureExt as _;
-use reeve_import::election::Report;
+use reeve_import::election::{Imported, Stage};
+use reeve_import::switch::Switch;
 use std::future::ready;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const REASON: &str = "switching from etcd";
 
-/// The maximum number of client connections. A forwarded connection takes two file descriptors, so a low descriptor limit reduces
-/// this.
-const MAX_CLIENTS: usize = 8192;
 const MAX_PEERS: usize = 128;
 
 /// The maximum lifetime of a connection to the peer port.
-const PEER_TIMEOUT: Duration = Duration::from_secs(5);
+const PEER_TIMEOUT: Duration = CHUNK_TIMEOUT;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// State shared between the thread that runs the migration and the reactor (event loop thread) that serves the ports.
 #[derive(Default)]
 struct State {
-    /// The election report as JSON; empty until the import is complete.
-    report: Vec<u8>,
+    /// The member's status as JSON; empty until the member is ready for the election.
+    status: Vec<u8>,
+    /// Set while a peer may need this member's log.
+    log: Option<Arc<LogServer>>,
     upstreams: Vec<Upstream>,
     is_over: bool,
 }
@@ -89,11 +89,7 @@ impl Standby {
         let peers = bind_peers(config).map_err(|error| error.to_string())?;
         let metrics = bind_metrics(config).map_err(|error| error.to_string())?;
         let metrics = MetricsPort::new(metrics, limits(config), Arc::clone(&credentials));
-        let address = |client: &UrlListener| match client.listener.address() {
-            Ok(ListenAddress::Tcp(address)) => Some(address),
-            _ => None,
-        };
-        let own_addresses = clients.iter().filter_map(address).collect();
+        let own_addresses = forward::addresses(&clients);
         let shared = Shared::default();
         let setup = Setup {
             shared: shared.clone(),
@@ -124,12 +120,18 @@ impl Standby {
         })
     }
 
-    /// Sets the election report that peers see, and the etcd URLs to which new client connections are forwarded. Returns whether
+    /// Sets the status and log that peers see, and the etcd URLs to which new client connections are forwarded. Returns whether
     /// clients are forwarded. Blocks.
-    pub(super) fn publish(&self, report: &Report, etcd_urls: &[Url]) -> bool {
+    pub(super) fn publish(&self, switch: &Switch, etcd_urls: &[Url]) -> bool {
         let upstreams = forward::resolve(etcd_urls, &self.own_addresses);
         let mut state = self.shared.get();
-        state.report = serde_json::to_vec(report).unwrap_or_default();
+        state.status = serde_json::to_vec(switch.status()).unwrap_or_default();
+        let report = switch.report();
+        if report.stage != Stage::Fenced || report.imported == Imported::Complete {
+            state.log = None;
+        } else if state.log.is_none() {
+            state.log = Some(Arc::new(LogServer::new(report.cluster, switch.log())));
+        }
         state.upstreams = upstreams;
         !state.upstreams.is_empty()
     }
@@ -152,12 +154,11 @@ async fn serve(
     metrics: MetricsPort,
 ) {
     let metrics = metrics.open(0, setup.endpoints().for_metrics());
-    let descriptors = usize::try_from(reactor::raise_descriptor_limit()).unwrap_or(usize::MAX);
     let (mut acceptors, open) = (Vec::new(), Rc::new(OpenSockets::default()));
-    let mut clients = accept(clients, MAX_CLIENTS.min(descriptors / 3), &mut acceptors);
+    let mut clients = accept(clients, forward::max_clients(), &mut acceptors);
     let mut peers = accept(peers, MAX_PEERS, &mut acceptors);
     let (mut local, connections) = (LocalServer::start(&setup), Connections::new());
-    let (mut turn, mut was_forwarding) = (0, false);
+    let (mut turn, mut was_forwarding, names) = (0, false, Rc::new(NameResolver::default()));
     while !setup.shared.get().is_over {
         let is_forwarding = setup.shared.is_forwarding();
         if is_forwarding && !was_forwarding {
@@ -168,7 +169,7 @@ async fn serve(
         was_forwarding = is_forwarding;
         clients.drain(MAX_CLIENTS, |_, arrival| {
             turn += 1;
-            let addresses = setup.upstreams_for(&arrival, turn);
+            let addresses = forward::choose(&setup.shared.get().upstreams, &arrival, turn);
             if addresses.is_empty() {
                 local.serve(arrival);
             } else {
@@ -181,6 +182,7 @@ async fn serve(
                 arrival,
                 Rc::clone(&open),
                 Rc::clone(&connections),
+                Rc::clone(&names),
             );
             reactor::spawn(served.or(reactor::sleep(PEER_TIMEOUT))).detach();
         });
@@ -200,47 +202,11 @@ async fn serve(
     reactor::sleep(POLL_INTERVAL).await;
 }
 
-fn accept(
-    listeners: Vec<UrlListener>,
-    limit: usize,
-    tasks: &mut Vec<Task<()>>,
-) -> MailboxReceiver<Arrival> {
-    let (sender, arrivals) = mailbox(Capacity {
-        system: 1,
-        client: limit,
-    });
-    let placement = Placement::new(vec![sender], limit);
-    for listener in listeners {
-        tasks.push(reactor::spawn(
-            Acceptor::new(listener, placement.clone()).run(),
-        ));
-    }
-    arrivals
-}
-
 impl Setup {
     fn endpoints(&self) -> Endpoints {
         let mut endpoints = Endpoints::new(Rc::new(self.shared.clone()));
         endpoints.options = self.options.clone();
         endpoints
-    }
-
-    /// The etcd addresses that match this client's TLS mode, rotated by `turn` for round-robin.
-    fn upstreams_for(&self, arrival: &Arrival, turn: usize) -> Vec<SocketAddr> {
-        let state = self.shared.get();
-        // HTTP-only ports are never forwarded, because etcd members do not advertise theirs.
-        let fits = |upstream: &&Upstream| {
-            upstream.is_secure == arrival.is_secure && arrival.traffic != Traffic::Http
-        };
-        let mut addresses: Vec<SocketAddr> = state
-            .upstreams
-            .iter()
-            .filter(fits)
-            .map(|upstream| upstream.address)
-            .collect();
-        let first = turn.checked_rem(addresses.len()).unwrap_or(0);
-        addresses.rotate_left(first);
-        addresses
     }
 }
 
@@ -327,8 +293,10 @@ async fn serve_peer(
     arrival: Arrival,
     open: Rc<OpenSockets>,
     connections: Rc<Connections>,
+    names: Rc<NameResolver>,
 ) {
     let socket = open.add(arrival.stream);
+    let mut origin = None;
     let stream = if arrival.is_secure {
         let credentials = Arc::clone(&setup.peer_credentials);
         let Ok(session) = reactor::spawn_blocking(move || credentials.server_session()).await
@@ -339,36 +307,77 @@ async fn serve_peer(
         if stream.handshake().await.is_err() {
             return;
         }
+        if setup.peer_credentials.checks_origin()
+            && let (Some(certificate), RemoteAddress::Ip(from)) =
+                (stream.certificate(), &arrival.remote)
+        {
+            origin = Some((certificate.to_vec(), from.ip()));
+        }
         TransportStream::encrypted(stream)
     } else {
         TransportStream::plain(socket)
     };
     let connection = http::Connection::new(&Rc::new(stream), PEER_TIMEOUT);
+    let requests = PeerRequests {
+        shared: &setup.shared,
+        origin,
+        names: &names,
+    };
     http::serve(
         &connections,
         &connection,
         Vec::new(),
-        &setup.shared,
+        &requests,
         PEER_TIMEOUT,
     )
     .await;
     drop(arrival.slot);
 }
 
-/// Responds to every peer request with status 503, which etcd treats as a peer that is down. Status 403 or 410 would make etcd
-/// conclude that it was removed, and stop.
-impl Handler for Shared {
-    fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
-        let response = if request.path == "/members" {
-            Response::new(503, "application/json", self.get().report.clone())
-                .with(REPORT_HEADER, "1")
-        } else {
-            Response::error(503, REASON)
+/// Handles the requests of one connection to the peer port.
+struct PeerRequests<'a> {
+    shared: &'a Shared,
+    /// The peer's certificate and address, if they must match.
+    origin: Option<(Vec<u8>, IpAddr)>,
+    names: &'a NameResolver,
+}
+
+impl PeerRequests<'_> {
+    /// The log holds keys and values, so the peer must pass the same checks as for a Raft connection.
+    async fn log_chunk(&self, arguments: &str) -> Response {
+        if let Some((certificate, from)) = &self.origin
+            && let Err(reason) = check_origin(certificate, *from, self.names).await
+        {
+            return Response::error(401, &reason);
+        }
+        let Some(log) = self.shared.get().log.clone() else {
+            return Response::error(503, REASON);
         };
-        Box::pin(ready(Some(response)))
+        let arguments = arguments.to_owned();
+        match reactor::spawn_blocking(move || log.chunk(&arguments)).await {
+            Ok(chunk) => Response::new(200, "application/octet-stream", chunk),
+            Err(error) => Response::error(error.status(), &error.to_string()),
+        }
+    }
+}
+
+/// Responds to every request from etcd with status 503, which etcd treats as a peer that is down. Status 403 or 410 would make etcd
+/// conclude that it was removed, and stop.
+impl Handler for PeerRequests<'_> {
+    fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
+        let response = match request.path.as_str() {
+            "/members" => {
+                let status = self.shared.get().status.clone();
+                Some(Response::new(503, "application/json", status).with(REPORT_HEADER, "1"))
+            }
+            path if path.starts_with(log_transfer::PATH) => None,
+            _ => Some(Response::error(503, REASON)),
+        };
+        Box::pin(ready(response))
     }
 
-    fn respond<'a>(&'a self, _: &'a Request, _: BodyStream) -> HandlerFuture<'a, Response> {
-        Box::pin(ready(Response::error(503, REASON)))
+    fn respond<'a>(&'a self, request: &'a Request, _: BodyStream) -> HandlerFuture<'a, Response> {
+        let arguments = request.path.strip_prefix(log_transfer::PATH);
+        Box::pin(self.log_chunk(arguments.unwrap_or_default()))
     }
 }

@@ -4,9 +4,10 @@
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient, PeerResponse, REEVE_VERSION, read_listing};
 use reeve_import::election::Report;
+use reeve_import::switch::Status;
 use reeve_node::MemberRecord;
 
-/// The header that marks a response from a member in standby. The body of that response is the member's [`Report`].
+/// The header that marks a response from a member in standby. The body of that response is the member's [`Status`].
 pub(super) const REPORT_HEADER: &str = "X-Reeve-Switch";
 
 /// The responses of the other members of this cluster.
@@ -14,10 +15,10 @@ pub(super) const REPORT_HEADER: &str = "X-Reeve-Switch";
 pub(super) struct Survey {
     /// The ID and member list of each member that runs etcd.
     pub(super) etcd: Vec<(u64, Vec<MemberRecord>)>,
-    /// The reports of the members in standby that have imported their data.
-    pub(super) reports: Vec<Report>,
-    /// The member list of each member that runs Reeve and has data.
-    pub(super) reeve: Vec<Vec<MemberRecord>>,
+    /// The status of each member in standby that is ready for the election.
+    pub(super) standby: Vec<Status>,
+    /// The ID and member list of each member that runs Reeve and has data.
+    pub(super) reeve: Vec<(u64, Vec<MemberRecord>)>,
     /// The errors of the requests that failed.
     pub(super) errors: Vec<String>,
 }
@@ -45,12 +46,8 @@ impl Survey {
                 }
             }
         });
-        let lists = survey
-            .etcd
-            .iter()
-            .map(|(_, list)| list)
-            .chain(&survey.reeve);
-        for listed in lists.flatten() {
+        let lists = survey.etcd.iter().chain(&survey.reeve);
+        for listed in lists.flat_map(|(_, list)| list) {
             members.retain(|known| known.id != listed.id);
             members.push(listed.clone());
         }
@@ -59,9 +56,10 @@ impl Survey {
 
     fn add(&mut self, cluster: u64, peer: u64, response: &PeerResponse) {
         if response.header(REPORT_HEADER).is_some() {
-            let report = serde_json::from_slice::<Report>(&response.body).ok();
-            self.reports
-                .extend(report.filter(|report| report.cluster == cluster && report.member == peer));
+            let status = serde_json::from_slice::<Status>(&response.body).ok();
+            let is_expected =
+                |status: &Status| status.report.cluster == cluster && status.report.member == peer;
+            self.standby.extend(status.filter(is_expected));
             return;
         }
         let Some(other) = response
@@ -79,10 +77,28 @@ impl Survey {
         if members.is_empty() {
             // The peer has joined the Reeve cluster, but has not received its snapshot yet.
         } else if response.header(REEVE_VERSION).is_some() {
-            self.reeve.push(members);
+            self.reeve.push((peer, members));
         } else {
             self.etcd.push((peer, members));
         }
+    }
+
+    /// The election reports of the members in standby.
+    pub(super) fn reports(&self) -> Vec<Report> {
+        let standby = self.standby.iter();
+        standby.map(|status| status.report.clone()).collect()
+    }
+
+    /// The client URLs of the voters that run Reeve and list the member `own` as a learner. Connections are thus forwarded only
+    /// from learners to voters, and never in a loop.
+    pub(super) fn reeve_client_urls(&self, own: u64) -> Vec<Url> {
+        let voters = self.reeve.iter().filter_map(|(peer, members)| {
+            let record = |id: u64| members.iter().find(|member| member.id == id);
+            record(own).filter(|own| own.learner)?;
+            record(*peer).filter(|peer| !peer.learner)
+        });
+        let urls = voters.flat_map(|voter| &voter.client_urls);
+        urls.filter_map(|url| Url::parse(url).ok()).collect()
     }
 
     /// The voters that run etcd, if they are a majority.

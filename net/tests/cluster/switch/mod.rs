@@ -2,8 +2,11 @@
 //! etcd.
 
 mod bad_input;
+mod pause;
 mod rolling;
+mod secured;
 mod single;
+mod steps;
 
 use std::path::Path;
 use std::process::Command;
@@ -75,6 +78,10 @@ fn await_log(server: &Server, text: &str) {
         "no {text:?} in:\n{}",
         log()
     );
+}
+
+fn has_logged(server: &Server, text: &str) -> bool {
+    server.stderr.so_far().concat().contains(text)
 }
 
 fn await_true(what: &str, mut condition: impl FnMut() -> bool) {

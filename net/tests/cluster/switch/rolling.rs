@@ -1,38 +1,43 @@
 //! In-place migration of etcd clusters with several members. The clients' history is checked for lost writes and for
 //! linearizability.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use reeve_import::election::Stage;
+use reeve_import::election::{Imported, Stage};
 use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
+use super::secured::Secured;
 use super::{
-    LAZY, TIMEOUT, as_reeve, assert_etcd_refuses, await_log, await_true, ctl, data_flag, oracle,
-    status_of, tool,
+    LAZY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle, status_of,
+    tool,
 };
 use crate::faults::{assert_writes, begin};
 use crate::history::{Workload, assert_sound};
-use crate::members::{Cluster, Plan, name};
-use reeve_testing::certificates::{Authority, Subject};
+use crate::members::{Cluster, Plan, name, url};
+use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
-use reeve_testing::server::Membership;
-use reeve_testing::{ports, scheduler};
+use reeve_testing::server::Server;
+use reeve_testing::{ports, run, scheduler};
 
-const FORWARDING: &str = "forwarding clients to etcd";
-const WAITING: &str = "waiting for a majority";
+pub(super) const FORWARDING: &str = "forwarding clients to etcd";
+pub(super) const WAITING: &str = "waiting for a majority";
+const IMPORTING: &str = "imported etcd's data";
+const FIRST_SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
-fn etcd_cluster(oracle: &Oracle, size: usize) -> Cluster {
+pub(super) fn etcd_cluster(oracle: &Oracle, size: usize) -> Cluster {
     let plan = Plan::new(size).program(oracle.etcd()).directly();
     plan.start_with(|_, launch| launch.argument(LAZY[0]).argument(LAZY[1]))
 }
 
 /// Starts clients that switch to new keys often. The checker's run time is exponential in the number of unknown outcomes per key,
 /// and an outage causes many.
-fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
+pub(super) fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
     let workload = Arc::new(begin(cluster, random));
     let weak = Arc::downgrade(&workload);
     std::thread::spawn(move || {
@@ -48,12 +53,12 @@ fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
 }
 
 /// Kills a member if it is running, and starts this program in its place.
-fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
+pub(super) fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
     cluster.kill(member);
     cluster.members[member] = cluster.members[member].launch().run_by(program).spawn();
 }
 
-fn await_serving(cluster: &mut Cluster, members: &[usize]) {
+pub(super) fn await_serving(cluster: &mut Cluster, members: &[usize]) {
     for member in members {
         let is_ready = cluster.members[*member].becomes_ready();
         assert!(
@@ -65,7 +70,7 @@ fn await_serving(cluster: &mut Cluster, members: &[usize]) {
     }
 }
 
-fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster) {
+pub(super) fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster) {
     let all: Vec<usize> = (0..cluster.members.len()).collect();
     await_serving(cluster, &all);
     assert_writes(&workload, cluster, "at the end");
@@ -80,90 +85,6 @@ fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster) {
     assert_sound(test, &workload.finish(), cluster);
 }
 
-/// Advances a stopped member through these migration stages, as if it had been killed after the last one.
-fn advance(cluster: &Cluster, member: usize, stages: &[Stage]) -> u64 {
-    let layout = Layout::new(cluster.members[member].data_dir(), None);
-    let mut switch = Switch::open(layout).expect("etcd's files");
-    switch.import(&mut |_| {}).expect("an import");
-    for stage in stages {
-        switch.advance(*stage).expect("the next stage");
-    }
-    switch.report().member
-}
-
-#[test]
-fn three_members_are_replaced_with_a_rollback_at_each_stage() {
-    let test = "switch::three";
-    let _permit = scheduler::shared();
-    let (Some(oracle), Some(reeveutl)) = (oracle(test), programs::built_program("reeveutl")) else {
-        return;
-    };
-    let (etcd, reeve) = (oracle.etcd(), programs::under_test());
-    let roll_back = |cluster: &Cluster, member: usize| {
-        tool(
-            &reeveutl,
-            &["rollback", &data_flag(cluster.members[member].data_dir())],
-        )
-    };
-    let mut cluster = etcd_cluster(&oracle, 3);
-    let workload = start_load(&cluster, &mut Random::announced(test));
-
-    // In standby, Reeve forwards clients to the etcd members, and etcd can be started again without a rollback.
-    replace(&mut cluster, 0, &reeve);
-    await_log(&cluster.members[0], FORWARDING);
-    assert_writes(&workload, &mut cluster, "with one member in standby");
-    ctl(&oracle, &cluster.members[0], "member list");
-    replace(&mut cluster, 0, &etcd);
-    await_serving(&mut cluster, &[0]);
-
-    // Once the data directory is fenced (etcd can no longer start on it), going back to etcd needs the rollback command.
-    cluster.kill(1);
-    advance(&cluster, 1, &[Stage::Fenced]);
-    assert_etcd_refuses(&oracle, cluster.members[1].launch());
-    assert_writes(&workload, &mut cluster, "with one member fenced");
-    assert!(roll_back(&cluster, 1).0);
-    replace(&mut cluster, 1, &etcd);
-    await_serving(&mut cluster, &[1]);
-
-    // Member 0 falls behind. Member 1 is killed as soon as it becomes the seed (the member whose data the new cluster starts from),
-    // and member 0 is set to follow that seed.
-    cluster.kill(0);
-    assert_writes(&workload, &mut cluster, "without member 0");
-    cluster.kill(1);
-    let seed = advance(&cluster, 1, &[Stage::Fenced, Stage::Seed]);
-    advance(&cluster, 0, &[Stage::Fenced, Stage::Follows(seed)]);
-    for member in [0, 1] {
-        assert_etcd_refuses(&oracle, cluster.members[member].launch());
-        let (is_done, printed) = roll_back(&cluster, member);
-        assert!(!is_done && printed.contains("second cluster"), "{printed}");
-    }
-    replace(&mut cluster, 0, &reeve);
-    await_log(&cluster.members[0], WAITING);
-    let endpoint = cluster.members[0].endpoint();
-    assert_eq!(
-        (
-            status_of(&endpoint, "/livez"),
-            status_of(&endpoint, "/readyz")
-        ),
-        (200, 503)
-    );
-    replace(&mut cluster, 1, &reeve);
-    await_serving(&mut cluster, &[0, 1]);
-    assert_writes(&workload, &mut cluster, "with two members migrated");
-
-    // The last etcd member is restarted once more, and then replaced.
-    replace(&mut cluster, 2, &etcd);
-    assert_writes(&workload, &mut cluster, "with one etcd member left");
-    replace(&mut cluster, 2, &reeve);
-    finish(test, workload, &mut cluster);
-    cluster.kill(2);
-    let (is_done, printed) = roll_back(&cluster, 2);
-    assert!(
-        !is_done && printed.contains("one member of several"),
-        "{printed}"
-    );
-}
-
 #[test]
 fn five_members_are_replaced_while_they_are_killed() {
     let test = "switch::five";
@@ -172,6 +93,8 @@ fn five_members_are_replaced_while_they_are_killed() {
     let reeve = programs::under_test();
     let mut random = Random::announced(test);
     let mut cluster = etcd_cluster(&oracle, 5);
+    let members = |cluster: &Cluster| ctl(&oracle, &cluster.members[4], "member list");
+    let original = members(&cluster);
     let workload = start_load(&cluster, &mut random);
     for member in [0, 1] {
         replace(&mut cluster, member, &reeve);
@@ -179,20 +102,31 @@ fn five_members_are_replaced_while_they_are_killed() {
         assert_writes(&workload, &mut cluster, "with a minority in standby");
     }
     replace(&mut cluster, 2, &reeve);
-    // Each time the third member logs one of these lines, one of the three Reeve members is killed at random.
-    for text in [
-        "imported etcd's data",
+    // Each time a Reeve member logs one of these lines, one of the three is killed at random. A restarted member does not log the
+    // earlier lines again, so a later line also ends the wait.
+    let lines = [
         "can no longer start",
+        "received the rest of etcd's log",
+        "applied the rest of etcd's log",
         "switched from etcd",
-    ] {
+        "ready to serve client requests",
+        "is a voter again",
+    ];
+    for step in 0..lines.len() {
+        let deadline = Instant::now() + TIMEOUT;
         let has_passed =
-            |line: &String| line.contains(text) || line.contains("starting an etcd server");
-        let log = &cluster.members[2].stderr;
-        assert!(
-            log.wait(TIMEOUT, |lines| lines.iter().any(has_passed)),
-            "{}",
-            cluster.printed()
-        );
+            |server: &Server| lines[step..].iter().any(|text| has_logged(server, text));
+        let is_serving = |server: &Server| has_logged(server, "ready to serve client requests");
+        while !cluster.members[..3].iter().any(has_passed)
+            && !cluster.members[..3].iter().all(is_serving)
+        {
+            assert!(
+                Instant::now() < deadline,
+                "timed out: {}",
+                cluster.printed()
+            );
+            std::thread::sleep(Duration::from_millis(2));
+        }
         replace(&mut cluster, random.below(3) as usize, &reeve);
     }
     await_serving(&mut cluster, &[0, 1, 2]);
@@ -200,6 +134,7 @@ fn five_members_are_replaced_while_they_are_killed() {
     replace(&mut cluster, 3, &reeve);
     replace(&mut cluster, 4, &reeve);
     finish(test, workload, &mut cluster);
+    assert_eq!(members(&cluster), original);
 }
 
 #[test]
@@ -220,13 +155,6 @@ fn all_members_are_replaced_at_once() {
     replace(&mut cluster, 1, &reeve);
     replace(&mut cluster, 2, &reeve);
     finish(test, workload, &mut cluster);
-    assert!(
-        !cluster.members[0]
-            .stderr
-            .so_far()
-            .concat()
-            .contains("this member's data")
-    );
 }
 
 /// The usual restore runbook: `etcdutl snapshot restore` for each member, then start the servers.
@@ -282,87 +210,30 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
     let test = "switch::secured";
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
-    let folder = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new("ca");
-    let ca = authority.write(folder.path()).display().to_string();
-    let certify = |name: &str| {
-        let files = authority.certify(
-            folder.path(),
-            name,
-            Subject {
-                name,
-                ..Subject::LOCAL
-            },
-        );
-        (
-            files.certificate.display().to_string(),
-            files.key.display().to_string(),
-        )
-    };
-    let plan = Plan::new(3).program(oracle.etcd()).directly();
-    let (ports, metrics) = (plan.ports.clone(), [(); 3].map(|()| ports::free()));
-    let url = |port: u16| format!("https://127.0.0.1:{port}");
-    let peers: Vec<String> = (0..3)
-        .map(|member| format!("{}={}", name(member), url(ports[member].1)))
-        .collect();
-    let mut cluster = plan.start_with(|member, launch| {
-        let ((certificate, key), (client, peer)) = (certify(&name(member)), ports[member]);
-        let mut launch = launch.membership(Membership {
-            name: name(member),
-            peer_url: url(peer),
-            initial_cluster: peers.join(","),
-        });
-        for side in ["--", "--peer-"] {
-            launch = launch
-                .argument(format!("{side}cert-file={certificate}"))
-                .argument(format!("{side}key-file={key}"))
-                .argument(format!("{side}trusted-ca-file={ca}"))
-                .argument(format!("{side}client-cert-auth"));
-        }
-        launch
-            .argument(format!("--listen-peer-urls={}", url(peer)))
-            .argument(format!("--listen-client-urls={}", url(client)))
-            .argument(format!("--advertise-client-urls={}", url(client)))
-            .argument(format!(
-                "--listen-metrics-urls=http://127.0.0.1:{}",
-                metrics[member]
-            ))
-            .argument("--bcrypt-cost=4")
-    });
-    // The client authenticates as root by the common name in its certificate.
-    let (certificate, key) = certify("root");
-    let tls = format!("--cacert={ca} --cert={certificate} --key={key}");
+    let secured = Secured::new(3);
+    let mut cluster = secured.start(&oracle, |launch| launch);
     let run = |cluster: &Cluster, member: usize, command: &str| {
-        ctl(
-            &oracle,
-            &cluster.members[member],
-            &format!("{tls} {command}"),
-        )
+        secured.ctl(&oracle, &cluster.members[member], command)
     };
-    for command in [
-        "user add root:secret",
-        "user grant-role root root",
-        "auth enable",
-    ] {
-        run(&cluster, 0, command);
-    }
-    let granted = run(&cluster, 0, "lease grant 5000");
-    let lease = granted.split(' ').nth(1).expect("an ID");
     let members = run(&cluster, 0, "member list");
     cluster.members[0].terminate();
     cluster.members[0] = as_reeve(&cluster.members[0]).spawn();
     await_log(&cluster.members[0], FORWARDING);
-    assert_eq!(
-        status_of(&format!("127.0.0.1:{}", metrics[0]), "/readyz"),
-        200
-    );
+    assert_eq!(status_of(&secured.metrics_endpoint(0), "/readyz"), 200);
+    // The first member's import has none of these changes, so they must come from the second member's WAL.
+    let granted = run(&cluster, 0, "lease grant 5000");
+    let lease = granted.split(' ').nth(1).expect("an ID");
     run(&cluster, 0, &format!("put a forwarded --lease={lease}"));
+    run(&cluster, 0, "user add late:secret");
+    run(&cluster, 0, "user grant-role late root");
     cluster.members[1].terminate();
     cluster.members[1] = as_reeve(&cluster.members[1]).spawn();
     await_serving(&mut cluster, &[0, 1]);
+    assert!(!has_logged(&cluster.members[1], IMPORTING));
+    assert!(!has_logged(&cluster.members[0], "initial corruption check"));
     // Password authentication works before the last member is replaced.
     assert_eq!(
-        run(&cluster, 0, "--user=root:secret get a"),
+        run(&cluster, 0, "--user=late:secret get a"),
         "a\nforwarded\n"
     );
     replace(&mut cluster, 2, &programs::under_test());
@@ -371,6 +242,130 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
     await_true("the same members", || {
         run(&cluster, 2, "member list") == members
     });
+}
+
+/// The first member's log ends with an entry that the cluster has overwritten, and lacks a later membership change.
+#[test]
+fn an_import_is_completed_from_the_log_of_the_next_member() {
+    let test = "switch::overwritten";
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle(test) else { return };
+    let plan = Plan::new(3).program(oracle.etcd()).directly();
+    let mut cluster = plan.start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
+    await_true("an uncommitted entry", || {
+        let is_appended = append_without_quorum(&mut cluster, b"never committed");
+        (1..3).for_each(|member| cluster.spawn_again(member));
+        await_serving(&mut cluster, &[1, 2]);
+        if !is_appended {
+            cluster.start_again(0);
+        }
+        is_appended
+    });
+    replace(&mut cluster, 0, &programs::under_test());
+    await_log(&cluster.members[0], FORWARDING);
+    // These entries are transferred in more than one chunk.
+    put_megabytes(&cluster.members[1], 4);
+    let added = format!(
+        "member add added --learner --peer-urls={}",
+        url(ports::free())
+    );
+    ctl(&oracle, &cluster.members[1], &added);
+    let state = |server: &Server| {
+        ["get a --from-key --keys-only", "member list"].map(|command| ctl(&oracle, server, command))
+    };
+    let expected = state(&cluster.members[1]);
+    assert!(!expected[0].contains("never committed"));
+    for member in 1..3 {
+        replace(&mut cluster, member, &programs::under_test());
+        await_serving(&mut cluster, &[0, member]);
+        assert!(!has_logged(&cluster.members[member], IMPORTING));
+    }
+    assert_eq!(state(&cluster.members[2]), expected);
+}
+
+/// Makes member 0 the leader, kills its followers, puts `key` and kills member 0 too. Returns whether its WAL has the key, which it
+/// does not if the leader stepped down first.
+fn append_without_quorum(cluster: &mut Cluster, key: &[u8]) -> bool {
+    cluster.lead(0);
+    run(async {
+        let mut client = Client::connect(&cluster.members[0].endpoint()).await;
+        (1..3).for_each(|member| cluster.kill(member));
+        let put = tokio::time::timeout(Duration::from_secs(1), client.put(key, b"")).await;
+        assert!(!matches!(put, Ok(Ok(_))));
+    });
+    cluster.kill(0);
+    let segment = File::open(cluster.members[0].data_dir().join(FIRST_SEGMENT));
+    let mut start = Vec::new();
+    let read = segment.and_then(|file| file.take(1 << 20).read_to_end(&mut start));
+    read.expect("a WAL segment");
+    start.windows(key.len()).any(|window| window == key)
+}
+
+fn put_megabytes(server: &Server, count: usize) {
+    run(async {
+        let mut client = Client::connect(&server.endpoint()).await;
+        let value = vec![b'x'; 1 << 20];
+        for number in 0..count {
+            let (key, deadline) = (format!("large/{number}"), Instant::now() + TIMEOUT);
+            while let Err(status) = client.put(key.as_bytes(), &value).await {
+                assert!(Instant::now() < deadline, "timed out: {status}");
+            }
+        }
+    });
+}
+
+#[test]
+fn the_next_member_imports_its_own_data_if_its_wal_was_purged() {
+    let test = "switch::purged";
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle(test) else { return };
+    let plan = Plan::new(3).program(oracle.etcd()).directly();
+    let mut cluster = plan.start_with(|_, launch| launch.argument("--snapshot-count=2"));
+    replace(&mut cluster, 0, &programs::under_test());
+    await_log(&cluster.members[0], FORWARDING);
+    // This fills the first segment, and causes a snapshot in the second one. etcd would purge the first segment only after 30 s and
+    // with --max-wals=1, so the test removes it instead.
+    put_megabytes(&cluster.members[1], 70);
+    let keys = |server: &Server| ctl(&oracle, server, "get a --from-key --keys-only");
+    let expected = keys(&cluster.members[1]);
+    cluster.members[1].terminate();
+    std::fs::remove_file(cluster.members[1].data_dir().join(FIRST_SEGMENT)).expect("a segment");
+    replace(&mut cluster, 1, &programs::under_test());
+    await_log(&cluster.members[1], "etcd has purged the WAL entries");
+    await_serving(&mut cluster, &[0, 1]);
+    assert_eq!(keys(&cluster.members[0]), expected);
+}
+
+/// A peer's database has a write that its WAL entries do not explain, as if its etcd version had applied them differently.
+#[test]
+fn a_replay_that_differs_from_etcd_is_discarded() {
+    let _permit = scheduler::shared();
+    let Some(oracle) = oracle("switch::differs") else {
+        return;
+    };
+    let mut cluster = Plan::new(3).program(oracle.etcd()).directly().start();
+    cluster.members[0].terminate();
+    put_megabytes(&cluster.members[1], 1);
+    cluster.members[1].terminate();
+    let open = |server: &Server| Switch::open(Layout::new(server.data_dir(), None));
+    let (mut first, second) = (open(&cluster.members[0]), open(&cluster.members[1]));
+    let (first, second) = (first.as_mut().expect("files"), second.expect("files"));
+    first.import(&mut |_| {}).expect("an import");
+    first.advance(Stage::Fenced).expect("a fence");
+    let Imported::Committed(index) = first.report().imported else {
+        panic!("no import");
+    };
+    let mut status = serde_json::to_value(second.status()).expect("JSON");
+    let revision = status["database"][1].as_i64().expect("a revision");
+    assert!(revision > 1);
+    status["database"][1] = (revision + 1).into();
+    let status = serde_json::from_value(status).expect("a status");
+    let suffix = second.log().read_after(index).expect("the later entries");
+    let error = first
+        .complete(Some((&status, suffix)))
+        .expect_err("a difference");
+    assert!(error.to_string().contains("but etcd reached"), "{error}");
+    assert_eq!(first.report().imported, Imported::Nothing);
 }
 
 #[test]

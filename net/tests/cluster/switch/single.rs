@@ -127,18 +127,21 @@ fn an_import_continues_after_a_crash_at_each_stage() {
     let Some(oracle) = oracle("switch::stages") else {
         return;
     };
-    for stages in [&[][..], &[Stage::Fenced], &[Stage::Fenced, Stage::Seed]] {
+    let steps: [fn(&mut Switch); 3] = [
+        |switch| switch.advance(Stage::Fenced).expect("a fence"),
+        |switch| drop(switch.complete(None).expect("a complete import")),
+        |switch| switch.advance(Stage::Seed).expect("the next stage"),
+    ];
+    for count in 0..=steps.len() {
         let mut etcd = Launch::program(oracle.etcd()).start();
         ctl(&oracle, &etcd, "put a 1");
         etcd.terminate();
         let mut switch = Switch::open(Layout::new(etcd.data_dir(), None)).expect("etcd's files");
         switch.import(&mut |_| {}).expect("an import");
-        for stage in stages {
-            switch.advance(*stage).expect("the next stage");
-        }
+        steps[..count].iter().for_each(|step| step(&mut switch));
         drop(switch);
         let mut expected = "a\n1\n";
-        if stages.is_empty() {
+        if count == 0 {
             // Writing to etcd again makes the finished import out of date.
             etcd.start_again();
             ctl(&oracle, &etcd, "put a 2");

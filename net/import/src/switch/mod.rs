@@ -1,0 +1,216 @@
+//! Migrates the data directory of an etcd member to Reeve, in place. After a crash at any point, either etcd's files are unchanged,
+//! or etcd cannot start and the next start of Reeve resumes the migration.
+//!
+//! 1. [`Switch::import`] builds a page file in the staging directory, `member/reeve.import`. If the data directory was not fenced
+//!    yet, a later attempt imports again, because etcd may have run in between. A member that will get its data from a peer skips
+//!    this step.
+//! 2. [`Switch::advance`] saves the migration state in the staging directory and hard-links etcd's database into it. It then
+//!    replaces `member/snap/db` with the fence, a file that etcd cannot open.
+//! 3. [`Switch::complete`], on one member, brings the page file up to the end of the most up-to-date Raft log.
+//! 4. [`Switch::install`] moves etcd's other files to the staging directory, puts Reeve's files in place, and renames the staging
+//!    directory to `etcd-original`.
+
+mod install;
+mod status;
+mod store;
+
+pub use status::Status;
+
+use crate::election::{Imported, Report, Stage};
+use crate::etcd::{EtcdLog, EtcdMember, Extent};
+use crate::failure::Failure;
+use crate::files::{self, at};
+use crate::layout::{IMPORT, Kind, Layout, is_reeve_segment};
+use reeve_engine::disk::{Access, FileDisk};
+use reeve_engine::wal::Identity;
+use reeve_node::RestoredMembers;
+use std::path::{Path, PathBuf};
+
+const STATUS: &str = "switch.json";
+
+/// The conversion of one data directory. The caller holds [`Layout::lock`].
+#[derive(Debug)]
+pub struct Switch {
+    layout: Layout,
+    status: Status,
+    /// etcd's files, which stay locked while this is set. They were read with [`Extent::Whole`] if there is an import.
+    source: Option<EtcdMember>,
+}
+
+impl Switch {
+    /// Reads etcd's files or, if the directory is fenced, the saved migration state. Modifies nothing.
+    pub fn open(layout: Layout) -> Result<Self, Failure> {
+        if layout.kind() == Kind::Fenced {
+            let path = layout.member.join(IMPORT).join(STATUS);
+            let text = std::fs::read(&path).map_err(at(&path))?;
+            let status =
+                serde_json::from_slice(&text).map_err(|error| Failure::at(&path, error))?;
+            return Ok(Switch {
+                layout,
+                status,
+                source: None,
+            });
+        }
+        // If this member completes the majority, writes are paused at this point.
+        let source = EtcdMember::read(&layout, &layout.database(), Extent::Recent)?;
+        let own = source.identity.member_id;
+        if !source.membership.members.contains_key(&own) {
+            let what = format!(
+                "member {own:x} was removed from its cluster, or had not finished joining it"
+            );
+            return Err(Failure::at(&layout.member, what));
+        }
+        if files::names(&layout.reeve_wal())?
+            .iter()
+            .any(|name| is_reeve_segment(name))
+        {
+            let what = "there is a Reeve WAL here, but the data directory is etcd's: move away the one that is out of date";
+            return Err(Failure::at(&layout.reeve_wal(), what));
+        }
+        Ok(Switch {
+            layout,
+            status: Status::of(&source)?,
+            source: Some(source),
+        })
+    }
+
+    /// The state of the migration.
+    #[must_use]
+    pub fn status(&self) -> &Status {
+        &self.status
+    }
+
+    /// This member's position and stage.
+    #[must_use]
+    pub fn report(&self) -> &Report {
+        &self.status.report
+    }
+
+    /// The Raft log in this member's etcd WAL. It is valid until the import is complete.
+    #[must_use]
+    pub fn log(&self) -> EtcdLog {
+        EtcdLog {
+            directory: self.layout.etcd_wal(),
+            end: self.report().position,
+        }
+    }
+
+    /// The size of etcd's database, an upper bound on the total bytes that [`Switch::import`] reports as progress.
+    #[must_use]
+    pub fn database_bytes(&self) -> u64 {
+        let metadata = self.etcd_database().metadata();
+        metadata.map_or(0, |metadata| metadata.len())
+    }
+
+    fn staging(&self) -> PathBuf {
+        self.layout.member.join(IMPORT)
+    }
+
+    /// The path of etcd's database once the fence has replaced it.
+    fn kept_database(&self) -> PathBuf {
+        self.staging().join("snap").join("db")
+    }
+
+    fn etcd_database(&self) -> PathBuf {
+        if self.report().stage == Stage::Ready {
+            self.layout.database()
+        } else {
+            self.kept_database()
+        }
+    }
+
+    fn identity(&self) -> Identity {
+        Identity {
+            cluster_id: self.report().cluster,
+            member_id: self.report().member,
+        }
+    }
+
+    /// The membership with which the Reeve cluster starts if this member is the seed. The other members start as learners, so that
+    /// the seed can commit entries while they receive their snapshots.
+    fn first_members(&self, status: &Status) -> Result<RestoredMembers, Failure> {
+        let mut members = status.members();
+        for member in &mut members {
+            member.learner = member.id != status.report.member;
+        }
+        let applied = (status.report.position.index, status.term);
+        let members = RestoredMembers::continuing(members, applied);
+        members.map_err(|error| Failure::at(&self.layout.member, error))
+    }
+
+    /// Removes the staging directory, unless the data directory is fenced.
+    pub fn discard(&self) -> Result<(), Failure> {
+        if self.layout.kind() == Kind::Etcd {
+            files::remove(&self.staging())?;
+        }
+        Ok(())
+    }
+
+    /// Undoes the migration after a failed import, so that etcd can start again. Does nothing if that is no longer safe.
+    pub fn abandon(self) -> Result<(), Failure> {
+        if self.layout.kind() == Kind::Fenced && self.may_unfence() {
+            return self.unfence();
+        }
+        self.discard()
+    }
+
+    /// Moves to a later stage and persists it. Leaving [`Stage::Ready`] fences the directory.
+    pub fn advance(&mut self, stage: Stage) -> Result<(), Failure> {
+        let imported = self.report().imported;
+        assert!(stage != Stage::Seed || imported == Imported::Complete);
+        let was_ready = self.report().stage == Stage::Ready;
+        if was_ready {
+            if stage == Stage::Joins || imported == Imported::Nothing {
+                self.discard()?;
+            }
+            let kept = self.kept_database();
+            files::create_directory(&self.staging())?;
+            files::create_directory(&self.staging().join("snap"))?;
+            std::fs::hard_link(self.layout.database(), &kept).map_err(at(&kept))?;
+            files::sync_parent(&kept)?;
+        }
+        self.status.report.stage = stage;
+        self.save()?;
+        if was_ready {
+            self.layout.fence()?;
+        }
+        Ok(())
+    }
+
+    fn set_imported(&mut self, imported: Imported) -> Result<(), Failure> {
+        let previous = std::mem::replace(&mut self.status.report.imported, imported);
+        // Only a fenced directory resumes from the saved status.
+        if previous != imported && self.report().stage != Stage::Ready {
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        let path = self.staging().join(STATUS);
+        let text = serde_json::to_vec(&self.status).map_err(|error| Failure::at(&path, error))?;
+        files::replace(&path, &text)
+    }
+
+    /// A follower has given its vote, and a candidate may have received votes.
+    fn may_unfence(&self) -> bool {
+        self.report().stage == Stage::Fenced && self.report().imported != Imported::Complete
+    }
+
+    /// Removes the fence, so that etcd can start again. Fails if the member is a candidate or has left [`Stage::Fenced`].
+    pub(crate) fn unfence(self) -> Result<(), Failure> {
+        if !self.may_unfence() {
+            let what = "this member has taken part in choosing the data of the Reeve cluster, so etcd could now form a second cluster \
+                        with it. Start Reeve on it to complete the switch. Nothing was changed";
+            return Err(Failure::at(&self.layout.member, what));
+        }
+        files::rename(&self.kept_database(), &self.layout.database())?;
+        self.discard()
+    }
+}
+
+/// Uses a thread pool for disk I/O. Unlike io_uring writes, its writes cannot complete after the process has died and released its
+/// lock.
+fn threaded_disk(path: &Path) -> Result<FileDisk, Failure> {
+    FileDisk::new(Access::Threads).map_err(|error| Failure::at(path, error))
+}

@@ -1,0 +1,88 @@
+//! The state of a member's migration, which the member persists and sends to its peers.
+
+use crate::election::{Imported, Report, Stage};
+use crate::etcd::{Alarms, EtcdMember};
+use crate::failure::Failure;
+use crate::history::current_revision;
+use reeve_engine::members::MemberRecord;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A member's election report, and the cluster state at the end of its Raft log.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Status {
+    /// The election report.
+    pub report: Report,
+    /// The term in which the Reeve cluster begins.
+    pub(super) term: u64,
+    pub(super) etcd_version: String,
+    members: Vec<Peer>,
+    pub(super) removed: BTreeSet<u64>,
+    /// etcd's active alarms at the index in [`Imported::Committed`].
+    pub(super) alarms: Alarms,
+    /// The applied index and the revision of this member's etcd database.
+    pub(super) database: (u64, i64),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Peer {
+    id: u64,
+    name: String,
+    peer_urls: Vec<String>,
+    learner: bool,
+}
+
+impl Status {
+    /// The status of a member that has imported nothing yet.
+    pub(super) fn of(source: &EtcdMember) -> Result<Self, Failure> {
+        let peer = |member: &MemberRecord| Peer {
+            id: member.id,
+            name: member.name.clone(),
+            peer_urls: member.peer_urls.clone(),
+            learner: member.learner,
+        };
+        Ok(Status {
+            report: Report {
+                cluster: source.identity.cluster_id,
+                member: source.identity.member_id,
+                position: source.position,
+                voter_sets: source.membership.voter_sets.clone(),
+                stage: Stage::Ready,
+                imported: Imported::Nothing,
+            },
+            term: source.term,
+            etcd_version: source.version.to_string(),
+            members: source.membership.members.values().map(peer).collect(),
+            removed: source.membership.removed.clone(),
+            alarms: Alarms::default(),
+            database: (source.applied, current_revision(&source.file)?),
+        })
+    }
+
+    /// This member's status once it has the same Raft log as `peer`.
+    pub(super) fn with_log_of(&self, peer: &Status) -> Self {
+        Status {
+            report: Report {
+                position: peer.report.position,
+                voter_sets: peer.report.voter_sets.clone(),
+                ..self.report.clone()
+            },
+            term: self.term.max(peer.term),
+            members: peer.members.clone(),
+            removed: peer.removed.clone(),
+            ..self.clone()
+        }
+    }
+
+    /// The cluster's members according to this member's Raft log.
+    #[must_use]
+    pub fn members(&self) -> Vec<MemberRecord> {
+        let record = |peer: &Peer| MemberRecord {
+            name: peer.name.clone(),
+            peer_urls: peer.peer_urls.clone(),
+            learner: peer.learner,
+            ..MemberRecord::bare(peer.id)
+        };
+        self.members.iter().map(record).collect()
+    }
+}

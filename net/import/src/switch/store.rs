@@ -1,0 +1,181 @@
+//! Builds the page file in the staging directory.
+//!
+//! The page file is built in two parts. The first part takes as long as the database is large, and includes only committed entries.
+//! The second part applies the rest of this member's log or a peer's log, and takes only as long as that rest is large.
+
+use super::{Status, Switch, threaded_disk};
+use crate::contents::take_over;
+use crate::election::{Imported, Stage};
+use crate::etcd::{Alarms, EtcdMember, Extent, LogSuffix, Replayed};
+use crate::failure::Failure;
+use crate::files;
+use crate::history::each_change;
+use crate::member_files::PAGES;
+use crate::new_store::NewStore;
+use reeve_engine::btree::TreeId;
+use reeve_engine::command::DOWNGRADE_FORMAT;
+use reeve_engine::members::{AgreedVersion, remove_member, save_version};
+use reeve_engine::mvcc::State;
+use reeve_node::CLUSTER_VERSION;
+
+/// Free space for the reserve of the page file and for the first WAL segments.
+const SPARE_BYTES: u64 = 64 << 20;
+
+/// The estimated index overhead per revision, in bytes.
+const BYTES_PER_CHANGE: u64 = 128;
+
+impl Switch {
+    /// Imports etcd's database and the committed entries of its WAL, which leads to [`Imported::Committed`]. `progress` is called
+    /// with the size of each record. After a failure, call [`Switch::abandon`].
+    pub fn import(&mut self, progress: &mut dyn FnMut(u64)) -> Result<Replayed, Failure> {
+        let source = self.read_source()?;
+        self.discard()?;
+        self.discard_import()?;
+        self.check_space(&source)?;
+        files::create_directory(&self.staging())?;
+        let members = self.first_members(&self.status)?;
+        let pages = self.staging().join(PAGES);
+        let mut disk = threaded_disk(&pages)?;
+        let mut store = NewStore::create(&mut disk, &pages, self.identity())?;
+        take_over(&source.file, &mut store, &members, 0, progress)?;
+        let alarms = Alarms::read(&source.file)?;
+        let replayed = source.replay_part(0, source.commit, alarms, &mut store)?;
+        self.check_alarms(&replayed)?;
+        store.finish(members.applied())?;
+        self.status.alarms = replayed.alarms.clone();
+        self.set_imported(Imported::Committed(source.commit))?;
+        self.source = Some(source);
+        Ok(replayed)
+    }
+
+    /// Applies the rest of a Raft log to the import, which leads to [`Imported::Complete`]. The log is this member's own, unless
+    /// `peer` has the status and the entries of another member. The directory must be fenced, and the import must be
+    /// [`Imported::Committed`]. A failure or crash leads to [`Imported::Nothing`].
+    pub fn complete(&mut self, peer: Option<(&Status, LogSuffix)>) -> Result<Replayed, Failure> {
+        let (Imported::Committed(index), false) =
+            (self.report().imported, self.report().stage == Stage::Ready)
+        else {
+            panic!("complete requires a fenced directory with an import");
+        };
+        // The page file is about to change, so it will no longer hold exactly the entries up to `index`.
+        self.set_imported(Imported::Nothing)?;
+        let mut source = match self.source.take() {
+            Some(source) => source,
+            None => self.read_source()?,
+        };
+        let (mut status, mut database) = (self.status.clone(), None);
+        if let Some((peer, suffix)) = peer {
+            assert_eq!((suffix.after, suffix.end), (index, peer.report.position));
+            source.overwrite_log(suffix);
+            status = status.with_log_of(peer);
+            database = Some(peer.database).filter(|(applied, _)| *applied >= index);
+        }
+        let pages = self.staging().join(PAGES);
+        let mut disk = threaded_disk(&pages)?;
+        let mut store = NewStore::open(&mut disk, &pages)?;
+        let replayed = self.replay_and_compare(&source, index, database, &mut store)?;
+        self.check_alarms(&replayed)?;
+        self.finish_store(store, &status)?;
+        self.status = status;
+        self.set_imported(Imported::Complete)?;
+        Ok(replayed)
+    }
+
+    /// Removes the page file, for example because no peer has the entries that follow it.
+    pub fn discard_import(&mut self) -> Result<(), Failure> {
+        assert_ne!(self.report().imported, Imported::Complete);
+        self.set_imported(Imported::Nothing)?;
+        files::remove(&self.staging().join(PAGES))
+    }
+
+    /// Whether there is enough free space for a snapshot of the data, going by the size of etcd's database. Reads no records.
+    #[must_use]
+    pub fn has_space_for_snapshot(&self) -> bool {
+        let free = files::free_bytes(&self.layout.member);
+        free.is_none_or(|free| free >= self.database_bytes() / 4 * 5 + SPARE_BYTES)
+    }
+
+    fn read_source(&self) -> Result<EtcdMember, Failure> {
+        EtcdMember::read(&self.layout, &self.etcd_database(), Extent::Whole)
+    }
+
+    /// Applies the entries after `index`. `database` is the applied index and revision of a peer's etcd database. The replay must
+    /// reach the same revision at that index. Otherwise it has treated a request differently from etcd, as the permission checks of
+    /// another etcd version can, and an acknowledged write could be missing.
+    fn replay_and_compare(
+        &self,
+        source: &EtcdMember,
+        index: u64,
+        database: Option<(u64, i64)>,
+        store: &mut NewStore<'_>,
+    ) -> Result<Replayed, Failure> {
+        let alarms = self.status.alarms.clone();
+        let Some((applied, expected)) = database else {
+            return source.replay_after(index, alarms, store);
+        };
+        let compared = source.replay_part(index, applied, alarms, store)?;
+        if compared.revision != expected {
+            let what = format!(
+                "the replay reached revision {} at index {applied}, but etcd reached revision {expected}",
+                compared.revision
+            );
+            return Err(Failure::at(&self.layout.member, what));
+        }
+        let mut replayed = source.replay_after(applied, compared.alarms, store)?;
+        replayed.requests += compared.requests;
+        Ok(replayed)
+    }
+
+    /// Writes the membership and the log position in `status` to the store, and closes it.
+    fn finish_store(&self, mut store: NewStore<'_>, status: &Status) -> Result<(), Failure> {
+        let members = self.first_members(status)?;
+        store.clear(TreeId::Members)?;
+        store.change(|store| members.write(store))?;
+        for removed in &status.removed {
+            store.change(|store| remove_member(store, *removed))?;
+        }
+        // Without a cluster version, authentication would fail until the last member has been migrated. Every Reeve release that
+        // can import supports this format.
+        let version = AgreedVersion {
+            format: DOWNGRADE_FORMAT,
+            text: CLUSTER_VERSION.to_owned(),
+        };
+        store.change(|store| save_version(store, &version))?;
+        let mut state = store.read(State::load)?;
+        (state.applied_index, state.applied_term) = members.applied();
+        state.digest.since = state.applied_index;
+        store.change(|store| state.save(store))?;
+        store.finish(members.applied())
+    }
+
+    fn check_alarms(&self, replayed: &Replayed) -> Result<(), Failure> {
+        if replayed.is_corrupt {
+            let what = "etcd has a CORRUPT alarm: replace the corrupt member and disarm the alarm with etcd first";
+            return Err(Failure::at(&self.layout.member, what));
+        }
+        Ok(())
+    }
+
+    fn check_space(&self, source: &EtcdMember) -> Result<(), Failure> {
+        let Some(free) = files::free_bytes(&self.layout.member) else {
+            return Ok(());
+        };
+        if free / 3 >= source.file.database.bytes() + SPARE_BYTES {
+            return Ok(());
+        }
+        // Much of etcd's file may be free pages, so estimate the space from the actual records.
+        let mut needed = SPARE_BYTES;
+        each_change(&source.file, |_, value, _| {
+            needed += value.len() as u64 * 5 / 4 + BYTES_PER_CHANGE;
+            Ok(())
+        })?;
+        if free < needed {
+            let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
+            let what = format!(
+                "not enough disk space: the import needs about {needed} MiB beside etcd's files, and {free} MiB are free"
+            );
+            return Err(Failure::at(&self.layout.member, what));
+        }
+        Ok(())
+    }
+}
