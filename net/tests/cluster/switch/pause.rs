@@ -21,7 +21,7 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::MissedTickBehavior;
 
 use super::rolling::FORWARDING;
-use super::secured::Secured;
+use super::secured::{INITIAL_CHECK, Secured};
 use super::{as_reeve, data_flag, oracle, tool};
 use crate::members::{Cluster, name};
 use reeve_testing::programs::Oracle;
@@ -159,7 +159,7 @@ fn replace_members(cluster: &mut Cluster) {
         let begun = Instant::now();
         server.terminate();
         let stopping = begun.elapsed();
-        *server = as_reeve(server).spawn();
+        *server = as_reeve(server).argument(INITIAL_CHECK).spawn();
         let is_ready = |line: &String| line.contains(FORWARDING) || line.contains("ready to serve");
         let log = &server.stderr;
         let is_ready = log.wait(STEP_TIMEOUT, |lines| lines.iter().any(is_ready));

@@ -11,7 +11,7 @@ use reeve_import::election::{Imported, Stage};
 use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
-use super::secured::Secured;
+use super::secured::{INITIAL_CHECK, Secured};
 use super::{
     LAZY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle, status_of,
     tool,
@@ -211,7 +211,7 @@ fn a_cluster_with_tls_and_auth_is_replaced() {
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let secured = Secured::new(3);
-    let mut cluster = secured.start(&oracle, |launch| launch);
+    let mut cluster = secured.start(&oracle, |launch| launch.argument(INITIAL_CHECK));
     let run = |cluster: &Cluster, member: usize, command: &str| {
         secured.ctl(&oracle, &cluster.members[member], command)
     };

@@ -12,6 +12,9 @@ use reeve_testing::ports;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Membership, Server};
 
+/// kubeadm sets this flag, which makes a starting member hash its whole store.
+pub(super) const INITIAL_CHECK: &str = "--feature-gates=InitialCorruptCheck=true";
+
 /// The certificates and metrics ports of a cluster.
 pub(super) struct Secured {
     folder: TempDir,
@@ -72,8 +75,6 @@ impl Secured {
                 .argument(format!("--listen-client-urls={}", url(client)))
                 .argument(format!("--advertise-client-urls={}", url(client)))
                 .argument(format!("--listen-metrics-urls=http://{metrics}"))
-                // kubeadm sets this feature gate.
-                .argument("--feature-gates=InitialCorruptCheck=true")
                 .argument("--bcrypt-cost=4");
             prepare(launch)
         });
