@@ -1,17 +1,20 @@
-# Image with the server and its tools. Build from the repository root: docker build --file deploy/Dockerfile --tag reeve .
+# The image. To build it from source, in the repository root: docker build --file deploy/Dockerfile --tag reeve .
+# deploy/release/build runs the same two scripts on the host and passes their result in place of the stage "root".
 FROM rust:1-bookworm AS build
 WORKDIR /build
 COPY . .
-RUN cargo build --release --locked --bin reeve --bin reeveutl --bin reevectl && strip --strip-debug target/release/reeve target/release/reeveutl target/release/reevectl
+RUN arch=$(dpkg --print-architecture) && binaries=$(deploy/release/compile "$arch") && deploy/release/image-root "$arch" "$binaries" /image
 
-FROM debian:bookworm-slim
-COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
-COPY --from=build /build/target/release/reeve /build/target/release/reeveutl /build/target/release/reevectl /build/deploy/image/reeve-start /usr/local/bin/
-# Manifests and scripts written for etcd's image call these names.
-RUN ln -s reeve /usr/local/bin/etcd && ln -s reevectl /usr/local/bin/etcdctl && ln -s reeveutl /usr/local/bin/etcdutl
-# The default user is root, as in etcd's image: kubeadm's manifest names no user and mounts a directory that only root can read.
-# Any other user, such as `--user reeve`, can create its data directory in the volume.
-RUN useradd --system --home-dir /var/lib/reeve reeve && install -d -m 1777 /var/lib/reeve
+FROM scratch AS root
+COPY --from=build /image/ /
+
+FROM scratch
+COPY --from=root / /
+LABEL org.opencontainers.image.title=Reeve org.opencontainers.image.licenses=Apache-2.0
+ENV PATH=/usr/local/bin:/usr/bin
+# The user and working directory are those of etcd's image. kubeadm's manifest names no user and mounts a directory that only root
+# can read, and `etcd` without --data-dir keeps its data in the working directory.
+WORKDIR /var/lib/etcd
 VOLUME /var/lib/reeve
 EXPOSE 2379 2380
 CMD ["reeve-start"]
