@@ -24,6 +24,10 @@ static BUDGET: MemoryBudget = MemoryBudget::for_memory(ASSUMED_MEMORY);
 
 /// The budget of this process.
 pub(crate) fn budget() -> &'static MemoryBudget {
+    #[cfg(feature = "simulation")]
+    if let Some(budget) = crate::simulation::budget() {
+        return budget;
+    }
     &BUDGET
 }
 

@@ -19,6 +19,8 @@ mod peer;
 pub mod reactor;
 mod sequencer;
 mod services;
+#[cfg(feature = "simulation")]
+pub mod simulation;
 pub mod start;
 pub mod storage;
 mod sync;

@@ -97,6 +97,10 @@ impl Hashing {
     /// Starts the thread.
     pub(crate) fn start() -> std::io::Result<Self> {
         let shared = Arc::<SharedQueue>::default();
+        #[cfg(feature = "simulation")]
+        if crate::simulation::host().is_some() {
+            return Ok(Hashing(Arc::new(StopOnDrop(shared))));
+        }
         let for_thread = Arc::clone(&shared);
         std::thread::Builder::new()
             .name("passwords".to_owned())
@@ -117,6 +121,11 @@ impl Hashing {
         user: &[u8],
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
+        #[cfg(feature = "simulation")]
+        if let Some(host) = crate::simulation::host() {
+            crate::reactor::sleep(host.thread_delay()).await;
+            return Ok(work());
+        }
         let reply = Arc::new(ThreadReply::default());
         let for_thread = Arc::clone(&reply);
         let job: Job = Box::new(move || {

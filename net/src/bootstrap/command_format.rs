@@ -8,6 +8,10 @@ use reeve_engine::command::COMMAND_FORMAT;
 /// In builds with debug assertions, `REEVE_COMMAND_FORMAT` overrides it, so that tests can simulate the next release. Release
 /// builds ignore the variable.
 pub(crate) fn command_format() -> u64 {
+    #[cfg(feature = "simulation")]
+    if let Some(host) = crate::simulation::host() {
+        return host.command_format();
+    }
     #[cfg(debug_assertions)]
     if let Some(format) = std::env::var("REEVE_COMMAND_FORMAT")
         .ok()

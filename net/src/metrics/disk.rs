@@ -1,25 +1,30 @@
 //! Wraps the disk to measure fsync latency, because the engine reads no clock.
 
 use super::{Gauge, Mark, Time, mark, observe, shift};
-use reeve_engine::disk::{Completion, Disk, FileDisk, Operation, OptionalFsync};
+use reeve_engine::disk::{Completion, Disk, Operation};
 use std::{
     os::fd::{AsFd, BorrowedFd},
     time::Instant,
 };
 
+#[cfg(not(feature = "simulation"))]
+type Inner = reeve_engine::disk::OptionalFsync<reeve_engine::disk::FileDisk>;
+#[cfg(feature = "simulation")]
+type Inner = crate::simulation::AnyDisk;
+
 /// The server's disk, with fsync timing.
 #[derive(Debug)]
 pub(crate) struct TimedDisk {
-    disk: OptionalFsync<FileDisk>,
+    disk: Inner,
     /// The operation token, target histogram and start time of each fsync in flight. There are only a few, so a `Vec` is enough.
     fsyncs: Vec<(u64, Time, Instant)>,
 }
 
 impl TimedDisk {
     /// Wraps `disk`.
-    pub(crate) fn new(disk: OptionalFsync<FileDisk>) -> Self {
+    pub(crate) fn new(disk: impl Into<Inner>) -> Self {
         TimedDisk {
-            disk,
+            disk: disk.into(),
             fsyncs: Vec::new(),
         }
     }

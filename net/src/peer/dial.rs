@@ -173,6 +173,11 @@ async fn resolve(
 }
 
 async fn connect_tcp(address: SocketAddr, from: Option<IpAddr>) -> io::Result<Rc<Socket>> {
+    #[cfg(feature = "simulation")]
+    if let Some(host) = crate::simulation::host() {
+        let socket = crate::simulation::SimulatedSocket(host.connect(address).await?);
+        return Ok(Rc::new(Socket::new(Stream::Simulated(socket))));
+    }
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, Some(socket2::Protocol::TCP))?;
     socket.set_nonblocking(true)?;

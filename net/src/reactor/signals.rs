@@ -17,6 +17,10 @@ pub fn block_stop_signals() -> io::Result<()> {
 
 /// Waits for SIGTERM or SIGINT and returns its number. Only one reactor may call this.
 pub async fn stop_signal() -> io::Result<i32> {
+    #[cfg(feature = "simulation")]
+    if let Some(host) = crate::simulation::host() {
+        return Ok(std::future::poll_fn(|context| host.poll_stop_signal(context)).await);
+    }
     let flags = SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK;
     let signals = Watched::new(SignalFd::with_flags(&stop_signals(), flags)?);
     loop {

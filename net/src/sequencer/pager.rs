@@ -105,6 +105,11 @@ impl Pager {
 
     /// Loads and verifies the pages.
     pub(crate) async fn load(&self, faults: Vec<PageFault>) -> Result<(), PagerError> {
+        #[cfg(feature = "simulation")]
+        if let Some(host) = crate::simulation::host() {
+            crate::reactor::sleep(host.thread_delay()).await;
+            return Ok(self.space.bring_in(&faults)?);
+        }
         if faults.len() <= MAX_INLINE_FAULTS && self.space.bring_in_cached(&faults)? {
             return Ok(());
         }

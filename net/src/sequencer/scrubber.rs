@@ -67,6 +67,11 @@ impl Scrubber {
             walk: Mutex::new(Walk::new(reader, pager)),
             has_ended: AtomicBool::new(false),
         });
+        #[cfg(feature = "simulation")]
+        if crate::simulation::host().is_some() {
+            let thread = None;
+            return Ok(Scrubber { shared, thread });
+        }
         let to_thread = Arc::clone(&shared);
         let thread = std::thread::Builder::new()
             .name("scrub".to_owned())

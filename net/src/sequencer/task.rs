@@ -399,6 +399,10 @@ impl Sequencer {
         self.authentication
             .apply(TokenChange::AllRevoked, Instant::now());
         self.pager = self.pager.for_space(self.node.reader().space());
+        #[cfg(feature = "simulation")]
+        if let Some(host) = crate::simulation::host() {
+            host.store_opened(self.node.reader());
+        }
         self.scrubber.follow(self.node.reader(), self.pager.clone());
         let reader = |_| StoreReader::new(self.node.reader(), self.pager.clone());
         self.replacements

@@ -1,5 +1,11 @@
 //! Starts the reactors (event loop threads) and listeners, and shuts them down gracefully.
 
+#[cfg(feature = "simulation")]
+mod simulated;
+
+#[cfg(feature = "simulation")]
+pub use simulated::{PoolUsage, SimulatedProcess};
+
 use super::binding::{bind_clients, bind_metrics};
 use super::memory::default_reactors;
 use super::notify;

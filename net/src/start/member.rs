@@ -4,6 +4,8 @@
 mod node;
 mod peer_checks;
 mod sequencer;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod v2;
 mod warm_up;
 

@@ -16,6 +16,8 @@ pub use launch::{
     LaunchError, ReactorSetup, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, Service, launch,
     reactor_count,
 };
+#[cfg(feature = "simulation")]
+pub use launch::{PoolUsage, SimulatedProcess};
 pub use member::Member;
 pub use memory::{fit_into_memory, lock_memory};
 pub use opening::{OpenError, Opened, open};

@@ -55,6 +55,10 @@ pub(crate) fn dirty_page_bytes(wanted: u64) -> u64 {
 
 /// The memory limit of this process in bytes; `None` if it is unknown.
 pub(crate) fn memory_limit() -> Option<u64> {
+    #[cfg(feature = "simulation")]
+    if let Some(host) = crate::simulation::host() {
+        return Some(host.memory_limit());
+    }
     let machine = fs::read_to_string("/proc/meminfo").ok();
     let machine = machine.as_deref().and_then(total_memory);
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();

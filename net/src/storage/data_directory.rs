@@ -129,6 +129,17 @@ impl DataDirectory {
         })
     }
 
+    /// The directory of a simulated process. Its path is below a device file, so no real file can be created in it.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn simulated() -> Self {
+        let member = Path::new("/dev/null").join(MEMBER);
+        Self {
+            write_ahead_log: member.join(LOG),
+            member,
+            locks: Locks::default(),
+        }
+    }
+
     /// Rejects a directory that contains etcd's data.
     pub(crate) fn check_owner(
         data_dir: &Path,

@@ -176,7 +176,7 @@ impl Acceptor {
                     reactor::yield_if_needed().await;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if self.listener.readable().await.is_err() {
+                    if self.readable().await.is_err() {
                         reactor::sleep(RETRY_DELAY).await;
                     }
                 }
@@ -193,6 +193,14 @@ impl Acceptor {
         }
     }
 
+    async fn readable(&self) -> io::Result<()> {
+        #[cfg(feature = "simulation")]
+        if let Listener::Simulated(listener) = self.listener.get_ref() {
+            return listener.readable().await;
+        }
+        self.listener.readable().await
+    }
+
     fn accept(&self) -> io::Result<(Stream, RemoteAddress)> {
         match self.listener.get_ref() {
             Listener::Tcp(listener) => {
@@ -206,6 +214,13 @@ impl Acceptor {
                 let (stream, _) = listener.accept()?;
                 stream.set_nonblocking(true)?;
                 Ok((Stream::Unix(stream), RemoteAddress::Unix(path.clone())))
+            }
+            #[cfg(feature = "simulation")]
+            Listener::Simulated(listener) => {
+                let accepted = listener.with(|host, id| host.accept(id));
+                let (id, remote) = accepted.ok_or(io::ErrorKind::WouldBlock)?;
+                let socket = crate::simulation::SimulatedSocket(id);
+                Ok((Stream::Simulated(socket), RemoteAddress::Ip(remote)))
             }
         }
     }

@@ -92,6 +92,9 @@ pub enum Listener {
     Tcp(TcpListener),
     /// A Unix socket and its path.
     Unix(UnixListener, PathBuf),
+    /// A listener of a simulated process.
+    #[cfg(feature = "simulation")]
+    Simulated(crate::simulation::SimulatedSocket),
 }
 
 impl Listener {
@@ -122,6 +125,8 @@ impl Listener {
         match self {
             Listener::Tcp(listener) => listener.local_addr().map(ListenAddress::Tcp),
             Listener::Unix(_, path) => Ok(ListenAddress::Unix(path.clone())),
+            #[cfg(feature = "simulation")]
+            Listener::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
@@ -131,6 +136,8 @@ impl AsFd for Listener {
         match self {
             Listener::Tcp(listener) => listener.as_fd(),
             Listener::Unix(listener, _) => listener.as_fd(),
+            #[cfg(feature = "simulation")]
+            Listener::Simulated(listener) => listener.as_fd(),
         }
     }
 }

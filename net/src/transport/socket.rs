@@ -16,6 +16,9 @@ pub(crate) enum Stream {
     Tcp(TcpStream),
     /// A Unix socket.
     Unix(UnixStream),
+    /// A connection of a simulated process.
+    #[cfg(feature = "simulation")]
+    Simulated(crate::simulation::SimulatedSocket),
 }
 
 impl AsFd for Stream {
@@ -23,6 +26,8 @@ impl AsFd for Stream {
         match self {
             Stream::Tcp(stream) => stream.as_fd(),
             Stream::Unix(stream) => stream.as_fd(),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(socket) => socket.as_fd(),
         }
     }
 }
@@ -54,6 +59,8 @@ impl Socket {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).read(into),
             Stream::Unix(stream) => (&*stream).read(into),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(socket) => socket.with(|host, id| host.read(id, into)),
         })
     }
 
@@ -62,6 +69,10 @@ impl Socket {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).write(bytes),
             Stream::Unix(stream) => (&*stream).write(bytes),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(socket) => {
+                socket.with(|host, id| host.write(id, &[IoSlice::new(bytes)]))
+            }
         })
     }
 
@@ -70,16 +81,26 @@ impl Socket {
         retry(|| match self.stream.get_ref() {
             Stream::Tcp(stream) => (&*stream).write_vectored(pieces),
             Stream::Unix(stream) => (&*stream).write_vectored(pieces),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(socket) => socket.with(|host, id| host.write(id, pieces)),
         })
     }
 
     /// Waits until the socket is readable.
     pub(crate) async fn readable(&self) -> io::Result<()> {
+        #[cfg(feature = "simulation")]
+        if let Stream::Simulated(socket) = self.stream.get_ref() {
+            return socket.readable().await;
+        }
         self.stream.readable().await
     }
 
     /// Waits until the socket is writable.
     pub(crate) async fn writable(&self) -> io::Result<()> {
+        #[cfg(feature = "simulation")]
+        if let Stream::Simulated(socket) = self.stream.get_ref() {
+            return socket.writable().await;
+        }
         self.stream.writable().await
     }
 
@@ -109,6 +130,8 @@ impl Socket {
         match self.stream.get_ref() {
             Stream::Tcp(stream) => stream.take_error(),
             Stream::Unix(stream) => stream.take_error(),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(_) => Ok(None),
         }
     }
 
@@ -119,6 +142,8 @@ impl Socket {
         match self.stream.get_ref() {
             Stream::Tcp(stream) => Ok(set_tcp_user_timeout(stream, milliseconds)?),
             Stream::Unix(_) => Ok(()),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(_) => Ok(()),
         }
     }
 
@@ -128,6 +153,8 @@ impl Socket {
         let _ = match self.stream.get_ref() {
             Stream::Tcp(stream) => stream.shutdown(how),
             Stream::Unix(stream) => stream.shutdown(how),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(socket) => return socket.with(|host, id| host.shutdown(id, how)),
         };
     }
 }

@@ -137,6 +137,11 @@ fn host(url: &Url) -> String {
 }
 
 fn connect(url: &Url, deadline: Instant) -> io::Result<TcpStream> {
+    // A simulated process must never open a real connection.
+    #[cfg(feature = "simulation")]
+    if crate::simulation::host().is_some() {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
     let port = url.port.ok_or(io::ErrorKind::InvalidInput)?;
     let addresses: Vec<SocketAddr> = (url.host.as_str(), port).to_socket_addrs()?.collect();
     connect_to_any(&addresses, deadline)

@@ -60,6 +60,10 @@ impl BlockingPool {
     }
 
     fn submit(&self, work: Work) {
+        #[cfg(feature = "simulation")]
+        if crate::simulation::host().is_some() {
+            return work();
+        }
         let mut queue = guard(&self.shared.queue);
         queue.waiting.push_back(work);
         let needs_thread = queue.waiting.len() > queue.idle;

@@ -290,6 +290,11 @@ impl<T> Watched<T> {
     fn ready(&self, readiness: Readiness) -> impl Future<Output = io::Result<()>> {
         let mut seen = None;
         poll_fn(move |context| {
+            // Simulated sockets have their own readiness, so a simulated process waits here only for its disk.
+            #[cfg(feature = "simulation")]
+            if let Some(host) = crate::simulation::host() {
+                return host.poll_disk(context).map(Ok);
+            }
             let descriptors = &self.descriptors;
             descriptors.poll(self.slot, readiness, &mut seen, context)
         })

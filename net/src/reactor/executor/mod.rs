@@ -8,6 +8,8 @@ mod blocking_pool;
 mod descriptors;
 mod remote;
 mod run_queues;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod task;
 mod timers;
 
@@ -29,6 +31,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 pub(crate) use self::descriptors::Watched;
+#[cfg(feature = "simulation")]
+pub(crate) use self::simulated::SimulatedExecutor;
 pub(crate) use self::task::Background;
 pub use self::task::{Detached, Task, spawn};
 pub use self::timers::sleep;
@@ -209,6 +213,10 @@ fn spawn_in<T: 'static>(
     future: impl Future<Output = T> + 'static,
     queue: QueueId,
 ) -> async_task::Task<T> {
+    #[cfg(feature = "simulation")]
+    if simulated::is_current() {
+        return simulated::spawn(Box::pin(future), queue);
+    }
     let remote = Arc::clone(&current().remote);
     let schedule = move |task, info| schedule(&remote, queue, task, info);
     let (task, handle) = async_task::spawn_local(future, WithInfo(schedule));
@@ -250,6 +258,8 @@ pub async fn yield_now() {
 
 /// Yields if the current time slice is over. Long-running work should call this regularly.
 pub async fn yield_if_needed() {
+    #[cfg(feature = "simulation")]
+    crate::simulation::yield_point();
     if current().begun.get().elapsed() >= TIME_SLICE {
         yield_now().await;
     }
@@ -258,6 +268,8 @@ pub async fn yield_if_needed() {
 /// Like [`yield_if_needed`], for long work that any number of clients can start. All such tasks share one time slice between two
 /// polls of the sockets, so the latency of short requests does not grow with the number of long ones.
 pub(crate) async fn yield_to_requests() {
+    #[cfg(feature = "simulation")]
+    crate::simulation::yield_point();
     if current().begun.get().elapsed() >= TIME_SLICE {
         current().yields_to_requests.set(true);
         yield_now().await;

@@ -46,6 +46,10 @@ fn log_notice(notice: &Notice) {
 impl Member {
     /// Opens the WAL and the page file, and starts the node. Blocks, which is fine because nothing is served yet.
     pub(super) fn start_node(&self) -> Result<(Started<TimedDisk>, Shared), FatalError> {
+        #[cfg(feature = "simulation")]
+        if let Some(host) = crate::simulation::host() {
+            return self.start_simulated_node(&*host);
+        }
         let text = |error: &dyn std::fmt::Display| error.to_string();
         let identity = Identity {
             cluster_id: self.identity.cluster,
