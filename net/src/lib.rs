@@ -16,6 +16,7 @@ pub mod http2;
 pub mod log;
 mod metrics;
 mod peer;
+mod planted;
 pub mod reactor;
 mod sequencer;
 mod services;
@@ -30,6 +31,8 @@ mod traces;
 pub mod transport;
 mod v2;
 
+#[cfg(feature = "simulation")]
+pub use planted::{plant_bug, planted_bugs};
 pub use reeve_log::{debug, error, fatal, info, log, warn};
 
 // For the end-to-end tests, which exercise every route.

@@ -2,6 +2,7 @@
 //!
 //! Each member keeps all tokens in memory. A token expires when it has been unused for `--auth-token-ttl`.
 
+use crate::planted::{Bug, is_planted};
 use reeve_engine::auth::{Secret, TokenChange};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -107,6 +108,7 @@ impl SimpleTokens {
                 let expires_at = AtomicU64::new(self.expiry_from(now));
                 known.by_token.insert(token.0, Token { user, expires_at });
             }
+            TokenChange::RevokedOf(_) if is_planted(Bug::TokenSurvivesPasswordChange) => {}
             TokenChange::RevokedOf(user) => known.by_token.retain(|_, token| token.user != user),
             TokenChange::AllRevoked => known.by_token.clear(),
         }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::auth::{self, Access, Authentication, Proposer};
 use crate::metrics::{Count, Gauge, count, shift};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, Full, MailboxSender, Priority};
 use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_engine::btree::Reader;
@@ -376,7 +377,7 @@ impl SequencerHandle {
     pub(crate) async fn linearizable(&self) -> Result<(), Failure> {
         self.published.check_serving()?;
         // In a cluster with a single voter, local reads are linearizable without ReadIndex.
-        if self.published.reads_are_linearizable() {
+        if self.published.reads_are_linearizable() || is_planted(Bug::ReadIndexSkipped) {
             return Ok(());
         }
         let requested = Instant::now();

@@ -6,6 +6,7 @@
 
 use super::Failure;
 use super::oneshot::{OneshotReceiver, OneshotSender, oneshot};
+use crate::planted::{Bug, is_planted};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,12 @@ impl ReadRounds {
     /// Adds a read to the next request.
     pub(super) fn join(&mut self, now: Instant) -> OneshotReceiver<Result<(), Failure>> {
         let (sender, receiver) = oneshot();
+        if is_planted(Bug::ReadJoinsSentRequest)
+            && let Some((_, readers)) = self.in_flight.back_mut()
+        {
+            readers.push(Reader { sender, since: now });
+            return receiver;
+        }
         self.waiting.push(Reader { sender, since: now });
         receiver
     }

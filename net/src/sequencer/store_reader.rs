@@ -6,6 +6,7 @@
 
 use super::pager::PagerError;
 use super::{Failure, Pager};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use reeve_engine::btree::{Pinned, ReadView, Reader};
 use reeve_engine::pages::Stop;
@@ -116,6 +117,7 @@ impl CurrentStore {
     pub(crate) fn get(&self, reactor: usize, replacements: &Replacements) -> Rc<StoreReader> {
         let number = replacements.number.load(Ordering::Acquire);
         if number != self.seen.replace(number)
+            && !is_planted(Bug::OldStoreKept)
             && let Some(reader) = replacements.take(reactor)
         {
             *self.reader.borrow_mut() = Rc::new(reader);

@@ -20,6 +20,7 @@ use super::{
 use crate::auth::Authentication;
 use crate::metrics::{Count, Mark, TimedDisk, count, mark};
 use crate::peer::Links;
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, MailboxReceiver, MailboxSender, Priority, Signal, Watched};
 use reeve_engine::auth::TokenChange;
 use reeve_engine::members::MemberRecord;
@@ -230,6 +231,9 @@ impl Sequencer {
     }
 
     fn now_ms(&self) -> u64 {
+        if is_planted(Bug::ClockInSeconds) {
+            return self.start.elapsed().as_secs();
+        }
         self.start.elapsed().as_millis() as u64
     }
 
@@ -360,7 +364,7 @@ impl Sequencer {
     /// Authenticate entries from the WAL or from the leader are of unknown age, and their tokens may have expired long ago.
     fn update_tokens(&mut self, now: Instant) {
         for change in self.turn.token_changes.drain(..) {
-            if self.has_caught_up {
+            if self.has_caught_up || is_planted(Bug::TokenReplayed) {
                 self.authentication.apply(change, now);
             }
         }

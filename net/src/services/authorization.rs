@@ -4,6 +4,7 @@ use super::errors;
 use super::kv::check_leader;
 use crate::auth::{Freshness, Rule, freshness, rule};
 use crate::grpc::{Method, RequestContext, Router, Status};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{Failure, SequencerHandle};
 use reeve_engine::auth::{AuthRefusal, Need, PermissionCheck};
@@ -91,6 +92,7 @@ async fn admit(
 ) -> Result<(), Status> {
     match policy.freshness {
         Freshness::WithRequest | Freshness::InHandler => {}
+        Freshness::Confirmed if is_planted(Bug::StaleAuthState) => {}
         Freshness::Confirmed => {
             check_leader(handle, context)?;
             handle.confirm_auth_state().await?;

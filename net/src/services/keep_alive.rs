@@ -7,6 +7,7 @@ use super::errors;
 use super::kv::check_leader;
 use crate::grpc::{RequestContext, RequestStream, ResponseSink, Status, decode_streamed};
 use crate::metrics::{Count, count};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, Task, yield_if_needed};
 use crate::sequencer::{Failure, LeaseQuery, Reply, SequencerHandle};
 use prost::Message;
@@ -84,6 +85,9 @@ impl Stream {
     /// last batch.
     fn poll_renewed(&mut self, cx: &mut Context<'_>) -> Poll<Option<Renewed>> {
         while self.end.is_none() && self.in_flight.len() < MAX_BATCHES {
+            if is_planted(Bug::KeepAliveOneAtATime) && !self.in_flight.is_empty() {
+                break;
+            }
             let ids = self.read_batch(cx);
             if ids.is_empty() {
                 break;
@@ -112,6 +116,7 @@ impl Stream {
         }
         while self.end.is_none()
             && ids.len() < MAX_BATCH
+            && (ids.is_empty() || !is_planted(Bug::KeepAliveOneAtATime))
             && let Poll::Ready(message) = self.requests.poll_next(cx)
         {
             let decode =
@@ -151,6 +156,10 @@ async fn try_renew(
         renewed.failure = Some(status);
     }
     if ids.is_empty() {
+        return Ok(renewed);
+    }
+    if is_planted(Bug::KeepAliveNotForwarded) {
+        renewed.leases = ids.into_iter().map(|id| (id, 1)).collect();
         return Ok(renewed);
     }
     let requests = ids.iter().copied().map(LeaseRequest::KeepAlive).collect();

@@ -1,6 +1,7 @@
 //! Long reads that pin one root (an immutable version of the store), so that a concurrent compaction does not affect them.
 
 use crate::grpc::Status;
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_to_requests};
 use crate::sequencer::{SequencerHandle, StoreReader};
 use futures_lite::future;
@@ -43,6 +44,9 @@ impl PinnedRead {
 
     /// Runs one slice (bounded step) of the read.
     pub(super) fn view<T>(&self, slice: impl FnOnce(&ReadView<'_>) -> T) -> T {
+        if is_planted(Bug::RangeNotPinned) {
+            return slice(&self.store.view());
+        }
         let pin = self.pin.borrow();
         let pinned = pin.as_ref().and_then(|pin| self.store.view_pinned(pin));
         slice(&pinned.unwrap_or_else(|| self.store.view()))

@@ -9,6 +9,7 @@ use super::range::read_pairs;
 use super::watch::{Hub, InternalWatch, Watched};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::Priority;
 use crate::sequencer::{Outcome, SequencerHandle, oneshot};
 use bytes::Bytes;
@@ -189,7 +190,8 @@ impl Queues {
                 entry.delete_on_drop = false;
                 return Ok(None);
             }
-            let Some(before) = older.into_iter().next() else {
+            let before = older.into_iter().next();
+            let Some(before) = before.filter(|_| !is_planted(Bug::LockGrantedEarly)) else {
                 entry.delete_on_drop = false;
                 return Ok(Some(revision));
             };

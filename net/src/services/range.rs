@@ -16,6 +16,7 @@ use super::pinned_read::PinnedRead;
 use super::{convert, encode, errors, kv, slow};
 use crate::grpc::{RequestContext, Responder, Router, Status, decode};
 use crate::metrics::{Count, count};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_to_requests};
 use crate::sequencer::SequencerHandle;
 use bytes::Bytes;
@@ -185,6 +186,9 @@ async fn authorize(
     read: &PinnedRead,
     needs: &[Need<'_>],
 ) -> Result<(), Status> {
+    if is_planted(Bug::LongReadNotAuthorized) {
+        return Ok(());
+    }
     loop {
         let step = read.view(|view| {
             handle

@@ -8,6 +8,7 @@
 
 use super::errors;
 use crate::grpc::{RequestContext, Status};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, Signal};
 use crate::sequencer::SequencerHandle;
 use reeve_engine::auth::{AuthState, Need};
@@ -91,6 +92,7 @@ impl WatchGuard {
     pub(super) fn allows_delivery(&self) -> bool {
         if let Some(authorized_by) = self.authorized_by.get()
             && !self.is_revoked.get()
+            && !is_planted(Bug::WatchNotReauthorized)
             && !matches!(self.authorize_again(authorized_by), Ok(true))
         {
             self.is_revoked.set(true);

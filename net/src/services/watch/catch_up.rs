@@ -4,6 +4,7 @@ use super::deliveries::{Deliveries, STRICT_BYTES};
 use super::hub::{CatchUp, Hub, Member, Scanned};
 use super::previous::{Prefetcher, read_previous};
 use crate::budget::budget;
+use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::Failure;
 use crate::services::pinned_read::PinnedRead;
@@ -121,13 +122,17 @@ impl Observer for Gatherer<'_, '_> {
         catch_up.index.find(event.key, |place| {
             let member = &catch_up.members[place];
             self.cost += DELIVERY_COST;
-            if event.revision.main >= member.next_revision && member.options.passes(event) {
+            let is_new = event.revision.main >= member.next_revision
+                || is_planted(Bug::CatchUpRepeatsEvents);
+            if is_new && member.options.passes(event) {
                 self.matched.push(member);
             }
         });
         // Read the previous value before adding the event for any watcher, because the event is retried if pages are missing.
         self.previous.clear();
-        if self.matched.iter().any(|member| member.options.prev_kv) {
+        if self.matched.iter().any(|member| member.options.prev_kv)
+            && !is_planted(Bug::CatchUpWithoutPrevKv)
+        {
             read_previous(self.view, event, &mut self.previous)
                 .inspect_err(|_| *self.lacks_previous = Some(event.revision))?;
         }

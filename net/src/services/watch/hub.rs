@@ -19,6 +19,7 @@ use super::outbox::Sink;
 use super::watcher::{WatchOptions, Watcher};
 use crate::budget::{Charge, budget};
 use crate::metrics::{Gauge, Time, observe, shift};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::Signal;
 use crate::sequencer::SequencerHandle;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
@@ -140,8 +141,12 @@ impl Hub {
             return;
         };
         shift(Gauge::WatchStreams, -1);
+        if is_planted(Bug::ClosedWatchersKept) {
+            return;
+        }
         state.closed.push(stream.watchers.into_values());
         drop(state);
+        while is_planted(Bug::WatchersRemovedAtOnce) && self.remove_closed() {}
         if self.remove_closed() {
             self.wakeup.raise();
         }

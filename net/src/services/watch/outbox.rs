@@ -5,6 +5,7 @@ use super::response::Head;
 use super::streamed::StreamedEvents;
 use crate::budget::budget;
 use crate::grpc::{ResponseSink, Status};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::Signal;
 use crate::services::watch_guard::WatchGuard;
 use bytes::Bytes;
@@ -48,7 +49,7 @@ impl Sink {
             Sink::Client(outbox) => length <= COPIED_BYTES && outbox.sink.unsent() == 0,
             Sink::Service(_) => true,
         };
-        if !is_copied {
+        if !is_copied && !is_planted(Bug::EventCopiedPerWatcher) {
             return self.push_pieces(head.encode(watch_id, is_fragment, 0), events);
         }
         let mut message = head.encode(watch_id, is_fragment, length);

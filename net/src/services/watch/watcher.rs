@@ -1,6 +1,7 @@
 //! The state and options of a watcher.
 
 use super::index::Group;
+use crate::planted::{Bug, is_planted};
 use reeve_engine::mvcc::{ChangeKind, Event};
 use std::rc::Rc;
 use std::time::Instant;
@@ -47,7 +48,7 @@ pub(super) struct Watcher {
 impl Watcher {
     /// Whether `revision` may be reported as the watcher's progress: the watcher is live and its start revision is not later.
     pub(super) fn is_at(&self, revision: i64) -> bool {
-        self.live && self.start <= revision
+        (self.live || is_planted(Bug::ProgressWhileLagging)) && self.start <= revision
     }
 
     /// Makes the watcher catch up from the store, starting no earlier than `revision`.

@@ -1,6 +1,7 @@
 //! Selects the lagging watchers for a catch-up scan, and delivers the scan's results to them.
 
 use super::{Hub, HubState, Stream, WATCHERS_PER_SLICE, send};
+use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use crate::services::pinned_read::PinnedRead;
 use crate::services::watch::deliveries::{Batch, Deliveries};
@@ -141,7 +142,9 @@ impl Hub {
             if let Some(open) = state.streams.get_mut(&watcher.stream) {
                 open.watchers.remove(&watcher.id);
                 response.watch_id = watcher.id;
-                send(&open.sink, &response);
+                if !is_planted(Bug::CompactedWatcherDropped) {
+                    send(&open.sink, &response);
+                }
             }
             self.forget(state, member.number);
         }

@@ -6,6 +6,7 @@
 use super::lag::WATCHERS_PER_SCAN;
 use super::{Hub, HubState, WATCHERS_PER_SLICE};
 use crate::budget::budget;
+use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::{EventBatch, Failure};
 use crate::services::watch::deliveries::STRICT_BYTES;
@@ -74,6 +75,9 @@ impl Hub {
             .as_ref()
             .filter(|events| !has_gap && events.oversized().is_empty());
         let Some(events) = events else {
+            if is_planted(Bug::RingGapIgnored) {
+                return;
+            }
             return self.mark_all_lagging(delivered + 1).await;
         };
         // Each transaction is sent in its own message, as in etcd.
@@ -257,7 +261,7 @@ impl HubState {
         let watcher = self.watchers.get_mut(&number)?;
         let sink = &self.streams.get(&watcher.stream)?.sink;
         if sink.is_full() {
-            watcher.lag_from(revision);
+            watcher.lag_from(revision + i64::from(is_planted(Bug::SlowWatcherSkipsRevision)));
             self.lagging.insert(watcher.stream, number);
             sink.wake_hub_when_read();
             return None;

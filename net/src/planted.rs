@@ -1,0 +1,95 @@
+//! Deliberate bugs that the whole-server simulator must find. They can be enabled only in a build that has both the `simulation`
+//! feature and debug assertions. In any other build, [`is_planted`] is the constant `false`.
+
+/// Declares the bugs and their names.
+macro_rules! bugs {
+    ($($(#[$doc:meta])* $bug:ident = $name:literal,)*) => {
+        /// A deliberate bug.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Bug {
+            $($(#[$doc])* $bug,)*
+        }
+
+        #[cfg(feature = "simulation")]
+        const NAMED: &[(&str, Bug)] = &[$(($name, Bug::$bug),)*];
+    };
+}
+
+bugs! {
+    /// A keepalive stream renews one lease per round trip.
+    KeepAliveOneAtATime = "keepalive-one-at-a-time",
+    /// A member acknowledges a keepalive without asking the leader.
+    KeepAliveNotForwarded = "keepalive-not-forwarded",
+    /// The node's clock advances by one millisecond per second, so leases do not expire.
+    ClockInSeconds = "clock-in-seconds",
+    /// Administrative requests are authorized without confirming that the auth state is current.
+    StaleAuthState = "stale-auth-state",
+    /// WAL replay issues expired simple tokens again.
+    TokenReplayed = "token-replayed",
+    /// A password change does not revoke the user's simple tokens.
+    TokenSurvivesPasswordChange = "token-survives-password-change",
+    /// A watcher that was authorized against a stale auth state is not authorized again.
+    WatchNotReauthorized = "watch-not-reauthorized",
+    /// Reads that run in a task, such as read-only transactions, are not authorized.
+    LongReadNotAuthorized = "long-read-not-authorized",
+    /// A long range holds only its revision, so a compaction makes it fail.
+    RangeNotPinned = "range-not-pinned",
+    /// Linearizable reads skip ReadIndex.
+    ReadIndexSkipped = "read-index-skipped",
+    /// A read joins a ReadIndex request that was sent before the read arrived.
+    ReadJoinsSentRequest = "read-joins-sent-request",
+    /// The reactors keep reading the old store after a snapshot has replaced it.
+    OldStoreKept = "old-store-kept",
+    /// A lock is granted although an older key exists.
+    LockGrantedEarly = "lock-granted-early",
+    /// Each watcher gets its own copy of an event.
+    EventCopiedPerWatcher = "event-copied-per-watcher",
+    /// All watchers of a closed stream are removed without yielding.
+    WatchersRemovedAtOnce = "watchers-removed-at-once",
+    /// The watchers of a closed stream are never removed.
+    ClosedWatchersKept = "closed-watchers-kept",
+    /// A watcher whose stream is full resumes one revision too late.
+    SlowWatcherSkipsRevision = "slow-watcher-skips-revision",
+    /// Progress is reported for a watcher that is still catching up.
+    ProgressWhileLagging = "progress-while-lagging",
+    /// Live watchers miss the events that are not in the event ring, such as those of an installed snapshot.
+    RingGapIgnored = "ring-gap-ignored",
+    /// A shared catch-up scan sends a watcher events from before its own start revision.
+    CatchUpRepeatsEvents = "catch-up-repeats-events",
+    /// A catch-up scan omits `prev_kv`.
+    CatchUpWithoutPrevKv = "catch-up-without-prev-kv",
+    /// A watcher whose revision was compacted is removed without a response.
+    CompactedWatcherDropped = "compacted-watcher-dropped",
+}
+
+#[cfg(feature = "simulation")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
+}
+
+/// The names of the bugs that this build can enable.
+#[cfg(feature = "simulation")]
+pub fn planted_bugs() -> impl Iterator<Item = &'static str> {
+    let names = NAMED.iter().map(|(name, _)| *name);
+    names.filter(|_| cfg!(debug_assertions))
+}
+
+/// Enables the bug with this name on the current thread. Any other name disables all bugs.
+#[cfg(feature = "simulation")]
+pub fn plant_bug(name: &str) {
+    let found = NAMED.iter().find(|(known, _)| *known == name);
+    PLANTED.set(found.map(|(_, bug)| *bug));
+}
+
+/// Whether the bug is enabled on the current thread.
+#[cfg(feature = "simulation")]
+pub(crate) fn is_planted(bug: Bug) -> bool {
+    cfg!(debug_assertions) && PLANTED.get() == Some(bug)
+}
+
+/// Whether the bug is enabled, which it never is in this build.
+#[cfg(not(feature = "simulation"))]
+#[inline]
+pub(crate) const fn is_planted(_: Bug) -> bool {
+    false
+}
