@@ -1,0 +1,143 @@
+//! The history of the store: the events of every revision, and the versions of every key. It is never compacted.
+
+use crate::scheduler::now;
+use bytes::Bytes;
+use prost::Message;
+use reeve_api::mvccpb::event::EventType;
+use reeve_api::mvccpb::{Event, KeyValue};
+use reeve_engine::btree::Reader;
+use reeve_engine::command::Interval;
+use reeve_engine::mvcc::{Budget, State, Step, WatchScan};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+/// The revision of an empty store.
+const FIRST_REVISION: i64 = 1;
+
+/// Whether `key` is in the range of a request with the fields `start` (`key`) and `end` (`range_end`).
+pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
+    match end {
+        [] => key == start,
+        _ => start <= key && key < end,
+    }
+}
+
+pub(super) struct Revision {
+    /// When the first member applied it.
+    pub(super) applied_at: u64,
+    /// Its events, with `prev_kv`.
+    pub(super) events: Vec<Event>,
+    /// Whether a request has been found that caused it.
+    pub(super) is_explained: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Ledger {
+    revisions: Vec<Revision>,
+    /// Each key's versions with their revisions, oldest first. `None` is a deletion.
+    keys: BTreeMap<Bytes, Vec<(i64, Option<KeyValue>)>>,
+    /// While this is set, new revisions are not recorded.
+    pub(crate) is_frozen: bool,
+}
+
+impl Ledger {
+    /// The highest revision that any member has applied.
+    pub(crate) fn revision(&self) -> i64 {
+        FIRST_REVISION + self.revisions.len() as i64
+    }
+
+    fn index(revision: i64) -> Option<usize> {
+        usize::try_from(revision - FIRST_REVISION - 1).ok()
+    }
+
+    pub(super) fn get(&self, revision: i64) -> Option<&Revision> {
+        self.revisions.get(Self::index(revision)?)
+    }
+
+    pub(super) fn get_mut(&mut self, revision: i64) -> Option<&mut Revision> {
+        self.revisions.get_mut(Self::index(revision)?)
+    }
+
+    /// The last moment before any member had applied `revision`. A change that was acknowledged by then precedes the revision.
+    pub(super) fn before(&self, revision: i64) -> u64 {
+        self.get(revision)
+            .map_or(0, |revision| revision.applied_at - 1)
+    }
+
+    /// Records the revisions of a member's store that are new, and returns the store's revision.
+    pub(crate) fn follow(&mut self, reader: &Reader) -> Result<i64, String> {
+        let space = reader.space();
+        let state = space.with_pages(|| State::load(&reader.view()));
+        let last = state.map_err(|stop| stop.to_string())?.revision;
+        if last <= self.revision() || self.is_frozen {
+            return Ok(last);
+        }
+        let mut scan = WatchScan::new(Interval::From(&[]), self.revision() + 1, last, usize::MAX);
+        let mut messages = Vec::new();
+        loop {
+            let step = space.with_pages(|| {
+                scan.step(&reader.view(), &mut Budget::unlimited(), &mut |event| {
+                    messages.push((event.revision.main, Bytes::copy_from_slice(event.message)));
+                })
+            });
+            match step.map_err(|stop| stop.to_string())? {
+                Step::Done(_) => break,
+                Step::Refused(refusal) => return Err(refusal.to_string()),
+                Step::Yield => {}
+            }
+        }
+        for (revision, message) in messages {
+            let event = Event::decode(message).map_err(|error| error.to_string())?;
+            self.record(revision, event)?;
+        }
+        Ok(last)
+    }
+
+    fn record(&mut self, revision: i64, mut event: Event) -> Result<(), String> {
+        if revision == self.revision() + 1 {
+            self.revisions.push(Revision {
+                applied_at: now(),
+                events: Vec::new(),
+                is_explained: false,
+            });
+        }
+        let pair = event.kv.clone().unwrap_or_default();
+        let versions = self.keys.entry(pair.key.clone()).or_default();
+        event.prev_kv = versions.last().and_then(|(_, pair)| pair.clone());
+        versions.push((revision, (event.r#type() == EventType::Put).then_some(pair)));
+        let recorded = self.get_mut(revision);
+        let recorded = recorded.ok_or_else(|| format!("a revision before {revision} is empty"))?;
+        recorded.events.push(event);
+        Ok(())
+    }
+
+    /// The key-values of a range at `revision`, in key order.
+    pub(crate) fn range(&self, start: &[u8], end: &[u8], revision: i64) -> Vec<&KeyValue> {
+        let upper = match end {
+            [] => Bound::Included(start),
+            _ => Bound::Excluded(end),
+        };
+        let keys = self.keys.range::<[u8], _>((Bound::Included(start), upper));
+        let pairs = keys.filter_map(|(_, versions)| {
+            let newer = versions.partition_point(|(at, _)| *at <= revision);
+            versions[..newer].last()?.1.as_ref()
+        });
+        pairs.collect()
+    }
+
+    /// The key-values at `revision` that are attached to a lease.
+    pub(crate) fn leased(&self, revision: i64) -> Vec<&KeyValue> {
+        let mut pairs = self.range(&[0], &[0xff], revision);
+        pairs.retain(|pair| pair.lease != 0);
+        pairs
+    }
+
+    /// Forgets the revisions after `revision`, as a restore from a backup does.
+    pub(crate) fn truncate(&mut self, revision: i64) {
+        self.revisions
+            .truncate(Self::index(revision + 1).unwrap_or(0));
+        for versions in self.keys.values_mut() {
+            versions.retain(|(at, _)| *at <= revision);
+        }
+    }
+}

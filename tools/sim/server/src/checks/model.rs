@@ -1,0 +1,178 @@
+//! A model of etcd's KV API: the response and the events of a transaction, given the state before it.
+
+use super::ledger::{Ledger, contains};
+use bytes::Bytes;
+use reeve_api::etcdserverpb::compare::{CompareResult, TargetUnion};
+use reeve_api::etcdserverpb::range_request::SortOrder;
+use reeve_api::etcdserverpb::request_op::Request;
+use reeve_api::etcdserverpb::response_op::Response;
+use reeve_api::etcdserverpb::{self as pb};
+use reeve_api::mvccpb::event::EventType;
+use reeve_api::mvccpb::{Event, KeyValue};
+use std::collections::BTreeMap;
+
+/// The expected outcome of a transaction. The responses have no headers.
+pub(super) struct Outcome {
+    pub(super) succeeded: bool,
+    pub(super) responses: Vec<Response>,
+    pub(super) events: Vec<Event>,
+}
+
+/// A transaction in progress.
+struct Transaction<'a> {
+    ledger: &'a Ledger,
+    /// The revision before the transaction.
+    base: i64,
+    /// The keys that the transaction has written. `None` is a deletion.
+    changes: BTreeMap<Bytes, Option<KeyValue>>,
+    events: Vec<Event>,
+}
+
+/// Runs `request` on the state at revision `base`.
+pub(super) fn evaluate(ledger: &Ledger, base: i64, request: &pb::TxnRequest) -> Outcome {
+    let mut transaction = Transaction {
+        ledger,
+        base,
+        changes: BTreeMap::new(),
+        events: Vec::new(),
+    };
+    let mut compares = request.compare.iter();
+    let succeeded = compares.all(|compare| transaction.holds(compare));
+    let branch = if succeeded {
+        &request.success
+    } else {
+        &request.failure
+    };
+    let requests = branch.iter().flat_map(|operation| &operation.request);
+    let responses = requests.map(|request| match request {
+        Request::RequestRange(range) => Response::ResponseRange(transaction.range(range)),
+        Request::RequestPut(put) => Response::ResponsePut(transaction.put(put)),
+        Request::RequestDeleteRange(delete) => {
+            Response::ResponseDeleteRange(transaction.delete(delete))
+        }
+        Request::RequestTxn(_) => unreachable!("the clients send no nested transactions"),
+    });
+    Outcome {
+        succeeded,
+        responses: responses.collect(),
+        events: transaction.events,
+    }
+}
+
+impl Transaction<'_> {
+    /// The current key-values of a range, including the transaction's own changes.
+    fn pairs(&self, start: &[u8], end: &[u8]) -> Vec<&KeyValue> {
+        let mut pairs = self.ledger.range(start, end, self.base);
+        if !self.changes.is_empty() {
+            pairs.retain(|pair| !self.changes.contains_key(&pair.key));
+            let written = self.changes.values().flatten();
+            pairs.extend(written.filter(|pair| contains(start, end, &pair.key)));
+            pairs.sort_by(|one, other| one.key.cmp(&other.key));
+        }
+        pairs
+    }
+
+    fn holds(&self, compare: &pb::Compare) -> bool {
+        let missing = KeyValue::default();
+        let pair = self.pairs(&compare.key, &[]).pop().unwrap_or(&missing);
+        let order = match &compare.target_union {
+            Some(TargetUnion::ModRevision(revision)) => pair.mod_revision.cmp(revision),
+            Some(TargetUnion::CreateRevision(revision)) => pair.create_revision.cmp(revision),
+            Some(TargetUnion::Version(version)) => pair.version.cmp(version),
+            other => unreachable!("the clients do not compare {other:?}"),
+        };
+        match compare.result() {
+            CompareResult::Equal => order.is_eq(),
+            CompareResult::NotEqual => order.is_ne(),
+            CompareResult::Greater => order.is_gt(),
+            CompareResult::Less => order.is_lt(),
+        }
+    }
+
+    fn range(&self, request: &pb::RangeRequest) -> pb::RangeResponse {
+        let (start, end) = (&request.key, &request.range_end);
+        let mut pairs = match request.revision {
+            0 => self.pairs(start, end),
+            revision => self.ledger.range(start, end, revision),
+        };
+        let count = pairs.len() as i64;
+        pairs.retain(|pair| !request.count_only && pair.mod_revision >= request.min_mod_revision);
+        if request.sort_order() == SortOrder::Descend {
+            pairs.reverse();
+        }
+        let more = request.limit > 0 && pairs.len() as i64 > request.limit;
+        if more {
+            pairs.truncate(request.limit as usize);
+        }
+        pb::RangeResponse {
+            header: None,
+            kvs: pairs.into_iter().cloned().collect(),
+            more,
+            count,
+        }
+    }
+
+    fn put(&mut self, request: &pb::PutRequest) -> pb::PutResponse {
+        let previous = match self.changes.get(&request.key) {
+            Some(changed) => changed.clone(),
+            None => {
+                let mut pairs = self.ledger.range(&request.key, &[], self.base);
+                pairs.pop().cloned()
+            }
+        };
+        let revision = self.base + 1;
+        let before = previous.as_ref();
+        let pair = KeyValue {
+            key: request.key.clone(),
+            create_revision: before.map_or(revision, |pair| pair.create_revision),
+            mod_revision: revision,
+            version: before.map_or(1, |pair| pair.version + 1),
+            value: request.value.clone(),
+            lease: request.lease,
+        };
+        self.changes.insert(pair.key.clone(), Some(pair.clone()));
+        self.events.push(Event {
+            r#type: EventType::Put.into(),
+            kv: Some(pair),
+            prev_kv: previous.clone(),
+        });
+        pb::PutResponse {
+            header: None,
+            prev_kv: previous.filter(|_| request.prev_kv),
+        }
+    }
+
+    fn delete(&mut self, request: &pb::DeleteRangeRequest) -> pb::DeleteRangeResponse {
+        let pairs = self.pairs(&request.key, &request.range_end);
+        let pairs: Vec<KeyValue> = pairs.into_iter().cloned().collect();
+        for pair in &pairs {
+            self.changes.insert(pair.key.clone(), None);
+            self.events.push(Event {
+                r#type: EventType::Delete.into(),
+                kv: Some(KeyValue {
+                    key: pair.key.clone(),
+                    mod_revision: self.base + 1,
+                    ..KeyValue::default()
+                }),
+                prev_kv: Some(pair.clone()),
+            });
+        }
+        pb::DeleteRangeResponse {
+            header: None,
+            deleted: pairs.len() as i64,
+            prev_kvs: if request.prev_kv { pairs } else { Vec::new() },
+        }
+    }
+}
+
+/// A short description of events, without their values.
+pub(super) fn describe<'a>(events: impl IntoIterator<Item = &'a Event>) -> String {
+    let describe = |event: &Event| {
+        let pair = event.kv.clone().unwrap_or_default();
+        let previous = event.prev_kv.as_ref().map(|pair| pair.mod_revision);
+        let (kind, key, revision) = (event.r#type(), pair.key, pair.mod_revision);
+        format!("{kind:?} {key:?} at {revision} after {previous:?}")
+    };
+    let texts: Vec<String> = events.into_iter().take(5).map(describe).collect();
+    format!("[{}]", texts.join(", "))
+}

@@ -1,0 +1,299 @@
+//! An administrator who changes permissions, and users who try to use permissions and tokens that they have just lost.
+
+use super::client::{Client, PASSWORD, Verdict};
+use super::requests::{get, key, put, zone_range};
+use super::watches::{Watching, create_request};
+use crate::checks::{Grant, READ, User, WRITE, ZONES};
+use crate::options::{Fault, TOKEN_TTL, Trait};
+use crate::platform::Machine;
+use crate::random::{between, chance, pick};
+use crate::report::{self, fail};
+use crate::scheduler::{self, MILLISECOND, now, sleep};
+use crate::world::{Phase, World};
+use bytes::Bytes;
+use prost::Message;
+use reeve_api::authpb::{Permission, permission::Type};
+use reeve_api::etcdserverpb::{self as pb, auth_methods, cluster_methods};
+use std::rc::Rc;
+
+const ALL: u8 = u8::MAX;
+
+impl Client {
+    /// Sends an auth change. Returns `None` if it has taken effect. All their responses have only a header.
+    async fn change(&self, path: &str, request: &impl Message) -> Option<Verdict> {
+        match self.call::<pb::AuthEnableResponse>(path, request).await {
+            Err(failure) if !failure.message.contains("is not granted") => {
+                Some(self.judge(path, &failure, &["already exists"]))
+            }
+            _ => None,
+        }
+    }
+
+    /// Sends a change that sets `grant` to `permissions`, and records it. Returns whether it has taken effect.
+    async fn set(&self, grant: Grant, permissions: u8, path: &str, request: &impl Message) -> bool {
+        let history = &self.world.history;
+        history
+            .borrow_mut()
+            .permissions
+            .requested(grant, permissions);
+        let is_applied = self.change(path, request).await.is_none();
+        let recorded = &mut history.borrow_mut().permissions;
+        recorded.finished(grant, permissions, is_applied);
+        report::count("auth changes");
+        is_applied
+    }
+
+    async fn set_zone(&self, user: User, zone: u8, permissions: u8) -> bool {
+        let (grant, role) = (Grant::Zone(user, zone), user.name());
+        let (key, range_end) = zone_range(zone);
+        let kind = match permissions {
+            0 => {
+                let request = pb::AuthRoleRevokePermissionRequest {
+                    role,
+                    key,
+                    range_end,
+                };
+                return self
+                    .set(grant, 0, auth_methods::ROLE_REVOKE_PERMISSION, &request)
+                    .await;
+            }
+            READ => Type::Read,
+            WRITE => Type::Write,
+            _ => Type::Readwrite,
+        };
+        let perm = Some(Permission {
+            perm_type: kind.into(),
+            key,
+            range_end,
+        });
+        let request = pb::AuthRoleGrantPermissionRequest { name: role, perm };
+        self.set(
+            grant,
+            permissions,
+            auth_methods::ROLE_GRANT_PERMISSION,
+            &request,
+        )
+        .await
+    }
+
+    async fn set_root_role(&self, user: User, has_role: bool) -> bool {
+        let (grant, name, role) = (Grant::RootRole(user), user.name(), User::Root.name());
+        if has_role {
+            let request = pb::AuthUserGrantRoleRequest { user: name, role };
+            self.set(grant, ALL, auth_methods::USER_GRANT_ROLE, &request)
+                .await
+        } else {
+            let request = pb::AuthUserRevokeRoleRequest { name, role };
+            self.set(grant, 0, auth_methods::USER_REVOKE_ROLE, &request)
+                .await
+        }
+    }
+
+    async fn enable_auth(&self) {
+        self.world.needs_login.set(true);
+        let request = pb::AuthEnableRequest {};
+        while !self
+            .set(Grant::AuthDisabled, 0, auth_methods::AUTH_ENABLE, &request)
+            .await
+        {
+            sleep(100 * MILLISECOND).await;
+        }
+    }
+
+    /// Whether the member accepts the client's token. `None` if it does not respond.
+    async fn is_token_accepted(&self) -> Option<bool> {
+        let request = pb::MemberListRequest { linearizable: true };
+        let outcome = self.call::<pb::MemberListResponse>(cluster_methods::MEMBER_LIST, &request);
+        match outcome.await {
+            Ok(_) => Some(true),
+            Err(failure) => failure
+                .message
+                .contains("invalid auth token")
+                .then_some(false),
+        }
+    }
+}
+
+/// Creates the users and their roles. Call it before any fault is injected.
+pub(crate) async fn create_users(world: &Rc<World>) {
+    let create = |user: User| {
+        let (client, name) = (Client::new(world, User::Root), user.name());
+        scheduler::spawn(async move {
+            let request = pb::AuthUserAddRequest {
+                name: name.clone(),
+                password: PASSWORD.to_owned(),
+                ..pb::AuthUserAddRequest::default()
+            };
+            client.change(auth_methods::USER_ADD, &request).await;
+            let request = pb::AuthRoleAddRequest { name: name.clone() };
+            client.change(auth_methods::ROLE_ADD, &request).await;
+            let request = pb::AuthUserGrantRoleRequest {
+                user: name.clone(),
+                role: name,
+            };
+            client.change(auth_methods::USER_GRANT_ROLE, &request).await;
+            if matches!(user, User::Alice | User::Bob) {
+                for zone in ZONES {
+                    client.set_zone(user, zone, READ | WRITE).await;
+                }
+            }
+        })
+    };
+    let users = [
+        User::Root,
+        User::Alice,
+        User::Bob,
+        User::Deputy,
+        User::Visitor,
+    ];
+    scheduler::join(users.map(create).into()).await;
+}
+
+/// Enables auth, and then keeps changing permissions.
+pub(crate) async fn administer(world: Rc<World>) {
+    let admin = Client::new(&world, User::Root);
+    sleep(pick(&[0, 0, 1500]) * MILLISECOND).await;
+    admin.enable_auth().await;
+    let visitor = scheduler::spawn(let_tokens_expire(Rc::clone(&world)));
+    while world.is_active() {
+        let (user, zone) = (pick(&[User::Alice, User::Bob]), pick(&ZONES));
+        match between(0, 3) {
+            0 => revoke_root_role(&admin).await,
+            1 => revoke_zone(&admin, user, zone).await,
+            _ => {
+                _ = admin
+                    .set_zone(user, zone, pick(&[READ, WRITE, READ | WRITE, READ | WRITE]))
+                    .await
+            }
+        }
+        sleep(between(0, 600 * MILLISECOND)).await;
+    }
+    visitor.await;
+}
+
+/// A client of `user` on a random member, which already has a connection and a token.
+async fn logged_in(world: &Rc<World>, user: User) -> Option<Client> {
+    let client = Client::new(world, user).on(&world.random_machine());
+    client.log_in().await.ok()?;
+    Some(client)
+}
+
+/// Revokes the deputy's root role, and at once sends an administrative request to a member that may not know that yet.
+async fn revoke_root_role(admin: &Client) {
+    admin.set_root_role(User::Deputy, true).await;
+    if let Some(deputy) = logged_in(&admin.world, User::Deputy).await {
+        if chance(70) {
+            admin.set_root_role(User::Deputy, false).await;
+        }
+        deputy.compact(admin.world.revision() - 10).await;
+    }
+}
+
+/// Revokes a user's permissions on a zone, and at once uses them through a member that may not know that yet.
+async fn revoke_zone(admin: &Client, user: User, zone: u8) {
+    let world = &admin.world;
+    admin.set_zone(user, zone, READ | WRITE).await;
+    let Some(client) = logged_in(world, user).await else {
+        return;
+    };
+    admin.set_zone(user, zone, 0).await;
+    match between(0, 3) {
+        0 => _ = client.execute(put(world, zone)).await,
+        1 => _ = client.execute(get((key(zone, 0), Bytes::new()))).await,
+        _ => {
+            let mut watching = Watching::new(client);
+            if let Ok(call) = watching.open().await {
+                watching.create(&call, create_request(zone_range(zone)));
+                admin.execute(put(world, zone)).await;
+                // The stream is expected to fail.
+                let _ = watching.receive_for(&call, 200 * MILLISECOND).await;
+            }
+        }
+    }
+}
+
+/// A token that a member has accepted and that has not been used since.
+struct IdleToken {
+    token: String,
+    machine: Rc<Machine>,
+    expires_at: u64,
+    /// The number of times that the machine had started when it last rejected the token.
+    rejected_in_start: u64,
+}
+
+/// Checks that `machine` does not accept `token`, which is invalid because of `reason`. Returns whether the machine responded.
+async fn check_invalid(
+    world: &Rc<World>,
+    machine: &Rc<Machine>,
+    token: &str,
+    reason: &str,
+) -> bool {
+    let client = Client::new(world, User::Visitor).on(machine);
+    client.token.replace(Some(token.to_owned()));
+    let is_accepted = client.is_token_accepted().await;
+    report::count("invalid tokens tried");
+    if is_accepted == Some(true) {
+        fail!(
+            Permission,
+            "machine {} accepts a token that {reason}",
+            machine.number
+        );
+    }
+    is_accepted.is_some()
+}
+
+/// Sometimes kills and restarts a member, so that it replays the login of a token that it has just rejected.
+fn restart_sometimes(world: &World, machine: &Rc<Machine>) {
+    let has_crashes = world.options.has(Trait::Crashes) && world.phase.get() == Phase::Faults;
+    if has_crashes && machine.is_running() && chance(15) {
+        report::count(Fault::Kill.name());
+        machine.kill();
+        machine.start_in(10 * MILLISECOND);
+    }
+}
+
+/// Checks that tokens stay invalid after a password change and after they have expired, also across restarts.
+async fn let_tokens_expire(world: Rc<World>) {
+    let admin = Client::new(&world, User::Root);
+    let mut idle: Vec<IdleToken> = Vec::new();
+    let changes_password = chance(30);
+    while world.is_active() {
+        if idle.len() < 2 * world.options.voters
+            && let Some(client) = logged_in(&world, User::Visitor).await
+            && client.is_token_accepted().await == Some(true)
+            && let (Some(token), Some(machine)) = (client.token.take(), client.machine())
+        {
+            let request = pb::AuthUserChangePasswordRequest {
+                name: User::Visitor.name(),
+                password: PASSWORD.to_owned(),
+                ..pb::AuthUserChangePasswordRequest::default()
+            };
+            if !changes_password {
+                let expires_at = now() + TOKEN_TTL + 10 * MILLISECOND;
+                idle.push(IdleToken {
+                    token,
+                    machine,
+                    expires_at,
+                    rejected_in_start: 0,
+                });
+            } else if admin
+                .change(auth_methods::USER_CHANGE_PASSWORD, &request)
+                .await
+                .is_none()
+            {
+                let reason = "was issued before a password change";
+                check_invalid(&world, &world.random_machine(), &token, reason).await;
+            }
+        }
+        for idle in idle.iter_mut().filter(|idle| idle.expires_at < now()) {
+            let starts = idle.machine.starts.get();
+            if idle.rejected_in_start != starts
+                && check_invalid(&world, &idle.machine, &idle.token, "has expired").await
+            {
+                idle.rejected_in_start = starts;
+                restart_sometimes(&world, &idle.machine);
+            }
+        }
+        sleep(between(0, 500 * MILLISECOND)).await;
+    }
+}

@@ -1,0 +1,14 @@
+//! The simulated clients. They speak gRPC over HTTP/2 on the simulated network, and pass what they observe to the checks.
+
+pub(crate) mod auth;
+mod client;
+mod connection;
+pub(crate) mod demanding;
+pub(crate) mod kv;
+pub(crate) mod leases;
+pub(crate) mod operator;
+mod requests;
+pub(crate) mod watches;
+
+pub(crate) use client::Client;
+pub(crate) use requests::{get_all, put};

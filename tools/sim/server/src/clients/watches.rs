@@ -1,0 +1,187 @@
+//! Clients that keep several watchers on a stream, and resume them on another member when the stream ends.
+
+use super::client::Client;
+use super::connection::{Call, Failure};
+use super::requests::{random_range, recent_revision};
+use crate::checks::Watcher;
+use crate::random::{self, between, chance, pick};
+use crate::report::{self, fail};
+use crate::scheduler::{MILLISECOND, now, sleep, timeout};
+use crate::world::Phase;
+use bytes::Bytes;
+use reeve_api::etcdserverpb::watch_request::RequestUnion;
+use reeve_api::etcdserverpb::{self as pb, watch_methods};
+use reeve_net::grpc::Code;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The number of watchers that a stream has at most.
+const MAX_WATCHERS: usize = 4;
+/// The watch ID of a response that is for all watchers, or that rejects a watcher.
+const NO_WATCHER: i64 = -1;
+
+pub(super) fn send(call: &Call, request: RequestUnion) {
+    let request_union = Some(request);
+    call.send(&pb::WatchRequest { request_union }, false);
+}
+
+/// A request for future events in a range.
+pub(super) fn create_request((key, range_end): (Bytes, Bytes)) -> pb::WatchCreateRequest {
+    pb::WatchCreateRequest {
+        key,
+        range_end,
+        ..pb::WatchCreateRequest::default()
+    }
+}
+
+/// A client and its watchers.
+pub(super) struct Watching {
+    client: Client,
+    watchers: BTreeMap<i64, Watcher>,
+    /// The watchers that the server has not confirmed or rejected yet, in the order of their requests.
+    requested: VecDeque<i64>,
+}
+
+impl Watching {
+    pub(super) fn new(client: Client) -> Self {
+        Watching {
+            client,
+            watchers: BTreeMap::new(),
+            requested: VecDeque::new(),
+        }
+    }
+
+    /// Opens a stream and resumes all watchers on it.
+    pub(super) async fn open(&mut self) -> Result<Call, Failure> {
+        let call = self.client.open(watch_methods::WATCH).await?;
+        self.requested = self.watchers.keys().copied().collect();
+        for watcher in self.watchers.values_mut() {
+            report::count("watchers resumed");
+            send(&call, RequestUnion::CreateRequest(watcher.resume()));
+        }
+        Ok(call)
+    }
+
+    pub(super) fn create(&mut self, call: &Call, mut request: pb::WatchCreateRequest) {
+        let id = self.client.world.unique_id();
+        request.watch_id = id;
+        let mut watcher = Watcher::new(self.client.user, request);
+        send(call, RequestUnion::CreateRequest(watcher.resume()));
+        self.watchers.insert(id, watcher);
+        self.requested.push_back(id);
+    }
+
+    /// Checks the responses that arrive within `duration`.
+    pub(super) async fn receive_for(&mut self, call: &Call, duration: u64) -> Result<(), Failure> {
+        let until = now() + duration;
+        while let Some(next) = timeout(until.saturating_sub(now()), call.next()).await {
+            let ended = || Failure::new(Code::Internal, "the watch stream ended without an error");
+            self.receive(next?.ok_or_else(ended)?)?;
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, response: pb::WatchResponse) -> Result<(), Failure> {
+        let history = self.client.world.history.borrow();
+        let requested = response.created.then(|| self.requested.pop_front());
+        let (id, is_canceled) = (response.watch_id, response.canceled);
+        if !response.cancel_reason.is_empty() {
+            let failure = Failure::new(Code::DataLoss, &response.cancel_reason);
+            if failure.message.contains("permission denied") {
+                self.watchers.remove(&requested.flatten().unwrap_or(id));
+                return Ok(());
+            }
+            return Err(failure);
+        }
+        if id == NO_WATCHER {
+            let revision = response.header.map_or(0, |header| header.revision);
+            let watchers = self.watchers.values_mut();
+            for watcher in watchers.filter(|watcher| watcher.is_created) {
+                watcher.check_progress(&history, revision);
+            }
+        } else if let Some(watcher) = self.watchers.get_mut(&id) {
+            watcher.receive(&history, response);
+        } else {
+            fail!(Watch, "a response for watcher {id}, which does not exist");
+        }
+        if is_canceled {
+            self.watchers.remove(&id);
+        }
+        Ok(())
+    }
+
+    fn create_random(&mut self, call: &Call) {
+        let world = &self.client.world;
+        let request = pb::WatchCreateRequest {
+            start_revision: pick(&[0, recent_revision(world)]),
+            prev_kv: chance(50),
+            progress_notify: chance(40),
+            fragment: chance(30),
+            filters: pick(&[vec![], vec![], vec![], vec![0], vec![1]]),
+            ..create_request(random_range(world))
+        };
+        self.create(call, request);
+    }
+
+    /// Uses one stream until it fails or the client decides to switch members. Returns true at the end of the run.
+    async fn use_stream(&mut self) -> Result<bool, Failure> {
+        let world = std::rc::Rc::clone(&self.client.world);
+        let call = self.open().await?;
+        let machine = self.client.machine();
+        while world.phase.get() < Phase::Draining {
+            match between(0, 19) {
+                0 if world.is_active() => return Ok(false),
+                1 | 2 if !self.watchers.is_empty() => {
+                    let ids: Vec<i64> = self.watchers.keys().copied().collect();
+                    let watch_id = ids[random::index(ids.len())];
+                    let request = pb::WatchCancelRequest { watch_id };
+                    send(&call, RequestUnion::CancelRequest(request));
+                }
+                _ => {}
+            }
+            while self.watchers.len() < MAX_WATCHERS && world.is_active() && chance(70) {
+                self.create_random(&call);
+            }
+            if chance(50) {
+                send(&call, RequestUnion::ProgressRequest(Default::default()));
+            }
+            self.receive_for(&call, between(0, 400 * MILLISECOND))
+                .await?;
+        }
+        call.hurry();
+        while !self.has_caught_up() {
+            if machine.iter().any(|machine| machine.is_retired.get()) {
+                return Ok(false);
+            }
+            // Like a keepalive ping, this detects a connection to a machine that has lost power.
+            send(&call, RequestUnion::ProgressRequest(Default::default()));
+            self.receive_for(&call, 100 * MILLISECOND).await?;
+        }
+        Ok(true)
+    }
+
+    fn has_caught_up(&self) -> bool {
+        let history = self.client.world.history.borrow();
+        let ledger = history.ledger.borrow();
+        let mut watchers = self.watchers.values();
+        watchers.all(|watcher| watcher.has_caught_up(&ledger))
+    }
+}
+
+/// Watches until the end of the run. Returns once its watchers have received all events.
+pub(crate) async fn run(client: Client) {
+    let mut watching = Watching::new(client);
+    loop {
+        match watching.use_stream().await {
+            Ok(true) => return,
+            Ok(false) => {}
+            Err(failure) => {
+                // A member ends a stream with this error even without faults, if permissions change while it creates a watcher.
+                let expected = ["has not applied the latest auth changes"];
+                watching.client.judge("a watch", &failure, &expected);
+                watching.client.recover(&failure);
+                sleep(between(0, 200 * MILLISECOND)).await;
+            }
+        }
+        watching.client.disconnect();
+    }
+}

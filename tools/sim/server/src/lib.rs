@@ -1,0 +1,26 @@
+//! A deterministic simulator that runs clusters of whole Reeve servers and their clients on one thread, in virtual time.
+//!
+//! Each member is the real server, with several reactors, from the bytes on its sockets to the blocks on its disk. `platform`
+//! provides the machines, `clients` the workload, `faults` the faults, and `checks` verifies what the clients observe. `scenario`
+//! puts them in order. Everything is drawn from one seed, so a seed replays exactly.
+//!
+//! The crate is empty without its `simulation` feature.
+#![cfg(feature = "simulation")]
+
+mod checks;
+mod clients;
+mod faults;
+mod options;
+mod platform;
+pub mod program;
+mod random;
+mod report;
+mod restore;
+mod run;
+mod scenario;
+mod scheduler;
+mod world;
+
+pub use options::{FAULT_NAMES, Trait};
+pub use report::{Check, Finding, Summary};
+pub use run::{Run, planted_bugs, run_seeds, silence_servers};

@@ -1,0 +1,283 @@
+//! The cluster, workload and faults of one run. All are drawn from the seed.
+//!
+//! Each run enables a random subset of the faults and clients (swarm testing), because one fault can mask the effects of another.
+
+use crate::random::{chance, pick};
+use crate::scheduler::{MICROSECOND, MILLISECOND, SECOND};
+use reeve_node::Planted;
+
+/// Declares the kinds of fault and their names in the summary.
+macro_rules! faults {
+    ($($(#[$doc:meta])* $fault:ident = $name:literal,)*) => {
+        /// A kind of fault.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Fault {
+            $($(#[$doc])* $fault,)*
+        }
+
+        const FAULTS: &[Fault] = &[$(Fault::$fault,)*];
+
+        /// The names under which the [`Summary`](crate::Summary) counts each kind of fault.
+        pub const FAULT_NAMES: &[&str] = &[$($name,)*];
+    };
+}
+
+faults! {
+    /// SIGKILL, then a restart.
+    Kill = "kills",
+    /// SIGTERM, then a restart.
+    Terminate = "graceful restarts",
+    /// A machine loses power, and with it any of its unsynced writes.
+    PowerLoss = "power losses",
+    /// All machines lose power at once.
+    Blackout = "blackouts",
+    /// SIGSTOP, then SIGCONT.
+    Pause = "pauses",
+    /// One reactor of a process is not scheduled for some time.
+    ReactorStall = "reactor stalls",
+    /// Two members, or one member and all others, cannot reach each other.
+    Partition = "partitions",
+    /// Like a partition, in one direction only.
+    OneWayPartition = "one-way partitions",
+    /// The connections between a member and one or all of its peers are reset.
+    LinkReset = "link resets",
+    /// The latency of one member's links rises.
+    SlowLinks = "slow links",
+    /// The latency of one member's disk rises.
+    SlowDisk = "slow disks",
+    /// One member's disk has no free space for some time.
+    FullDisk = "full disks",
+    /// A write or fsync fails with EIO.
+    FailedWrite = "failed writes",
+    /// A write to the page file is acknowledged but not performed.
+    LostWrite = "lost writes",
+    /// A write to the page file lands at another offset.
+    MisdirectedWrite = "misdirected writes",
+    /// A machine is lost with its disk, and the member is replaced.
+    DiskLoss = "lost disks",
+    /// An operator moves the leadership.
+    LeaderTransfer = "leader transfers",
+    /// An operator defragments a member.
+    Defragmentation = "defragmentations",
+    /// A member that reads only the previous command format restarts with the current one.
+    Upgrade = "upgrades",
+}
+
+impl Fault {
+    pub(crate) fn name(self) -> &'static str {
+        FAULT_NAMES[self as usize]
+    }
+}
+
+/// The settings of the machines and the network between them.
+#[derive(Clone, Debug)]
+pub(crate) struct Hardware {
+    pub(crate) reactors: usize,
+    /// The memory limit of each process, from which it sizes its memory budget.
+    pub(crate) memory_bytes: u64,
+    /// How often a task loses the CPU for a whole time slice, in thousandths of its yield points.
+    pub(crate) preemption_permille: u64,
+    /// The maximum one-way latency between members.
+    pub(crate) peer_latency: u64,
+    /// The bytes that a connection can hold in each direction.
+    pub(crate) socket_bytes: usize,
+    /// The maximum latency of a write or fsync.
+    pub(crate) disk_latency: u64,
+}
+
+/// The storage settings. They are far below the server's defaults, so that a short run has checkpoints, evictions and snapshots.
+#[derive(Clone, Debug)]
+pub(crate) struct Storage {
+    pub(crate) segment_bytes: u64,
+    pub(crate) cache_bytes: u64,
+    pub(crate) dirty_bytes: u64,
+    pub(crate) snapshot_count: u64,
+    pub(crate) catchup_entries: u64,
+    pub(crate) large_store_keys: u64,
+    pub(crate) has_auto_compaction: bool,
+}
+
+/// The clients of a run.
+#[derive(Clone, Debug)]
+pub(crate) struct Workload {
+    pub(crate) writers: usize,
+    /// The number of keys in each of the three key zones. All of them exist before the clients start.
+    pub(crate) keys_per_zone: u64,
+    pub(crate) max_value_bytes: usize,
+    pub(crate) watch_streams: usize,
+    /// The number of leases on one keepalive stream.
+    pub(crate) leases: usize,
+    pub(crate) lockers: usize,
+    pub(crate) has_slow_readers: bool,
+    pub(crate) has_compactions: bool,
+    pub(crate) has_auth: bool,
+    /// The number of watchers of a client that disconnects without cancelling them.
+    pub(crate) abandoned_watchers: usize,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Options {
+    pub(crate) voters: usize,
+    pub(crate) hardware: Hardware,
+    pub(crate) storage: Storage,
+    pub(crate) workload: Workload,
+    /// The kinds of fault that may be injected.
+    pub(crate) faults: Vec<Fault>,
+    /// How long the clients run and faults are injected.
+    pub(crate) duration: u64,
+    /// Whether the run ends with a restore from a disk snapshot.
+    pub(crate) restores: bool,
+    /// A planted bug in the node, Raft or the engine.
+    pub(crate) planted: Planted,
+}
+
+/// A property of a seed's options. A search for a planted bug can skip the seeds that lack what the bug needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trait {
+    /// More than one member, and at least 5 ms between members.
+    Latency,
+    /// No faults.
+    NoFaults,
+    /// No faults but link resets.
+    OnlyLinkResets,
+    /// Processes are killed, or lose power.
+    Crashes,
+    /// Checkpoints are rare, so a restart replays many entries.
+    LongReplays,
+    /// Members can fall behind far enough to need a snapshot.
+    Snapshots,
+    /// Auth is enabled.
+    Auth,
+    /// Clients compact the history.
+    Compactions,
+    /// Clients hold leases.
+    Leases,
+    /// One stream renews hundreds of leases.
+    ManyLeases,
+    /// Clients compete for a lock.
+    Locks,
+    /// Thousands of keys.
+    ManyKeys,
+    /// Values of 1 MiB.
+    LargeValues,
+    /// Clients read their ranges and watches slowly.
+    SlowReaders,
+    /// Clients watch keys.
+    Watches,
+    /// A client disconnects with thousands of watchers.
+    ManyWatchers,
+}
+
+/// The size of the largest values.
+pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;
+
+impl Options {
+    /// Draws the options from this thread's random numbers.
+    pub(crate) fn draw(planted: Planted) -> Self {
+        let faults = match pick(&[0, 0, 1, 2, 2, 2, 2, 2, 2, 2, 2, 2]) {
+            0 => Vec::new(),
+            1 => vec![Fault::LinkReset],
+            _ => {
+                let mut faults: Vec<Fault> = FAULTS.to_vec();
+                faults.retain(|_| chance(30));
+                faults.push(pick(&[Fault::Kill, Fault::Partition, Fault::PowerLoss]));
+                faults
+            }
+        };
+        let workload = Workload::draw(faults.is_empty());
+        let has_large_values = workload.max_value_bytes == LARGE_VALUE_BYTES;
+        let is_link_test = faults == [Fault::LinkReset];
+        Options {
+            voters: pick(&[1, 3, 3, 3, 3, 3, 3, 5][usize::from(is_link_test)..]),
+            hardware: Hardware {
+                reactors: pick(&[1, 2, 2, 3, 4]),
+                memory_bytes: pick(&[32, 32, 64]) << 20,
+                preemption_permille: pick(&[0, 2, 20]),
+                peer_latency: pick(&[200, 2000, 10_000, 25_000]) * MICROSECOND,
+                socket_bytes: pick(&[64, 256, 1024]) << 10,
+                disk_latency: pick(&[200, 2000, 10_000]) * MICROSECOND,
+            },
+            storage: Storage {
+                segment_bytes: if has_large_values { 4 << 20 } else { 512 << 10 },
+                cache_bytes: pick(&[256 << 10, 4 << 20]),
+                dirty_bytes: pick(&[256 << 10, 2 << 20]),
+                snapshot_count: pick(&[10, 20, 20, 10_000]),
+                catchup_entries: pick(&[0, 10, 100_000]),
+                large_store_keys: pick(&[10, u64::MAX]),
+                has_auto_compaction: chance(15),
+            },
+            workload,
+            faults,
+            duration: pick(&[5000, 6000, 9000]) * MILLISECOND,
+            restores: chance(15),
+            planted,
+        }
+    }
+
+    pub(crate) fn has(&self, wanted: Trait) -> bool {
+        let workload = &self.workload;
+        match wanted {
+            Trait::Latency => self.voters > 1 && self.hardware.peer_latency >= 10 * MILLISECOND,
+            Trait::NoFaults => self.is_fault_free(),
+            Trait::OnlyLinkResets => self.faults == [Fault::LinkReset],
+            Trait::Snapshots => {
+                self.voters > 1
+                    && self.faults.len() > 1
+                    && self.storage.snapshot_count <= 20
+                    && self.storage.catchup_entries <= 10
+            }
+            Trait::Crashes => {
+                self.faults.contains(&Fault::Kill) || self.faults.contains(&Fault::PowerLoss)
+            }
+            Trait::LongReplays => self.storage.snapshot_count >= 10_000,
+            Trait::Auth => workload.has_auth,
+            Trait::Compactions => workload.has_compactions,
+            Trait::Leases => workload.leases > 0,
+            Trait::ManyLeases => workload.leases >= 100,
+            Trait::Locks => workload.lockers > 0,
+            Trait::ManyKeys => workload.keys_per_zone >= 500,
+            Trait::LargeValues => workload.max_value_bytes == LARGE_VALUE_BYTES,
+            Trait::SlowReaders => workload.has_slow_readers,
+            Trait::Watches => workload.watch_streams > 0,
+            Trait::ManyWatchers => workload.abandoned_watchers >= 1000,
+        }
+    }
+
+    /// Whether no faults are injected, so that every request must succeed.
+    pub(crate) fn is_fault_free(&self) -> bool {
+        self.faults.is_empty()
+    }
+}
+
+impl Workload {
+    fn draw(is_fault_free: bool) -> Self {
+        let has_many_leases = chance(if is_fault_free { 40 } else { 3 });
+        Workload {
+            writers: pick(&[2, 3, 4]),
+            keys_per_zone: pick(&[2, 2, 10, 10, 100, 700]),
+            max_value_bytes: match pick(&[0, 0, 0, 0, 0, 1, 1, 1, 1, 2]) {
+                0 => 100,
+                1 => 20_000,
+                _ => LARGE_VALUE_BYTES,
+            },
+            watch_streams: pick(&[0, 1, 2, 3]),
+            leases: if has_many_leases {
+                200
+            } else {
+                pick(&[0, 2, 6])
+            },
+            lockers: pick(&[0, 0, 0, 3]),
+            has_slow_readers: chance(35),
+            has_compactions: chance(60),
+            has_auth: chance(40),
+            abandoned_watchers: match pick(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 1, 2]) {
+                0 => 0,
+                1 => 200,
+                _ => 6000,
+            },
+        }
+    }
+}
+
+/// `--auth-token-ttl`.
+pub(crate) const TOKEN_TTL: u64 = 2 * SECOND;

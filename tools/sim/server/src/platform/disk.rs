@@ -1,0 +1,216 @@
+//! A machine's disk: its latency and faults, and how a process opens its files.
+
+use crate::options::{Fault, Options};
+use crate::scheduler::{MICROSECOND, now};
+use crate::{random, report};
+use reeve_engine::btree::{Store, StoreOptions};
+use reeve_engine::disk::simulated::{self, Delay, Request, Verdict};
+use reeve_engine::disk::{Action, Completion, Disk, Operation, SimulatedDisk, SimulatedMedium};
+use reeve_engine::pages::{CheckpointSummary, SimulatedSource, create_page_file};
+use reeve_engine::wal::{Identity, Wal, WalOptions};
+use reeve_net::simulation::Storage;
+use reeve_node::{NodeOptions, SimulatedPageFiles, recover_page_files};
+use reeve_sim_interpose::outside;
+use std::cell::{Cell, RefCell};
+use std::path::Path;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+const PAGES: &str = "/pages";
+const WAL: &str = "/wal";
+/// The address space for the page file.
+const RANGE_BYTES: u64 = 1 << 30;
+/// The errno value of EIO.
+const INPUT_OUTPUT_ERROR: i32 = 5;
+
+/// A fault that waits for a suitable write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WriteFault {
+    Failed,
+    Lost,
+    Misdirected,
+}
+
+/// The injected faults of a disk.
+#[derive(Default)]
+pub(crate) struct DiskFaults {
+    /// The maximum latency of a write or fsync.
+    pub(crate) latency: Cell<u64>,
+    pub(crate) pending: Cell<Option<WriteFault>>,
+    /// An operation has failed with EIO since the process started.
+    pub(crate) has_failed: Cell<bool>,
+    pub(crate) is_full: Cell<bool>,
+    /// The disk has been full at some time since the process started.
+    pub(crate) was_full: Cell<bool>,
+    /// The disk's contents differ from what was written.
+    pub(crate) is_corrupt: Cell<bool>,
+}
+
+impl DiskFaults {
+    fn decide(&self, request: &Request<'_>) -> Verdict {
+        let latency = match request.action {
+            Action::Sync => self.latency.get(),
+            Action::Write if request.durable => self.latency.get(),
+            _ => self.latency.get() / 20 + 20 * MICROSECOND,
+        };
+        Verdict {
+            delay: Delay::Nanoseconds(random::between(latency / 10, latency)),
+            fault: self.fault(request),
+        }
+    }
+
+    fn fault(&self, request: &Request<'_>) -> Option<simulated::Fault> {
+        // A lost write at the end of the WAL cannot be told from a torn tail, so only the page file loses writes.
+        let is_page = request.action == Action::Write && !request.path.starts_with(WAL);
+        let (kind, fault) = match self.pending.get()? {
+            WriteFault::Failed if matches!(request.action, Action::Write | Action::Sync) => {
+                self.has_failed.set(true);
+                let fault = simulated::Fault::Error(INPUT_OUTPUT_ERROR);
+                (Fault::FailedWrite, fault)
+            }
+            WriteFault::Lost if is_page => (Fault::LostWrite, simulated::Fault::LostWrite),
+            WriteFault::Misdirected if is_page => {
+                let offset = request.offset + 4096 * random::between(1, 8);
+                let fault = simulated::Fault::Misdirected { offset };
+                (Fault::MisdirectedWrite, fault)
+            }
+            _ => return None,
+        };
+        self.pending.set(None);
+        self.is_corrupt
+            .set(self.is_corrupt.get() || kind != Fault::FailedWrite);
+        report::count(kind.name());
+        Some(fault)
+    }
+}
+
+/// The disk of a machine.
+pub(crate) struct Drive {
+    pub(crate) medium: SimulatedMedium,
+    pub(crate) faults: Rc<DiskFaults>,
+    has_completions: Cell<bool>,
+    waiter: RefCell<Option<Waker>>,
+}
+
+impl Drive {
+    pub(super) fn new(medium: SimulatedMedium, latency: u64) -> Rc<Self> {
+        let faults = Rc::new(DiskFaults::default());
+        faults.latency.set(latency);
+        let host = Rc::clone(&faults);
+        medium.set_host(move |request: &Request<'_>| host.decide(request));
+        Rc::new(Drive {
+            medium,
+            faults,
+            has_completions: Cell::new(false),
+            waiter: RefCell::default(),
+        })
+    }
+
+    /// Performs the operations that are due, and wakes the task that waits for them.
+    pub(super) fn catch_up(&self) {
+        if self.medium.next_due().is_some_and(|due| due <= now()) {
+            self.has_completions.set(true);
+            self.waiter.take().into_iter().for_each(Waker::wake);
+        }
+        self.medium.advance_to(now());
+    }
+
+    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<()> {
+        if self.has_completions.get() {
+            return Poll::Ready(());
+        }
+        self.waiter.replace(Some(context.waker().clone()));
+        Poll::Pending
+    }
+
+    /// Completes the operations of a process that has ended, as the kernel does.
+    pub(super) fn drain(&self) {
+        self.waiter.take();
+        while let Some(due) = self.medium.next_due() {
+            self.medium.advance_to(due);
+        }
+    }
+
+    /// Opens the WAL and the page file, or creates them.
+    pub(super) fn open(
+        self: &Rc<Self>,
+        options: &Options,
+        identity: Identity,
+        node: &NodeOptions,
+    ) -> Result<Storage, String> {
+        let mut disk = ProcessDisk {
+            disk: self.medium.attach(),
+            drive: Rc::clone(self),
+        };
+        let (pages, medium) = (Path::new(PAGES), self.medium.clone());
+        let wal = WalOptions {
+            segment_bytes: options.storage.segment_bytes,
+            stock: 1,
+            cache_bytes: node.log_cache_bytes,
+            ..WalOptions::new(identity)
+        };
+        let log = Wal::open(&mut disk, Path::new(WAL), wal).map_err(text)?;
+        recover_page_files(&mut disk, &log.wal, pages).map_err(text)?;
+        if medium.file_number(pages).is_none() {
+            let ids = [identity.cluster_id, identity.member_id];
+            create_page_file(&mut disk, pages, ids).map_err(text)?;
+        }
+        let source = SimulatedSource::new(&medium, PAGES.into(), RANGE_BYTES).map_err(text)?;
+        let sizes = StoreOptions {
+            reserve_bytes: 1 << 20,
+            cache_bytes: options.storage.cache_bytes,
+        };
+        let (first, last) = (log.wal.first_index(), log.wal.last_index());
+        let usable = |checkpoint: &CheckpointSummary| {
+            checkpoint.applied_index + 1 >= first && checkpoint.applied_index <= last
+        };
+        let store = Store::open(&mut disk, pages, Box::new(source), &sizes, usable);
+        Ok(Storage {
+            store: store.map_err(text)?,
+            disk: Box::new(disk),
+            log,
+            page_files: Box::new(SimulatedPageFiles {
+                medium,
+                path: PAGES.into(),
+                range_bytes: RANGE_BYTES,
+                sizes,
+            }),
+        })
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+/// One process's access to a [`Drive`]. The simulated files do not count as the process's memory.
+struct ProcessDisk {
+    disk: SimulatedDisk,
+    drive: Rc<Drive>,
+}
+
+impl Disk for ProcessDisk {
+    fn submit(&mut self, token: u64, operation: Operation) {
+        outside(|| {
+            self.drive.catch_up();
+            self.disk.submit(token, operation);
+        });
+    }
+
+    fn reap(&mut self, into: &mut Vec<Completion>) {
+        outside(|| {
+            self.drive.medium.advance_to(now());
+            self.disk.reap(into);
+        });
+        self.drive.has_completions.set(false);
+    }
+
+    fn wait(&mut self, into: &mut Vec<Completion>) {
+        outside(|| self.disk.wait(into));
+        self.drive.has_completions.set(false);
+    }
+
+    fn outstanding(&self) -> usize {
+        self.disk.outstanding()
+    }
+}

@@ -1,0 +1,124 @@
+//! The system interface of a server process, implemented by its machine.
+
+use super::machine::{Machine, address_of, machine_at};
+use crate::random;
+use crate::scheduler::{self, MICROSECOND};
+use reeve_engine::btree::Reader;
+use reeve_engine::wal::Identity;
+use reeve_net::simulation::{Host, SocketId, Storage};
+use reeve_node::NodeOptions;
+use reeve_sim_interpose::outside;
+use std::future::Future;
+use std::io::{self, IoSlice};
+use std::net::{Shutdown, SocketAddr};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+/// Slightly more than a reactor's time slice.
+const PREEMPTION: u64 = 600 * MICROSECOND;
+
+impl Host for Machine {
+    fn yield_point(&self) {
+        self.check_work();
+        let number = random::next();
+        let is_preempted = number % 1000 < self.options().hardware.preemption_permille;
+        scheduler::advance(if is_preempted {
+            PREEMPTION
+        } else {
+            MICROSECOND + (number >> 52)
+        });
+        self.set_clock();
+    }
+
+    fn thread_delay(&self) -> Duration {
+        Duration::from_micros(random::between(0, 300))
+    }
+
+    fn memory_limit(&self) -> u64 {
+        self.options().hardware.memory_bytes
+    }
+
+    fn command_format(&self) -> u64 {
+        self.format.get()
+    }
+
+    fn poll_stop_signal(&self, context: &mut Context<'_>) -> Poll<i32> {
+        if let Some(signal) = self.signal.get() {
+            return Poll::Ready(signal);
+        }
+        self.signal_waiter.replace(Some(context.waker().clone()));
+        Poll::Pending
+    }
+
+    fn open_storage(&self, identity: Identity, node: &mut NodeOptions) -> Result<Storage, String> {
+        let options = self.options();
+        node.planted = options.planted;
+        node.force_new_cluster = self.forces_new_cluster.get();
+        node.large_store_keys = options.storage.large_store_keys;
+        // The server's fixed sizes assume at least 256 MiB of memory.
+        node.log_cache_bytes = 1 << 20;
+        node.apply_bytes = 4 << 20;
+        node.recovered_bytes = 4 << 20;
+        node.checkpoints.padding_bytes = node.checkpoints.log_bytes;
+        self.drive.open(options, identity, node)
+    }
+
+    fn poll_disk(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.drive.poll(context)
+    }
+
+    fn store_opened(&self, reader: Reader) {
+        if self.reader.replace(Some(reader)).is_some() {
+            outside(|| crate::report::count("stores replaced"));
+        }
+    }
+
+    fn listen(&self, port: u16) -> SocketId {
+        outside(|| self.network().listen(self.number, port))
+    }
+
+    fn accept(&self, listener: SocketId) -> Option<(SocketId, SocketAddr)> {
+        let (socket, machine) = self.network().accept(listener)?;
+        Some((socket, SocketAddr::new(address_of(machine), 0)))
+    }
+
+    fn connect(&self, address: SocketAddr) -> Pin<Box<dyn Future<Output = io::Result<SocketId>>>> {
+        let (network, from, to) = (Rc::clone(self.network()), self.number, machine_at(address));
+        Box::pin(async move {
+            let (mut delay, retry) = network.connect_delays(from, to);
+            loop {
+                reeve_net::reactor::sleep(Duration::from_nanos(delay)).await;
+                if let Some(outcome) = outside(|| network.try_connect(from, to, address.port())) {
+                    return outcome;
+                }
+                delay = retry;
+            }
+        })
+    }
+
+    fn read(&self, socket: SocketId, into: &mut [u8]) -> io::Result<usize> {
+        outside(|| self.network().read(socket, into))
+    }
+
+    fn write(&self, socket: SocketId, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        outside(|| self.network().write(socket, pieces))
+    }
+
+    fn poll_readable(&self, socket: SocketId, context: &mut Context<'_>) -> Poll<()> {
+        self.network().poll_readable(socket, context)
+    }
+
+    fn poll_writable(&self, socket: SocketId, context: &mut Context<'_>) -> Poll<()> {
+        self.network().poll_writable(socket, context)
+    }
+
+    fn shutdown(&self, socket: SocketId, how: Shutdown) {
+        outside(|| self.network().shutdown(socket, how));
+    }
+
+    fn close(&self, socket: SocketId) {
+        outside(|| self.network().close(socket));
+    }
+}

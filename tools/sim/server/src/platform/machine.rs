@@ -1,0 +1,420 @@
+//! A machine that runs one member: it starts and stops the server process, and schedules the process's reactors.
+
+use super::disk::Drive;
+use super::network::Network;
+use crate::checks::Ledger;
+use crate::options::{Options, TOKEN_TTL};
+use crate::random;
+use crate::report::{self, fail};
+use crate::scheduler::{self, MICROSECOND, MILLISECOND, SECOND, now};
+use reeve_engine::btree::Reader;
+use reeve_engine::disk::SimulatedMedium;
+use reeve_net::bootstrap::Bootstrap;
+use reeve_net::config::{Config, Url};
+use reeve_net::start::{Member, PoolUsage, STOP_REMOVED, SimulatedProcess};
+use reeve_sim_interpose::{live_bytes, outside, set_owner, set_time, take_allocator_calls};
+use std::cell::{Cell, RefCell};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::task::Waker;
+use std::time::Duration;
+
+pub(crate) const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+const SIGTERM: i32 = 15;
+/// The most allocations and deallocations that a task may make between two yield points. They stand in for CPU time, which would
+/// differ between runs of the same seed.
+const WORK_BUDGET: u64 = 20_000;
+/// The heap memory that a process may use above its limit. The limits are scaled down, but its mailboxes and peer queues are not.
+const FIXED_MEMORY_BYTES: u64 = 32 << 20;
+const NEVER: u64 = u64::MAX;
+
+/// The address of a machine, in a range that is reserved for documentation (RFC 5737).
+pub(super) fn address_of(machine: usize) -> IpAddr {
+    IpAddr::from([192, 0, 2, machine as u8])
+}
+
+/// The inverse of [`address_of`].
+pub(super) fn machine_at(address: SocketAddr) -> usize {
+    match address.ip() {
+        IpAddr::V4(address) => usize::from(address.octets()[3]),
+        IpAddr::V6(_) => unreachable!("all machines have IPv4 addresses"),
+    }
+}
+
+pub(crate) fn peer_url(machine: usize) -> String {
+    format!("http://{}:{PEER_PORT}", address_of(machine))
+}
+
+/// The parts of the simulation that all machines share.
+#[derive(Clone)]
+pub(crate) struct Environment {
+    pub(crate) options: Rc<Options>,
+    pub(crate) network: Rc<Network>,
+    pub(crate) ledger: Rc<RefCell<Ledger>>,
+}
+
+/// The scheduling state of one reactor.
+struct Reactor {
+    /// The time of its next scheduled turn, and of the next scheduled wakeup for a timer.
+    turn_at: Cell<u64>,
+    timer_at: Cell<u64>,
+    /// The reactor does not run before this time.
+    blocked_until: Cell<u64>,
+}
+
+pub(crate) struct Machine {
+    /// The machine's number in the network, from 1.
+    pub(crate) number: usize,
+    pub(crate) bootstrap: Bootstrap,
+    pub(crate) drive: Rc<Drive>,
+    /// The command format that the next process supports.
+    pub(crate) format: Cell<u64>,
+    pub(crate) forces_new_cluster: Cell<bool>,
+    /// The number of times that the process has started.
+    pub(crate) starts: Cell<u64>,
+    /// The process never starts again.
+    pub(crate) is_retired: Cell<bool>,
+    /// The last revision that the process has applied.
+    pub(crate) revision: Cell<i64>,
+    pub(super) reader: RefCell<Option<Reader>>,
+    pub(super) signal: Cell<Option<i32>>,
+    pub(super) signal_waiter: RefCell<Option<Waker>>,
+    environment: Environment,
+    process: RefCell<Option<SimulatedProcess>>,
+    reactors: Vec<Reactor>,
+    /// The time of the next scheduled disk completion.
+    disk_at: Cell<u64>,
+    /// The clock gains one part in this many.
+    drift: u64,
+    /// The most work that a task has done between two yield points, and the most heap memory that a process has used.
+    peak_work: Cell<u64>,
+    peak_memory: Cell<u64>,
+}
+
+impl Machine {
+    pub(crate) fn new(
+        environment: &Environment,
+        number: usize,
+        bootstrap: Bootstrap,
+        medium: SimulatedMedium,
+        format: u64,
+    ) -> Rc<Self> {
+        let hardware = &environment.options.hardware;
+        let reactor = |_| Reactor {
+            turn_at: Cell::new(NEVER),
+            timer_at: Cell::new(NEVER),
+            blocked_until: Cell::new(0),
+        };
+        Rc::new(Machine {
+            number,
+            bootstrap,
+            drive: Drive::new(medium, hardware.disk_latency),
+            format: Cell::new(format),
+            forces_new_cluster: Cell::default(),
+            starts: Cell::default(),
+            is_retired: Cell::default(),
+            revision: Cell::default(),
+            reader: RefCell::default(),
+            signal: Cell::default(),
+            signal_waiter: RefCell::default(),
+            process: RefCell::default(),
+            reactors: (0..hardware.reactors).map(reactor).collect(),
+            disk_at: Cell::new(NEVER),
+            drift: random::pick(&[200, 10_000, u64::MAX]),
+            peak_work: Cell::default(),
+            peak_memory: Cell::default(),
+            environment: environment.clone(),
+        })
+    }
+
+    pub(super) fn options(&self) -> &Options {
+        &self.environment.options
+    }
+
+    pub(super) fn network(&self) -> &Rc<Network> {
+        &self.environment.network
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.process.borrow().is_some()
+    }
+
+    /// The usage of the process's memory budget.
+    pub(crate) fn pools(&self) -> Vec<PoolUsage> {
+        let process = self.process.borrow();
+        process.iter().flat_map(SimulatedProcess::pools).collect()
+    }
+
+    /// Sets this thread's clock to the machine's time. Machine N starts at N o'clock, which identifies its log lines.
+    pub(super) fn set_clock(&self) {
+        set_time(self.number as u64 * 3600 * SECOND + now() + now() / self.drift);
+    }
+
+    fn config(&self) -> Config {
+        let (options, address) = (self.options(), address_of(self.number));
+        let urls = |port| Vec::from_iter(Url::parse(&format!("http://{address}:{port}")));
+        let retention = if options.storage.has_auto_compaction {
+            "2s"
+        } else {
+            "0"
+        };
+        Config {
+            name: format!("m{}", self.number),
+            listen_peer_urls: urls(PEER_PORT),
+            initial_advertise_peer_urls: urls(PEER_PORT),
+            listen_client_urls: urls(CLIENT_PORT),
+            advertise_client_urls: urls(CLIENT_PORT),
+            reactors: options.hardware.reactors,
+            checkpoint_bytes: options.storage.dirty_bytes,
+            snapshot_count: options.storage.snapshot_count,
+            snapshot_catchup_entries: options.storage.catchup_entries,
+            auto_compaction_mode: "periodic".to_owned(),
+            auto_compaction_retention: retention.to_owned(),
+            auth_token_ttl: TOKEN_TTL / SECOND,
+            bcrypt_cost: 4,
+            watch_progress_notify_interval: Duration::from_millis(500),
+            // The check would delay every replacement of a member by five seconds.
+            strict_reconfig_check: false,
+            ..Config::default()
+        }
+    }
+
+    /// Starts the process, unless it is running or the machine is retired.
+    pub(crate) fn start(self: &Rc<Self>) {
+        if self.is_running() || self.is_retired.get() {
+            return;
+        }
+        report::log(format_args!("machine {} starts", self.number));
+        self.network().power_on(self.number);
+        self.starts.set(self.starts.get() + 1);
+        self.signal.set(None);
+        self.revision.set(0);
+        let faults = &self.drive.faults;
+        faults.has_failed.set(false);
+        faults.was_full.set(faults.is_full.get());
+        self.set_clock();
+        set_owner(self.number);
+        let host = Rc::clone(self);
+        let process = Member::simulate(host, &self.config(), self.bootstrap.clone());
+        set_owner(0);
+        match process {
+            Ok(process) => drop(self.process.replace(Some(process))),
+            Err(reason) => fail!(Crash, "machine {} cannot start: {reason}", self.number),
+        }
+        self.schedule_ready();
+    }
+
+    /// Starts the process after `delay`.
+    pub(crate) fn start_in(self: &Rc<Self>, delay: u64) {
+        let machine = Rc::clone(self);
+        scheduler::at(now() + delay, move || machine.start());
+    }
+
+    /// Sends SIGTERM. The process restarts once it has exited.
+    pub(crate) fn terminate(self: &Rc<Self>) {
+        self.signal.set(Some(SIGTERM));
+        self.signal_waiter.take().into_iter().for_each(Waker::wake);
+        self.schedule_ready();
+    }
+
+    /// Sends SIGKILL.
+    pub(crate) fn kill(&self) {
+        self.network().close_all(self.number);
+        self.drop_process();
+        self.drive.drain();
+    }
+
+    pub(crate) fn lose_power(&self) {
+        self.network().power_off(self.number);
+        self.drive.catch_up();
+        self.drop_process();
+        self.drive.medium.lose_power_randomly(random::next());
+        self.drive.drain();
+    }
+
+    fn drop_process(&self) {
+        self.set_clock();
+        drop((self.process.take(), self.reader.take()));
+        self.signal_waiter.take();
+        for reactor in &self.reactors {
+            reactor.turn_at.set(NEVER);
+            reactor.timer_at.set(NEVER);
+            reactor.blocked_until.set(0);
+        }
+        report::peak("peak work", self.peak_work.get());
+        let limit = self.options().hardware.memory_bytes;
+        let excess = self.peak_memory.get().saturating_sub(limit);
+        report::peak("peak MiB above the limit", excess >> 20);
+    }
+
+    /// Keeps one reactor, or all of them, from running for `duration`.
+    pub(crate) fn block(&self, only: Option<usize>, duration: u64) {
+        for (index, reactor) in self.reactors.iter().enumerate() {
+            if only.is_none_or(|only| only == index) {
+                let until = reactor.blocked_until.get().max(now() + duration);
+                reactor.blocked_until.set(until);
+            }
+        }
+    }
+
+    /// Schedules a turn for each reactor that has a ready task.
+    pub(crate) fn schedule_ready(self: &Rc<Self>) {
+        let process = self.process.borrow();
+        let Some(process) = process.as_ref() else {
+            return;
+        };
+        for (index, reactor) in self.reactors.iter().enumerate() {
+            if reactor.turn_at.get() == NEVER && process.is_ready(index) {
+                self.schedule_turn(index, now() + random::between(0, 50 * MICROSECOND));
+            }
+        }
+    }
+
+    fn schedule_turn(self: &Rc<Self>, index: usize, time: u64) {
+        self.reactors[index].turn_at.set(time);
+        let machine = Rc::clone(self);
+        scheduler::at(time, move || {
+            if machine.reactors[index].turn_at.get() == time {
+                machine.turn(index);
+            }
+        });
+    }
+
+    fn schedule_timer(self: &Rc<Self>, index: usize, wait: Duration) {
+        // Like epoll_wait, sleep for whole milliseconds.
+        let wait = u64::try_from(wait.as_nanos()).unwrap_or(NEVER);
+        let time = now() + wait.clamp(1, 3600 * SECOND).next_multiple_of(MILLISECOND);
+        let timer_at = &self.reactors[index].timer_at;
+        if time + MILLISECOND <= timer_at.get() {
+            timer_at.set(time);
+            let machine = Rc::clone(self);
+            scheduler::at(time, move || {
+                if machine.reactors[index].timer_at.get() == time {
+                    machine.reactors[index].timer_at.set(NEVER);
+                    machine.turn(index);
+                }
+            });
+        }
+    }
+
+    fn schedule_disk(self: &Rc<Self>) {
+        let due = self.drive.medium.next_due().unwrap_or(NEVER);
+        if due < self.disk_at.get() {
+            self.disk_at.set(due);
+            let machine = Rc::clone(self);
+            scheduler::at(due, move || {
+                if machine.disk_at.get() == due {
+                    machine.disk_at.set(NEVER);
+                    machine.drive.catch_up();
+                    machine.schedule_disk();
+                    machine.schedule_ready();
+                }
+            });
+        }
+    }
+
+    /// Runs one iteration of a reactor's event loop.
+    fn turn(self: &Rc<Self>, index: usize) {
+        let reactor = &self.reactors[index];
+        if reactor.blocked_until.get() > now() {
+            return self.schedule_turn(index, reactor.blocked_until.get());
+        }
+        reactor.turn_at.set(NEVER);
+        let (timer, exit) = {
+            let process = self.process.borrow();
+            let Some(process) = process.as_ref() else {
+                return;
+            };
+            self.set_clock();
+            let _ = take_allocator_calls();
+            set_owner(self.number);
+            process.turn(index);
+            set_owner(0);
+            (process.next_timer(index), process.exit())
+        };
+        self.check_work();
+        self.check_memory();
+        if index == reeve_net::reactor::SEQUENCER {
+            // The disk's clock is ahead if the reactor has waited for I/O, as it does at startup.
+            let until = reactor.blocked_until.get().max(self.drive.medium.now());
+            reactor.blocked_until.set(until);
+            self.schedule_disk();
+            self.update_ledger();
+        }
+        if let Some(exit) = exit {
+            return self.exited(exit);
+        }
+        if let Some(wait) = timer {
+            self.schedule_timer(index, wait);
+        }
+        self.schedule_ready();
+    }
+
+    /// Records the revisions that this member is the first to apply.
+    fn update_ledger(&self) {
+        let followed = match self.reader.borrow().as_ref() {
+            Some(reader) => self.environment.ledger.borrow_mut().follow(reader),
+            None => return,
+        };
+        match followed {
+            Ok(revision) => self.revision.set(revision),
+            // Stop the member before it sends a response that the ledger could not verify.
+            Err(_) if self.drive.faults.is_corrupt.get() => self.retire(),
+            Err(reason) => fail!(Crash, "machine {}: unreadable store: {reason}", self.number),
+        }
+    }
+
+    /// Stops the machine permanently.
+    pub(crate) fn retire(&self) {
+        self.is_retired.set(true);
+        self.kill();
+    }
+
+    fn exited(self: &Rc<Self>, exit: Result<i32, String>) {
+        let (number, faults) = (self.number, &self.drive.faults);
+        report::log(format_args!("machine {number} exits: {exit:?}"));
+        self.kill();
+        // A full disk may prevent a start, but must not stop a running member.
+        let is_explained = faults.has_failed.get() || (faults.was_full.get() && exit.is_err());
+        if faults.is_corrupt.get() {
+            self.is_retired.set(true);
+        } else if exit == Ok(SIGTERM) || (is_explained && exit != Ok(STOP_REMOVED)) {
+            self.start_in(random::between(10 * MILLISECOND, SECOND));
+        } else {
+            fail!(Crash, "machine {number} exited unexpectedly: {exit:?}");
+        }
+    }
+
+    /// Checks the work that the running task has done since its last yield point.
+    pub(super) fn check_work(&self) {
+        let calls = take_allocator_calls();
+        // Recovery blocks the sequencer's reactor, but nothing is served yet.
+        if calls > self.peak_work.get() && self.revision.get() > 0 {
+            self.peak_work.set(calls);
+            if calls > WORK_BUDGET {
+                let number = self.number;
+                outside(|| {
+                    fail!(
+                        Work,
+                        "machine {number}: {calls} allocator calls without a yield"
+                    )
+                });
+            }
+        }
+    }
+
+    fn check_memory(&self) {
+        let bytes = live_bytes(self.number);
+        self.peak_memory.set(self.peak_memory.get().max(bytes));
+        let limit = self.options().hardware.memory_bytes;
+        if bytes > limit + FIXED_MEMORY_BYTES {
+            let (number, used, limit) = (self.number, bytes >> 20, limit >> 20);
+            let pools = self.pools();
+            fail!(
+                Memory,
+                "machine {number} uses {used} MiB with a limit of {limit} MiB: {pools:?}"
+            );
+        }
+    }
+}

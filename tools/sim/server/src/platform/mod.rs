@@ -1,0 +1,10 @@
+//! The simulated machines on which the servers run, with their disks and the network between them.
+
+mod disk;
+mod host;
+mod machine;
+mod network;
+
+pub(crate) use disk::WriteFault;
+pub(crate) use machine::{CLIENT_PORT, Environment, Machine, peer_url};
+pub(crate) use network::{CLIENTS, Network};

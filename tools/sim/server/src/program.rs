@@ -1,0 +1,79 @@
+//! The command line of `reeve-server-sim`.
+
+use crate::report::Summary;
+use crate::run::{Run, planted_bugs, run_seeds, silence_servers};
+use clap::Parser;
+use std::io::Write;
+use std::num::NonZero;
+use std::ops::ControlFlow;
+use std::process::ExitCode;
+
+/// Deterministic simulator: runs one cluster of whole Reeve servers per seed, injects faults and checks the guarantees.
+#[derive(Debug, Parser)]
+#[command(name = "reeve-server-sim", version)]
+struct Arguments {
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// How many seeds to run.
+    #[arg(long, default_value_t = 1)]
+    seeds: u64,
+    /// How many seeds to run at a time [default: the number of cores].
+    #[arg(long)]
+    threads: Option<NonZero<usize>>,
+    /// Enable a planted bug.
+    #[arg(long, value_parser = planted_bugs())]
+    plant: Option<String>,
+    /// Write the servers' logs and the injected faults to stderr. The hour of a log line is the number of its machine.
+    #[arg(long)]
+    log: bool,
+    /// Continue with the next seed after a failure.
+    #[arg(long)]
+    keep_going: bool,
+}
+
+/// Runs the program with the process's arguments.
+#[must_use]
+pub fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    if !arguments.log
+        && let Err(error) = silence_servers()
+    {
+        print_line(&format!("failed to start the logger: {error}"));
+        return ExitCode::FAILURE;
+    }
+    let template = Run {
+        seed: 0,
+        planted: arguments.plant,
+        is_logged: arguments.log,
+    };
+    let seeds = arguments.seed..arguments.seed.saturating_add(arguments.seeds);
+    let cores = || std::thread::available_parallelism().ok();
+    let threads = arguments.threads.or_else(cores).map_or(1, NonZero::get);
+    let (mut total, mut runs, mut findings) = (Summary::default(), 0, 0);
+    run_seeds(&template, seeds, threads, |run, outcome| {
+        runs += 1;
+        match outcome {
+            Ok(summary) => {
+                print_line(&format!("seed {}: {summary}", run.seed));
+                total.add(&summary);
+            }
+            Err(finding) => {
+                let (seed, replay) = (run.seed, run.replay_command());
+                print_line(&format!("seed {seed}: FOUND: {finding}\nreplay: {replay}"));
+                findings += 1;
+            }
+        }
+        if findings > 0 && !arguments.keep_going {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    });
+    print_line(&format!("{runs} seeds, {findings} findings: {total}"));
+    ExitCode::from(u8::from(findings > 0))
+}
+
+fn print_line(line: &str) {
+    // Ignore a closed pipe.
+    let _ = writeln!(std::io::stdout().lock(), "{line}");
+}

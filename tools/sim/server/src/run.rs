@@ -1,0 +1,162 @@
+//! Runs seeds, each on a thread of its own.
+
+use crate::options::{Options, Trait};
+use crate::report::{self, Check, Finding, Summary, fail};
+use crate::world::World;
+use crate::{random, scenario, scheduler};
+use reeve_net::log;
+use reeve_node::Planted;
+use std::ops::{ControlFlow, Range};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+/// The futures of an unoptimized build need a large stack.
+const STACK_BYTES: usize = 16 << 20;
+
+/// One run of the simulator.
+#[derive(Clone, Debug, Default)]
+pub struct Run {
+    /// Determines the cluster, the workload, the faults and all timing.
+    pub seed: u64,
+    /// The name of a planted bug to enable.
+    pub planted: Option<String>,
+    /// Whether to write the options and the injected faults to stderr. This does not change the run.
+    pub is_logged: bool,
+}
+
+/// The names of all planted bugs in this build.
+#[must_use]
+pub fn planted_bugs() -> Vec<&'static str> {
+    reeve_net::planted_bugs().chain(Planted::names()).collect()
+}
+
+/// Discards the log lines of all simulated servers in this process. Otherwise they go to stderr.
+///
+/// # Errors
+/// The logger's thread cannot be started.
+pub fn silence_servers() -> std::io::Result<()> {
+    log::init(log::Options {
+        level: log::Level::Fatal,
+        format: log::Format::Json,
+        outputs: Vec::new(),
+        rotation: None,
+    })
+}
+
+impl Run {
+    /// Runs the seed to completion.
+    ///
+    /// # Errors
+    /// The first check that failed.
+    pub fn run(&self) -> Result<Summary, Finding> {
+        // The clock, the random numbers and the hash seeds are thread-local, so only a new thread starts from a known state.
+        let (run, thread) = (self.clone(), std::thread::Builder::new());
+        let thread = thread.stack_size(STACK_BYTES).spawn(move || run.run_here());
+        let outcome = thread.ok().and_then(|thread| thread.join().ok());
+        outcome.unwrap_or_else(|| {
+            Err(Finding {
+                check: Check::Crash,
+                milliseconds: 0,
+                text: "the simulator's thread failed to start or panicked".to_owned(),
+            })
+        })
+    }
+
+    /// Whether the seed's options have all these traits.
+    #[must_use]
+    pub fn has(&self, traits: &[Trait]) -> bool {
+        random::seed(self.seed);
+        let options = Options::draw(Planted::default());
+        traits.iter().all(|wanted| options.has(*wanted))
+    }
+
+    /// The command that repeats this run with logging.
+    #[must_use]
+    pub fn replay_command(&self) -> String {
+        let (seed, planted) = (self.seed, self.planted.as_ref());
+        let plant = planted.map_or(String::new(), |name| format!(" --plant {name}"));
+        format!(
+            "cargo run --features simulation --bin reeve-server-sim -- --seed {seed}{plant} --log"
+        )
+    }
+
+    fn run_here(&self) -> Result<Summary, Finding> {
+        reeve_sim_interpose::seed_random(self.seed);
+        reeve_sim_interpose::set_time(0);
+        let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+        assert_eq!(
+            since_epoch.ok(),
+            Some(Duration::ZERO),
+            "the clock is not simulated"
+        );
+        random::seed(self.seed);
+        report::set_logging(self.is_logged);
+        let name = self.planted.as_deref().unwrap_or_default();
+        let planted = Planted::named(name).unwrap_or_default();
+        planted.plant_in_engine();
+        reeve_net::plant_bug(name);
+        let options = Options::draw(planted);
+        report::log(format_args!("{options:?}"));
+        let world = World::new(options);
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| simulate(&world))) {
+            reeve_sim_interpose::set_owner(0);
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+            fail!(Crash, "panic: {}", text.unwrap_or("without a message"));
+            scheduler::abandon();
+            std::mem::forget(world);
+        }
+        report::take()
+    }
+}
+
+fn simulate(world: &std::rc::Rc<World>) {
+    let scenario = scheduler::spawn(scenario::run(world.clone()));
+    while !scenario.is_finished() && !report::has_failed() {
+        assert!(
+            scheduler::step(),
+            "every step of the scenario has a timeout"
+        );
+        world.schedule_woken();
+    }
+    report::count_many(
+        "virtual milliseconds",
+        scheduler::now() / scheduler::MILLISECOND,
+    );
+    drop(scenario);
+    world.machines().iter().for_each(|machine| machine.retire());
+    scheduler::clear();
+}
+
+/// Runs `template` with each of `seeds`, on `threads` threads. `each` gets the outcomes in no particular order, and can end the
+/// search early.
+pub fn run_seeds(
+    template: &Run,
+    seeds: Range<u64>,
+    threads: usize,
+    each: impl FnMut(&Run, Result<Summary, Finding>) -> ControlFlow<()> + Send,
+) {
+    let (next, is_stopped) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
+    let each = Mutex::new(each);
+    let work = || {
+        while !is_stopped.load(Ordering::Relaxed)
+            && let seed = next.fetch_add(1, Ordering::Relaxed)
+            && seed < seeds.end
+        {
+            let run = Run {
+                seed,
+                ..template.clone()
+            };
+            let outcome = run.run();
+            let mut each = each.lock().unwrap_or_else(PoisonError::into_inner);
+            is_stopped.fetch_or(each(&run, outcome).is_break(), Ordering::Relaxed);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(work);
+        }
+    });
+}

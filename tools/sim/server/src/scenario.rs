@@ -1,0 +1,235 @@
+//! The course of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
+
+use crate::checks::{User, ZONES};
+use crate::clients::{Client, auth, demanding, get_all, kv, leases, operator, put, watches};
+use crate::options::{Fault, Trait};
+use crate::random::{chance, pick};
+use crate::report::{self, Check, fail};
+use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
+use crate::world::{Phase, World};
+use crate::{faults, restore};
+use async_task::Task;
+use reeve_engine::command::COMMAND_FORMAT;
+use std::rc::Rc;
+
+/// The time for the remaining faults to end, for a lost member to be replaced, and for all members to serve again.
+const RECOVERY_TIMEOUT: u64 = 30 * SECOND;
+/// The time for a step that needs no recovery. It exceeds the server's request timeout.
+const STEP_TIMEOUT: u64 = 10 * SECOND;
+/// How long after its TTL a lease may still exist: an election timeout, which a new leader adds, and one second.
+const EXPIRY_SLACK: u64 = 2 * SECOND;
+const POLL_INTERVAL: u64 = 200 * MILLISECOND;
+
+/// Runs a step, and fails `check` if it does not finish within `limit`.
+async fn require(check: Check, limit: u64, what: &str, step: impl Future<Output = ()>) {
+    if timeout(limit, step).await.is_none() {
+        let seconds = limit / SECOND;
+        report::record(check, format!("waited {seconds} s for {what}"));
+        // Let the run end before any later step reports a consequence.
+        std::future::pending::<()>().await;
+    }
+}
+
+pub(crate) async fn run(world: Rc<World>) {
+    let (options, available) = (Rc::clone(&world.options), Check::Availability);
+    require(
+        available,
+        RECOVERY_TIMEOUT,
+        "the cluster to start",
+        start(&world),
+    )
+    .await;
+    let first_term = world.term.get();
+    let (clients, watchers) = (start_clients(&world), start_watchers(&world));
+    let backup = options
+        .restores
+        .then(|| spawn(restore::take_backup(Rc::clone(&world))));
+    let faults = faults::inject(&world).await;
+    let injected = faults.len() as u64;
+
+    world.phase.set(Phase::Recovery);
+    let recovery = async {
+        scheduler::join(faults).await;
+        use_every_member(&world).await;
+    };
+    require(
+        available,
+        RECOVERY_TIMEOUT,
+        "the cluster to recover",
+        recovery,
+    )
+    .await;
+    check_elections(&world, world.term.get() - first_term, injected);
+
+    world.phase.set(Phase::Stopping);
+    require(
+        available,
+        3 * STEP_TIMEOUT,
+        "the clients to finish",
+        scheduler::join(clients),
+    )
+    .await;
+    require(
+        available,
+        RECOVERY_TIMEOUT,
+        "a stable leader",
+        await_expiry(&world),
+    )
+    .await;
+
+    world.phase.set(Phase::Draining);
+    let watchers = scheduler::join(watchers);
+    require(
+        Check::Watch,
+        3 * STEP_TIMEOUT,
+        "the watchers to get all events",
+        watchers,
+    )
+    .await;
+    require(
+        available,
+        STEP_TIMEOUT,
+        "a final read",
+        read_every_member(&world),
+    )
+    .await;
+    world.history.borrow_mut().explain_revisions();
+    await_release_of_memory(&world).await;
+
+    if let Some(backup) = backup
+        && let Some(backup) = backup.await
+    {
+        let restore = restore::restore(&world, backup);
+        require(available, RECOVERY_TIMEOUT, "the restored cluster", restore).await;
+    }
+}
+
+async fn start(world: &Rc<World>) {
+    let options = &world.options;
+    let upgrades = options.faults.contains(&Fault::Upgrade);
+    world.found_cluster(COMMAND_FORMAT - u64::from(upgrades));
+    if options.storage.has_auto_compaction {
+        world.history.borrow_mut().compaction_requested = i64::MAX;
+    }
+    use_every_member(world).await;
+    kv::preload(world).await;
+    if options.workload.has_auth {
+        auth::create_users(world).await;
+    }
+}
+
+fn random_user(world: &World) -> User {
+    if world.options.workload.has_auth {
+        pick(&[User::Root, User::Alice, User::Bob])
+    } else {
+        User::Root
+    }
+}
+
+fn start_clients(world: &Rc<World>) -> Vec<Task<()>> {
+    let (workload, shared) = (&world.options.workload, || Rc::clone(world));
+    let writer = |_| spawn(kv::run(Client::new(world, random_user(world))));
+    let mut clients: Vec<Task<()>> = (0..workload.writers).map(writer).collect();
+    clients.extend((0..workload.lockers).map(|_| spawn(leases::lock_repeatedly(shared()))));
+    if workload.leases > 0 {
+        clients.push(spawn(leases::hold(shared())));
+    }
+    if workload.has_compactions {
+        clients.push(spawn(operator::compact_repeatedly(shared())));
+    }
+    if workload.has_auth {
+        clients.push(spawn(auth::administer(shared())));
+    }
+    if workload.has_slow_readers {
+        clients.push(spawn(demanding::read_slowly(shared())));
+    }
+    if workload.max_value_bytes > 100 && chance(50) {
+        clients.push(spawn(demanding::leave_unread(shared())));
+    }
+    if workload.max_value_bytes > 100 && chance(25) {
+        clients.push(spawn(demanding::send_burst(shared())));
+    }
+    if workload.abandoned_watchers > 0 {
+        clients.push(spawn(demanding::abandon_watchers(shared())));
+    }
+    clients
+}
+
+fn start_watchers(world: &Rc<World>) -> Vec<Task<()>> {
+    let workload = &world.options.workload;
+    let watch = |_| spawn(watches::run(Client::new(world, random_user(world))));
+    let mut watchers: Vec<Task<()>> = (0..workload.watch_streams).map(watch).collect();
+    if workload.has_slow_readers {
+        watchers.push(spawn(watches::run(demanding::slow_client(world))));
+    }
+    watchers
+}
+
+/// Waits until a write has succeeded through each member.
+async fn use_every_member(world: &Rc<World>) {
+    for machine in world.machines() {
+        let client = Client::new(world, User::Root).on(&machine);
+        client.insist(|| put(world, ZONES[0])).await;
+    }
+}
+
+/// Checks the whole keyspace on each member.
+async fn read_every_member(world: &Rc<World>) {
+    for machine in world.machines() {
+        let client = Client::new(world, User::Root).on(&machine);
+        client.insist(get_all).await;
+    }
+}
+
+/// Checks that the leader stays in office without faults, and that link resets cause no election storm.
+fn check_elections(world: &World, elections: u64, faults: u64) {
+    report::count_many("elections", elections);
+    if world.options.has(Trait::OnlyLinkResets) {
+        report::count_many("link resets without other faults", faults);
+        report::count_many("elections after link resets", elections);
+        // A follower whose handshake is reset takes the leader for dead, so a reset during a reconnection can cause an election.
+        if elections > 1 {
+            fail!(
+                Availability,
+                "{faults} link resets caused {elections} elections"
+            );
+        }
+    } else if world.options.is_fault_free() && elections > 0 {
+        fail!(Availability, "{elections} elections without any fault");
+    }
+}
+
+/// Checks that all leases expire, now that none is renewed.
+async fn await_expiry(world: &Rc<World>) {
+    let client = Client::new(world, User::Root);
+    let (mut term, mut since) = (world.term.get(), now());
+    while !client.lists_no_leases().await {
+        // A new leader renews all leases.
+        if world.term.get() > term {
+            (term, since) = (world.term.get(), now());
+        }
+        if now() > since + leases::MAX_TTL * SECOND + EXPIRY_SLACK {
+            return fail!(Lease, "leases that are not renewed have not expired");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Checks that each member releases its whole memory budget, now that all clients have disconnected.
+async fn await_release_of_memory(world: &Rc<World>) {
+    for machine in world.machines() {
+        let is_released = || machine.pools().iter().all(|pool| pool.used == 0);
+        let released = async {
+            while !is_released() {
+                sleep(POLL_INTERVAL / 10).await;
+            }
+        };
+        if timeout(STEP_TIMEOUT, released).await.is_none() {
+            let (number, pools) = (machine.number, machine.pools());
+            fail!(
+                Memory,
+                "machine {number} has no clients, but uses {pools:?}"
+            );
+        }
+    }
+}

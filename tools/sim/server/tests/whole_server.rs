@@ -1,0 +1,195 @@
+//! Runs the whole-server simulator on a range of seeds, and checks that it finds the planted bugs.
+
+#![allow(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "a test's failure is a panic"
+)]
+
+use reeve_server_sim::Trait::{
+    Auth, Compactions, Crashes, LargeValues, Latency, Leases, Locks, LongReplays, ManyKeys,
+    ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
+};
+use reeve_server_sim::{Check, FAULT_NAMES, Run, Summary, Trait, run_seeds, silence_servers};
+use std::ops::{ControlFlow, Range};
+
+/// The number of fixed seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as in CI).
+const FEW_SEEDS: u64 = 8;
+const SEEDS: u64 = 80;
+/// The number of further seeds that start at `REEVE_COMMIT_SEED`.
+const COMMIT_SEEDS: u64 = 20;
+/// A planted bug must be found within this many seeds.
+const SEEDS_PER_BUG: u64 = 200;
+
+/// Events that must occur in a thorough run, besides every kind of fault.
+const EXPECTED_EVENTS: [&str; 20] = [
+    "KV responses checked",
+    "abandoned watchers",
+    "auth changes",
+    "auth errors",
+    "bursts",
+    "compactions",
+    "elections",
+    "invalid tokens tried",
+    "lease expiries checked",
+    "leases renewed",
+    "locks checked",
+    "members added",
+    "progress notifications checked",
+    "restores",
+    "slow reads",
+    "stores replaced",
+    "unread streams",
+    "watch events checked",
+    "watchers compacted",
+    "writes in doubt that were applied",
+];
+
+fn is_thorough() -> bool {
+    std::env::var_os("REEVE_THOROUGH").is_some()
+}
+
+/// The first seeds, up to [`SEEDS_PER_BUG`], that have all `traits`.
+fn runs_with(traits: &[Trait]) -> impl Iterator<Item = Run> {
+    silence_servers().unwrap();
+    let runs = (1..=SEEDS_PER_BUG).map(|seed| Run {
+        seed,
+        ..Run::default()
+    });
+    runs.filter(|run| run.has(traits))
+}
+
+fn passing(run: &Run) -> Summary {
+    let outcome = run.run();
+    outcome.unwrap_or_else(|finding| panic!("{finding}\nreplay: {}", run.replay_command()))
+}
+
+/// Runs `seeds` on all cores, and returns their combined summary.
+fn run_all(seeds: Range<u64>) -> Summary {
+    silence_servers().unwrap();
+    let (mut total, mut findings) = (Summary::default(), Vec::new());
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    run_seeds(&Run::default(), seeds.clone(), cores, |run, outcome| {
+        match outcome {
+            Ok(summary) => total.add(&summary),
+            Err(finding) => findings.push(format!("{finding}\nreplay: {}", run.replay_command())),
+        }
+        ControlFlow::Continue(())
+    });
+    assert!(findings.is_empty(), "{}", findings.join("\n"));
+    println!("seeds {seeds:?}: {total}");
+    total
+}
+
+#[test]
+fn guarantees_hold_on_the_fixed_seeds() {
+    if !is_thorough() {
+        run_all(1..1 + FEW_SEEDS);
+        return;
+    }
+    let total = run_all(1..1 + SEEDS);
+    for what in FAULT_NAMES.iter().chain(&EXPECTED_EVENTS) {
+        assert!(total.of(what) > 0, "never occurred: {what}");
+    }
+}
+
+#[test]
+fn guarantees_hold_on_the_seeds_of_this_commit() {
+    let Ok(first) = std::env::var("REEVE_COMMIT_SEED") else {
+        return println!("skipped: REEVE_COMMIT_SEED is not set");
+    };
+    let first: u64 = first.parse().unwrap();
+    run_all(first..first + COMMIT_SEEDS);
+}
+
+#[test]
+fn a_seed_replays_identically() {
+    let mut traces = Vec::new();
+    for traits in [[Auth, Snapshots, Watches], [Locks, Leases, SlowReaders]] {
+        let run = runs_with(&traits).next().unwrap();
+        let summary = passing(&run);
+        assert_eq!(summary.trace, passing(&run).trace, "seed {}", run.seed);
+        traces.push(summary.trace);
+    }
+    assert_ne!(traces[0], traces[1]);
+}
+
+#[test]
+fn link_resets_cause_no_election_storm() {
+    let mut total = Summary::default();
+    for run in runs_with(&[OnlyLinkResets]).take(if is_thorough() { 6 } else { 2 }) {
+        total.add(&passing(&run));
+    }
+    let (resets, elections) = (total.of("link resets"), total.of("elections"));
+    println!("{resets} link resets, {elections} elections");
+    assert!(resets > 0 && elections * 10 <= resets);
+}
+
+/// Checks that one of the first [`SEEDS_PER_BUG`] seeds fails one of `checks` with a planted bug. To save time, only the seeds with
+/// `traits` are run.
+fn check_planted(bug: &str, checks: &[Check], traits: &[Trait]) {
+    if !is_thorough() || !cfg!(debug_assertions) {
+        return println!("skipped: {bug} requires REEVE_THOROUGH=1 and debug assertions");
+    }
+    for (mut run, attempt) in runs_with(traits).zip(1..) {
+        run.planted = Some(bug.to_owned());
+        if let Err(finding) = run.run() {
+            let (seed, line) = (run.seed, finding.to_string());
+            let line = line.lines().next().unwrap_or_default();
+            println!("{bug}: seed {seed}, attempt {attempt}: {line}");
+            if checks.contains(&finding.check) {
+                return;
+            }
+        }
+    }
+    panic!("{bug} was not found in {SEEDS_PER_BUG} seeds");
+}
+
+/// Declares a test for each planted bug: its name with underscores, the checks that must find it, and the traits that it needs.
+macro_rules! planted {
+    ($($bug:ident: $($check:ident)|+, $traits:expr;)*) => {
+        mod finds {
+            use super::*;
+            $(
+                #[test]
+                fn $bug() {
+                    let name = stringify!($bug).replace('_', "-");
+                    check_planted(&name, &[$(Check::$check),+], &$traits);
+                }
+            )*
+        }
+
+        #[test]
+        fn every_planted_bug_of_the_server_has_a_test() {
+            let tested = [$(stringify!($bug).replace('_', "-")),*];
+            for bug in reeve_net::planted_bugs() {
+                assert!(tested.iter().any(|name| name == bug), "{bug}");
+            }
+        }
+    };
+}
+
+planted! {
+    keepalive_one_at_a_time: Lease, [NoFaults, ManyLeases, Latency];
+    keepalive_not_forwarded: Lease, [Leases];
+    clock_in_seconds: Lease, [Leases, NoFaults];
+    stale_auth_state: Permission, [Auth, Latency];
+    token_replayed: Permission, [Auth, Crashes, LongReplays];
+    token_survives_password_change: Permission, [Auth];
+    watch_not_reauthorized: Permission, [Auth, Latency];
+    long_read_not_authorized: Permission, [Auth];
+    range_not_pinned: Error, [SlowReaders, Compactions, ManyKeys];
+    read_index_skipped: Linearizability, [Latency];
+    read_joins_sent_request: Linearizability, [Latency];
+    old_store_kept: Linearizability | Watch, [Snapshots];
+    lock_granted_early: Lock, [Locks];
+    event_copied_per_watcher: Memory, [LargeValues];
+    watchers_removed_at_once: Work, [ManyWatchers];
+    closed_watchers_kept: Memory, [ManyWatchers];
+    slow_watcher_skips_revision: Watch, [LargeValues];
+    progress_while_lagging: Watch, [Watches];
+    ring_gap_ignored: Watch, [Snapshots, Watches];
+    catch_up_repeats_events: Watch, [Watches];
+    catch_up_without_prev_kv: Watch, [Watches];
+    compacted_watcher_dropped: Watch, [Watches, Compactions];
+}
