@@ -199,7 +199,9 @@ impl Options {
             },
             storage: Storage {
                 segment_bytes: if has_large_values { 4 << 20 } else { 512 << 10 },
-                cache_bytes: pick(&[256 << 10, 4 << 20]),
+                // The cache must hold the pages of several concurrent steps, or they evict each other's pages indefinitely. The
+                // server's minimum is 32 MiB.
+                cache_bytes: pick(&[1 << 20, 4 << 20]) + if has_large_values { 6 << 20 } else { 0 },
                 dirty_bytes: pick(&[256 << 10, 2 << 20]),
                 snapshot_count: pick(&[10, 20, 20, 10_000]),
                 catchup_entries: pick(&[0, 10, 100_000]),

@@ -115,7 +115,8 @@ impl Holder {
             let waiting = sent.len();
             let responses = timeout(RENEWAL_INTERVAL, self.receive(&call, &mut sent)).await;
             responses.transpose()?;
-            if waiting > 0 && sent.len() == waiting {
+            // Switch to another member if this one is silent. Without faults it is only busy, and must still renew in time.
+            if waiting > 0 && sent.len() == waiting && !client.world.options.is_fault_free() {
                 return Err(Failure::new(
                     Code::DeadlineExceeded,
                     "no keepalive response",
