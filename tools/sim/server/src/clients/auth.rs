@@ -242,10 +242,10 @@ async fn check_invalid(
     is_accepted.is_some()
 }
 
-/// Sometimes kills and restarts a member, so that it replays the login of a token that it has just rejected.
-fn restart_sometimes(world: &World, machine: &Rc<Machine>) {
+/// In a run with crashes, kills and restarts a member, so that it replays the login of a token that it has just rejected.
+fn restart(world: &World, machine: &Rc<Machine>) {
     let has_crashes = world.options.has(Trait::Crashes) && world.phase.get() == Phase::Faults;
-    if has_crashes && machine.is_running() && chance(15) {
+    if has_crashes && machine.is_running() {
         report::count(Fault::Kill.name());
         machine.kill();
         machine.start_in(10 * MILLISECOND);
@@ -256,7 +256,8 @@ fn restart_sometimes(world: &World, machine: &Rc<Machine>) {
 async fn let_tokens_expire(world: Rc<World>) {
     let admin = Client::new(&world, User::Root);
     let mut idle: Vec<IdleToken> = Vec::new();
-    let changes_password = chance(30);
+    // A password change revokes all tokens, so it comes before any token is left to expire.
+    let (mut changes_password, mut may_restart) = (true, true);
     while world.is_active() {
         if idle.len() < 2 * world.options.voters
             && let Some(client) = logged_in(&world, User::Visitor).await
@@ -281,6 +282,7 @@ async fn let_tokens_expire(world: Rc<World>) {
                 .await
                 .is_none()
             {
+                changes_password = false;
                 let reason = "was issued before a password change";
                 check_invalid(&world, &world.random_machine(), &token, reason).await;
             }
@@ -291,7 +293,9 @@ async fn let_tokens_expire(world: Rc<World>) {
                 && check_invalid(&world, &idle.machine, &idle.token, "has expired").await
             {
                 idle.rejected_in_start = starts;
-                restart_sometimes(&world, &idle.machine);
+                if std::mem::take(&mut may_restart) {
+                    restart(&world, &idle.machine);
+                }
             }
         }
         sleep(between(0, 500 * MILLISECOND)).await;
