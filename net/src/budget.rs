@@ -51,6 +51,9 @@ pub(crate) struct MemoryBudget {
     pub(crate) results: Pool,
     /// Reservations for the bodies of HTTP requests, which are parsed only when they are complete.
     pub(crate) bodies: Pool,
+    /// Responses on their way from the sequencer to the reactors. They are not among [`MemoryBudget::pools`], because `results`
+    /// already contains their reservations.
+    pub(crate) undelivered: Pool,
 }
 
 impl MemoryBudget {
@@ -68,6 +71,7 @@ impl MemoryBudget {
             watchers: Pool::new(memory / 8 * 3),
             results: Pool::new(memory / 16),
             bodies: Pool::new(memory / 32),
+            undelivered: Pool::new(usize::MAX),
         }
     }
 

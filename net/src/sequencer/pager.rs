@@ -108,7 +108,7 @@ impl Pager {
         #[cfg(feature = "simulation")]
         if let Some(host) = crate::simulation::host() {
             crate::reactor::sleep(host.thread_delay()).await;
-            return Ok(self.space.bring_in(&faults)?);
+            return Ok(self.space.load_pages(&faults)?);
         }
         if faults.len() <= MAX_INLINE_FAULTS && self.space.bring_in_cached(&faults)? {
             return Ok(());

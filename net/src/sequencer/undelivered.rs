@@ -4,13 +4,10 @@
 //! than estimated. Applying cannot wait for clients, so a response that does not fit is dropped.
 
 use super::{Failure, Reply};
-use crate::budget::{Charge, Pool, UNRESERVED_BYTES, budget};
+use crate::budget::{Charge, UNRESERVED_BYTES, budget};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::Refusal;
 use reeve_engine::mvcc::{KeyValues, OperationResult, TxnResult};
-
-/// These bytes are counted apart from the budget, because the budget already contains their reservations.
-static UNDELIVERED: Pool = Pool::new(usize::MAX);
 
 /// The reply for the outcome of a command, and the charge to hold until the reply is delivered.
 #[inline]
@@ -20,10 +17,10 @@ pub(super) fn reply(outcome: Result<Applied, Refusal>) -> (Result<Reply, Failure
     if bytes <= UNRESERVED_BYTES {
         return (reply, None);
     }
-    if UNDELIVERED.used() >= budget().write_responses_ceiling() {
+    if budget().undelivered.used() >= budget().write_responses_ceiling() {
         return (Err(Failure::ResponseDropped), None);
     }
-    let mut charge = UNDELIVERED.charge();
+    let mut charge = budget().undelivered.charge();
     charge.set_exactly(bytes);
     (reply, Some(charge))
 }

@@ -283,7 +283,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
 fn a_skipped_startup_defragmentation_is_logged() {
     let _permit = scheduler::shared();
     let launch = Launch::under_test().argument("--bootstrap-defrag-threshold-megabytes=1000");
-    let log = launch.start().stderr.so_far().concat();
+    let log = launch.start().stderr.lines_so_far().concat();
     assert!(log.contains("Skipping defragmentation"), "{log}");
 }
 

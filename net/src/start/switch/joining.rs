@@ -44,12 +44,14 @@ impl Joining {
 
     /// Sets the listeners whose clients are forwarded. The clients of a Unix socket wait instead.
     pub(in crate::start) fn share_listeners(&self, bound: &[UrlListener]) {
-        let duplicate = |bound: &UrlListener| match &bound.listener {
-            Listener::Tcp(socket) => Some(UrlListener {
+        let duplicate = |bound: &UrlListener| {
+            let Listener::Tcp(socket) = &bound.listener else {
+                return None;
+            };
+            Some(UrlListener {
                 listener: Listener::Tcp(socket.try_clone().ok()?),
                 ..*bound
-            }),
-            Listener::Unix(..) => None,
+            })
         };
         let listeners = self.listeners.lock();
         *listeners.unwrap_or_else(PoisonError::into_inner) =

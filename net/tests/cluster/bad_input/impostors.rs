@@ -88,10 +88,10 @@ fn a_different_cluster_token_is_rejected() {
 #[test]
 fn a_new_token_replaces_a_cluster_member_by_member() {
     let _permit = scheduler::shared();
-    if !forms_clusters("a_new_token_replaces_a_cluster_member_by_member") {
+    if !server_supports_clustering("a_new_token_replaces_a_cluster_member_by_member") {
         return;
     }
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     cluster.leader();
     let put = |endpoint: String| {
         run(async {
@@ -108,7 +108,11 @@ fn a_new_token_replaces_a_cluster_member_by_member() {
         let launch = launch.data_dir(folder.path().join(member.to_string()));
         cluster.members[member] = launch.argument("--initial-cluster-token=another").spawn();
     }
-    assert!(cluster.members[0].becomes_ready(), "{}", cluster.printed());
+    assert!(
+        cluster.members[0].wait_until_ready(),
+        "{}",
+        cluster.printed()
+    );
     // The new cluster starts empty, so its first write has revision 2 as well.
     assert_eq!(put(cluster.members[0].endpoint()), 2);
 }

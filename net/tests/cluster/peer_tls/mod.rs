@@ -57,7 +57,7 @@ impl Pki {
 
     /// Like `arguments`, but with separate server and client certificates.
     fn with_separate_client_certificate(&self, member: usize) -> Vec<String> {
-        let certify = |file: &str, dials| {
+        let issue = |file: &str, dials| {
             let subject = Subject {
                 dials,
                 ..Subject::LOCAL

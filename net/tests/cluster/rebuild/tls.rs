@@ -39,16 +39,10 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         endpoint: urls[0].clone(),
     };
     let control = |command: &str| {
-        let mut words = vec![
-            format!("--cacert={ca_file}"),
-            format!("--cert={certificate}"),
-            format!("--key={key}"),
-        ];
-        words.extend(
-            format!("--command-timeout=30s --dial-timeout=30s {command}")
-                .split(' ')
-                .map(str::to_owned),
-        );
+        let tls = [("cacert", &ca_file), ("cert", &certificate), ("key", &key)];
+        let mut words = tls.map(|(flag, path)| format!("--{flag}={path}")).to_vec();
+        let command = format!("--command-timeout=30s --dial-timeout=30s {command}");
+        words.extend(command.split(' ').map(str::to_owned));
         let response = etcdctl.run(&words, "");
         assert_eq!(response.code, Some(0), "{}", response.stderr.escape_ascii());
         String::from_utf8_lossy(&response.stdout).into_owned()
@@ -79,12 +73,8 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     );
     cluster.restart(2);
     let end = Instant::now() + PROMOTION_TIMEOUT;
-    while list()
-        .lines()
-        .filter(|line| line.ends_with("false"))
-        .count()
-        < 3
-    {
+    let is_voter = |line: &&str| line.ends_with("false");
+    while list().lines().filter(is_voter).count() < 3 {
         assert!(Instant::now() < end, "{}\n{}", list(), cluster.printed());
         std::thread::sleep(Duration::from_millis(100));
     }

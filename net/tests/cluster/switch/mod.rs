@@ -81,7 +81,7 @@ fn await_log(server: &Server, text: &str) {
 }
 
 fn has_logged(server: &Server, text: &str) -> bool {
-    server.stderr.so_far().concat().contains(text)
+    server.stderr.lines_so_far().concat().contains(text)
 }
 
 fn await_true(what: &str, mut condition: impl FnMut() -> bool) {

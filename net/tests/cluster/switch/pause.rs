@@ -27,7 +27,7 @@ use crate::members::{Cluster, name};
 use reeve_testing::programs::Oracle;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{grpc, notice, run, scheduler, setting};
+use reeve_testing::{env_number, grpc, notice, run, scheduler};
 
 const QUOTA: &str = "--quota-backend-bytes=68719476736";
 const WRITERS_PER_MEMBER: usize = 8;
@@ -137,7 +137,7 @@ fn write_to_all(
     is_stopped: &Arc<AtomicBool>,
 ) -> Vec<Write> {
     let count = endpoints.len() * WRITERS_PER_MEMBER;
-    let rate = setting("REEVE_SWITCH_RATE", 1000).max(1);
+    let rate = env_number("REEVE_SWITCH_RATE", 1000).max(1);
     let interval = Duration::from_secs_f64(count as f64 / rate as f64);
     run(LocalSet::new().run_until(async {
         let mut writers = JoinSet::new();
@@ -153,7 +153,7 @@ fn write_to_all(
 
 /// Replaces each member as a rolling update does: SIGTERM, start Reeve, and wait until it is ready.
 fn replace_members(cluster: &mut Cluster) {
-    let delay = Duration::from_secs(setting("REEVE_SWITCH_SECONDS", 10));
+    let delay = Duration::from_secs(env_number("REEVE_SWITCH_SECONDS", 10));
     std::thread::sleep(Duration::from_secs(2));
     for (member, server) in cluster.members.iter_mut().enumerate() {
         let begun = Instant::now();
@@ -176,7 +176,7 @@ fn replace_members(cluster: &mut Cluster) {
 fn print_steps(cluster: &Cluster) {
     let mut steps = Vec::new();
     for server in &cluster.members {
-        for line in server.stderr.so_far() {
+        for line in server.stderr.lines_so_far() {
             let line: Value = serde_json::from_str(&line).unwrap_or_default();
             let text = |field: &str| line[field].as_str().unwrap_or_default();
             let is_milestone =
@@ -234,12 +234,12 @@ fn longest_pause<'a>(
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn switch_pause_benchmark() {
-    let _permit = scheduler::alone();
+    let _permit = scheduler::exclusive();
     let Some(oracle) = oracle("switch_pause_benchmark") else {
         return;
     };
-    let megabytes = setting("REEVE_SWITCH_MB", 2000);
-    let secured = Secured::new(setting("REEVE_SWITCH_MEMBERS", 3) as usize);
+    let megabytes = env_number("REEVE_SWITCH_MB", 2000);
+    let secured = Secured::new(env_number("REEVE_SWITCH_MEMBERS", 3) as usize);
     let folder = tempfile::tempdir().expect("a directory");
     let snapshot = folder.path().join("snapshot").display().to_string();
     save_snapshot(&oracle, megabytes, &snapshot);

@@ -16,8 +16,8 @@ use super::{
     LAZY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle, status_of,
     tool,
 };
-use crate::faults::{assert_writes, begin};
-use crate::history::{Workload, assert_sound};
+use crate::faults::{assert_writes, start_workload};
+use crate::history::{Workload, assert_consistent};
 use crate::members::{Cluster, Plan, name, url};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
@@ -31,14 +31,14 @@ const IMPORTING: &str = "imported etcd's data";
 const FIRST_SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
 pub(super) fn etcd_cluster(oracle: &Oracle, size: usize) -> Cluster {
-    let plan = Plan::new(size).program(oracle.etcd()).directly();
+    let plan = Plan::new(size).program(oracle.etcd()).without_proxies();
     plan.start_with(|_, launch| launch.argument(LAZY[0]).argument(LAZY[1]))
 }
 
 /// Starts clients that switch to new keys often. The checker's run time is exponential in the number of unknown outcomes per key,
 /// and an outage causes many.
 pub(super) fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload> {
-    let workload = Arc::new(begin(cluster, random));
+    let workload = Arc::new(start_workload(cluster, random));
     let weak = Arc::downgrade(&workload);
     std::thread::spawn(move || {
         while weak
@@ -55,12 +55,15 @@ pub(super) fn start_load(cluster: &Cluster, random: &mut Random) -> Arc<Workload
 /// Kills a member if it is running, and starts this program in its place.
 pub(super) fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
     cluster.kill(member);
-    cluster.members[member] = cluster.members[member].launch().run_by(program).spawn();
+    cluster.members[member] = cluster.members[member]
+        .launch()
+        .with_program(program)
+        .spawn();
 }
 
 pub(super) fn await_serving(cluster: &mut Cluster, members: &[usize]) {
     for member in members {
-        let is_ready = cluster.members[*member].becomes_ready();
+        let is_ready = cluster.members[*member].wait_until_ready();
         assert!(
             is_ready,
             "{} does not serve:\n{}",
@@ -82,7 +85,7 @@ pub(super) fn finish(test: &str, workload: Arc<Workload>, cluster: &mut Cluster)
             Err(shared) => workload = shared,
         }
     };
-    assert_sound(test, &workload.finish(), cluster);
+    assert_consistent(test, &workload.finish(), cluster);
 }
 
 #[test]
@@ -91,7 +94,7 @@ fn five_members_are_replaced_while_they_are_killed() {
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
-    let mut random = Random::announced(test);
+    let mut random = Random::with_logged_seed(test);
     let mut cluster = etcd_cluster(&oracle, 5);
     let members = |cluster: &Cluster| ctl(&oracle, &cluster.members[4], "member list");
     let original = members(&cluster);
@@ -144,7 +147,7 @@ fn all_members_are_replaced_at_once() {
     let Some(oracle) = oracle(test) else { return };
     let reeve = programs::under_test();
     let mut cluster = etcd_cluster(&oracle, 3);
-    let workload = start_load(&cluster, &mut Random::announced(test));
+    let workload = start_load(&cluster, &mut Random::with_logged_seed(test));
     cluster.kill(0);
     assert_writes(&workload, &mut cluster, "without member 0");
     cluster.kill(1);
@@ -163,7 +166,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
     let test = "switch::restored";
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
-    let mut cluster = Plan::new(3).directly().start();
+    let mut cluster = Plan::new(3).without_proxies().start();
     let folder = tempfile::tempdir().expect("a directory");
     let snapshot = folder.path().join("snapshot").display().to_string();
     ctl(&oracle, &cluster.members[0], "put a 1");
@@ -190,7 +193,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
         assert!(is_done, "{printed}");
         if member == 0 {
             // The restored member has its old ID, and has forgotten its votes.
-            let refusal = launch.refused();
+            let refusal = launch.run_until_exit();
             assert!(
                 refusal.stderr.contains("stop all members first"),
                 "{}",
@@ -198,7 +201,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
             );
         }
     }
-    (0..3).for_each(|member| cluster.spawn_again(member));
+    (0..3).for_each(|member| cluster.respawn(member));
     await_serving(&mut cluster, &[0, 1, 2]);
     for server in &cluster.members {
         assert_eq!(ctl(&oracle, server, "get a"), "a\n1\n");
@@ -250,14 +253,14 @@ fn an_import_is_completed_from_the_log_of_the_next_member() {
     let test = "switch::overwritten";
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
-    let plan = Plan::new(3).program(oracle.etcd()).directly();
+    let plan = Plan::new(3).program(oracle.etcd()).without_proxies();
     let mut cluster = plan.start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
     await_true("an uncommitted entry", || {
         let is_appended = append_without_quorum(&mut cluster, b"never committed");
-        (1..3).for_each(|member| cluster.spawn_again(member));
+        (1..3).for_each(|member| cluster.respawn(member));
         await_serving(&mut cluster, &[1, 2]);
         if !is_appended {
-            cluster.start_again(0);
+            cluster.restart(0);
         }
         is_appended
     });
@@ -286,7 +289,7 @@ fn an_import_is_completed_from_the_log_of_the_next_member() {
 /// Makes member 0 the leader, kills its followers, puts `key` and kills member 0 too. Returns whether its WAL has the key, which it
 /// does not if the leader stepped down first.
 fn append_without_quorum(cluster: &mut Cluster, key: &[u8]) -> bool {
-    cluster.lead(0);
+    cluster.make_leader(0);
     run(async {
         let mut client = Client::connect(&cluster.members[0].endpoint()).await;
         (1..3).for_each(|member| cluster.kill(member));
@@ -319,7 +322,7 @@ fn the_next_member_imports_its_own_data_if_its_wal_was_purged() {
     let test = "switch::purged";
     let _permit = scheduler::shared();
     let Some(oracle) = oracle(test) else { return };
-    let plan = Plan::new(3).program(oracle.etcd()).directly();
+    let plan = Plan::new(3).program(oracle.etcd()).without_proxies();
     let mut cluster = plan.start_with(|_, launch| launch.argument("--snapshot-count=2"));
     replace(&mut cluster, 0, &programs::under_test());
     await_log(&cluster.members[0], FORWARDING);
@@ -343,7 +346,10 @@ fn a_replay_that_differs_from_etcd_is_discarded() {
     let Some(oracle) = oracle("switch::differs") else {
         return;
     };
-    let mut cluster = Plan::new(3).program(oracle.etcd()).directly().start();
+    let mut cluster = Plan::new(3)
+        .program(oracle.etcd())
+        .without_proxies()
+        .start();
     cluster.members[0].terminate();
     put_megabytes(&cluster.members[1], 1);
     cluster.members[1].terminate();
@@ -377,7 +383,7 @@ fn the_last_member_of_a_lost_cluster_continues_with_force_new_cluster() {
     ctl(&oracle, &cluster.members[0], "put a 1");
     cluster.kill(0);
     let forced = as_reeve(&cluster.members[0]).argument("--force-new-cluster");
-    let refusal = forced.clone().refused();
+    let refusal = forced.clone().run_until_exit();
     assert!(
         refusal.stderr.contains("other members are serving"),
         "{}",

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use super::ctl;
 use crate::members::{Cluster, Plan, name};
-use reeve_testing::certificates::{Authority, Files, Subject};
+use reeve_testing::certificates::{CertificateAuthority, Files, Subject};
 use reeve_testing::ports;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Membership, Server};
@@ -18,28 +18,28 @@ pub(super) const INITIAL_CHECK: &str = "--feature-gates=InitialCorruptCheck=true
 /// The certificates and metrics ports of a cluster.
 pub(super) struct Secured {
     folder: TempDir,
-    authority: Authority,
+    authority: CertificateAuthority,
     ca: PathBuf,
     /// The client certificate. Its common name is `root`.
     root: Files,
     metrics_ports: Vec<u16>,
 }
 
-fn certify(authority: &Authority, folder: &TempDir, name: &str) -> Files {
+fn issue(authority: &CertificateAuthority, folder: &TempDir, name: &str) -> Files {
     let subject = Subject {
         name,
         ..Subject::LOCAL
     };
-    authority.certify(folder.path(), name, subject)
+    authority.issue(folder.path(), name, subject)
 }
 
 impl Secured {
     pub(super) fn new(size: usize) -> Self {
         let folder = tempfile::tempdir().expect("a directory");
-        let authority = Authority::new("ca");
+        let authority = CertificateAuthority::new("ca");
         Secured {
             ca: authority.write(folder.path()),
-            root: certify(&authority, &folder, "root"),
+            root: issue(&authority, &folder, "root"),
             metrics_ports: (0..size).map(|_| ports::free()).collect(),
             folder,
             authority,
@@ -49,13 +49,13 @@ impl Secured {
     /// Starts etcd, after `prepare` has adjusted each launch, and adds the user `root` with the password `secret`.
     pub(super) fn start(&self, oracle: &Oracle, prepare: impl Fn(Launch) -> Launch) -> Cluster {
         let size = self.metrics_ports.len();
-        let plan = Plan::new(size).program(oracle.etcd()).directly();
+        let plan = Plan::new(size).program(oracle.etcd()).without_proxies();
         let ports = plan.ports.clone();
         let url = |port: u16| format!("https://127.0.0.1:{port}");
         let peer = |member| format!("{}={}", name(member), url(ports[member].1));
         let peers: Vec<String> = (0..size).map(peer).collect();
         let cluster = plan.start_with(|member, launch| {
-            let files = certify(&self.authority, &self.folder, &name(member));
+            let files = issue(&self.authority, &self.folder, &name(member));
             let (client, peer) = ports[member];
             let mut launch = launch.membership(Membership {
                 name: name(member),

@@ -175,7 +175,7 @@ fn members_are_killed_and_rolled_back_at_each_step() {
     };
     let mut cluster = etcd_cluster(&oracle, 3);
     let members = ctl(&oracle, &cluster.members[2], "member list");
-    let workload = start_load(&cluster, &mut Random::announced(test));
+    let workload = start_load(&cluster, &mut Random::with_logged_seed(test));
     let mut walk = Walk {
         oracle: &oracle,
         reeveutl,

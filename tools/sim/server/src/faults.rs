@@ -144,7 +144,7 @@ impl Injector {
     }
 
     async fn strain_disk(&self, fault: Fault, machine: &Machine) -> bool {
-        let (faults, medium) = (&machine.drive.faults, &machine.drive.medium);
+        let (faults, device) = (&machine.drive.faults, &machine.drive.device);
         if fault == Fault::SlowDisk {
             faults.latency.set(pick(&[100, 700]) * MILLISECOND);
             sleep(duration()).await;
@@ -153,9 +153,9 @@ impl Injector {
             self.world.had_full_disk.set(true);
             faults.is_full.set(true);
             faults.was_full.set(true);
-            medium.set_capacity(medium.used() + pick(&[0, 64 << 10]));
+            device.set_capacity(device.used() + pick(&[0, 64 << 10]));
             sleep(duration()).await;
-            medium.set_capacity(u64::MAX);
+            device.set_capacity(u64::MAX);
             faults.is_full.set(false);
         }
         true

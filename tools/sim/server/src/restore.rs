@@ -8,13 +8,13 @@ use crate::report;
 use crate::scheduler::{MILLISECOND, sleep};
 use crate::world::World;
 use reeve_engine::command::COMMAND_FORMAT;
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use std::rc::Rc;
 
 /// A copy of a running member's disk.
 pub(crate) struct Backup {
     source: Rc<Machine>,
-    disk: SimulatedMedium,
+    disk: SimulatedDevice,
     /// The revision that the member had applied. Its WAL may end slightly before or after it.
     revision: i64,
 }
@@ -27,7 +27,7 @@ pub(crate) async fn take_backup(world: Rc<World>) -> Option<Backup> {
         let is_intact = source.is_running() && !source.drive.faults.is_corrupt.get();
         let is_founder = !source.bootstrap.founders.is_empty();
         if is_intact && is_founder && source.revision.get() == revision {
-            let disk = source.drive.medium.copy();
+            let disk = source.drive.device.copy();
             return Some(Backup {
                 source,
                 disk,

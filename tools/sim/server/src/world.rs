@@ -5,7 +5,7 @@ use crate::options::Options;
 use crate::platform::{Environment, Machine, Network, peer_url};
 use crate::random;
 use reeve_api::etcdserverpb::ResponseHeader;
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_net::bootstrap::Bootstrap;
 use reeve_node::MemberRecord;
 use std::cell::{Cell, RefCell};
@@ -71,7 +71,7 @@ impl World {
                 founders: founders.clone(),
                 ..joining(founder.id, founders.clone())
             };
-            self.add_machine(bootstrap, SimulatedMedium::new(), format)
+            self.add_machine(bootstrap, SimulatedDevice::new(), format)
                 .start();
         }
     }
@@ -85,7 +85,7 @@ impl World {
     pub(crate) fn add_machine(
         &self,
         bootstrap: Bootstrap,
-        disk: SimulatedMedium,
+        disk: SimulatedDevice,
         format: u64,
     ) -> Rc<Machine> {
         let environment = Environment {

@@ -1,6 +1,6 @@
 //! An administrator who changes permissions, and users who try to use permissions and tokens that they have just lost.
 
-use super::client::{Client, PASSWORD, Verdict};
+use super::client::{Client, IoOutcome, PASSWORD};
 use super::requests::{get, key, put, zone_range};
 use super::watches::{Watching, create_request};
 use crate::checks::{Grant, READ, User, WRITE, ZONES};
@@ -20,7 +20,7 @@ const ALL: u8 = u8::MAX;
 
 impl Client {
     /// Sends an auth change. Returns `None` if it has taken effect. All their responses have only a header.
-    async fn change(&self, path: &str, request: &impl Message) -> Option<Verdict> {
+    async fn change(&self, path: &str, request: &impl Message) -> Option<IoOutcome> {
         match self.call::<pb::AuthEnableResponse>(path, request).await {
             Err(failure) if !failure.message.contains("is not granted") => {
                 Some(self.judge(path, &failure, &["already exists"]))

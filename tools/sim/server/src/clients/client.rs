@@ -19,7 +19,7 @@ const RECONNECT_DELAY: u64 = 20 * MILLISECOND;
 
 /// What an error implies about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum IoOutcome {
     /// The request had no effect.
     Rejected,
     /// The request may have taken effect, or may do so later.
@@ -183,7 +183,7 @@ impl Client {
     }
 
     /// Checks that the run explains an error. `expected` lists parts of the messages that are normal for this request.
-    pub(super) fn judge(&self, what: &str, failure: &Failure, expected: &[&str]) -> Verdict {
+    pub(super) fn judge(&self, what: &str, failure: &Failure, expected: &[&str]) -> IoOutcome {
         let (world, message) = (&self.world, &failure.message);
         let is_any = |texts: &[&str]| texts.iter().any(|text| message.contains(text));
         let auth = [
@@ -194,13 +194,13 @@ impl Client {
         ];
         if world.needs_login.get() && is_any(&auth) {
             report::count("auth errors");
-            return Verdict::Rejected;
+            return IoOutcome::Rejected;
         }
         if is_any(expected)
             || is_any(&["not supported for learner"])
             || (world.had_full_disk.get() && is_any(&["database space exceeded"]))
         {
-            return Verdict::Rejected;
+            return IoOutcome::Rejected;
         }
         let is_corruption = failure.is(Code::DataLoss) || failure.is(Code::Internal);
         if is_unavailable(failure) || (world.had_corruption() && is_corruption) {
@@ -210,7 +210,7 @@ impl Client {
         } else {
             fail!(Error, "{what} failed with {failure:?}");
         }
-        Verdict::InDoubt
+        IoOutcome::InDoubt
     }
 }
 

@@ -1,6 +1,6 @@
 //! Clients that read and write keys.
 
-use super::client::{Client, Verdict};
+use super::client::{Client, IoOutcome};
 use super::connection::Failure;
 use super::requests::{key, put_request, random_request, txn, value};
 use crate::checks::{Invocation, User, ZONES};
@@ -48,7 +48,7 @@ impl Client {
             }
             Err(failure) => {
                 let expected = self.expected_errors(&invocation, &request);
-                if self.judge("a KV request", &failure, &expected) == Verdict::InDoubt {
+                if self.judge("a KV request", &failure, &expected) == IoOutcome::InDoubt {
                     world.history.borrow_mut().unanswered(invocation, request);
                 }
             }

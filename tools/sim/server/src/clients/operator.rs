@@ -10,7 +10,7 @@ use crate::world::{World, joining};
 use prost::Message;
 use reeve_api::etcdserverpb::{self as pb, cluster_methods, kv_methods, maintenance_methods};
 use reeve_engine::command::COMMAND_FORMAT;
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_node::MemberRecord;
 use std::rc::Rc;
 
@@ -134,7 +134,7 @@ pub(crate) async fn add_member(world: &Rc<World>) {
         ..MemberRecord::bare(member.id)
     };
     let bootstrap = joining(id, members.into_iter().map(record).collect());
-    let machine = world.add_machine(bootstrap, SimulatedMedium::new(), COMMAND_FORMAT);
+    let machine = world.add_machine(bootstrap, SimulatedDevice::new(), COMMAND_FORMAT);
     machine.start();
     let is_learner = |member: &pb::Member| member.id == id && member.is_learner;
     while client.members().await.iter().any(is_learner) {

@@ -4,8 +4,8 @@ use crate::options::{Fault, Options};
 use crate::scheduler::{MICROSECOND, now};
 use crate::{random, report};
 use reeve_engine::btree::{Store, StoreOptions};
-use reeve_engine::disk::simulated::{self, Delay, Request, Verdict};
-use reeve_engine::disk::{Action, Completion, Disk, Operation, SimulatedDisk, SimulatedMedium};
+use reeve_engine::disk::simulated::{self, Delay, IoOutcome, Request};
+use reeve_engine::disk::{Action, Completion, Disk, Operation, SimulatedDevice, SimulatedDisk};
 use reeve_engine::pages::{CheckpointSummary, SimulatedSource, create_page_file};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_net::simulation::Storage;
@@ -47,13 +47,13 @@ pub(crate) struct DiskFaults {
 }
 
 impl DiskFaults {
-    fn decide(&self, request: &Request<'_>) -> Verdict {
+    fn decide(&self, request: &Request<'_>) -> IoOutcome {
         let latency = match request.action {
             Action::Sync => self.latency.get(),
             Action::Write if request.durable => self.latency.get(),
             _ => self.latency.get() / 20 + 20 * MICROSECOND,
         };
-        Verdict {
+        IoOutcome {
             delay: Delay::Nanoseconds(random::between(latency / 10, latency)),
             fault: self.fault(request),
         }
@@ -86,20 +86,20 @@ impl DiskFaults {
 
 /// The disk of a machine.
 pub(crate) struct Drive {
-    pub(crate) medium: SimulatedMedium,
+    pub(crate) device: SimulatedDevice,
     pub(crate) faults: Rc<DiskFaults>,
     has_completions: Cell<bool>,
     waiter: RefCell<Option<Waker>>,
 }
 
 impl Drive {
-    pub(super) fn new(medium: SimulatedMedium, latency: u64) -> Rc<Self> {
+    pub(super) fn new(device: SimulatedDevice, latency: u64) -> Rc<Self> {
         let faults = Rc::new(DiskFaults::default());
         faults.latency.set(latency);
         let host = Rc::clone(&faults);
-        medium.set_host(move |request: &Request<'_>| host.decide(request));
+        device.set_fault_injector(move |request: &Request<'_>| host.decide(request));
         Rc::new(Drive {
-            medium,
+            device,
             faults,
             has_completions: Cell::new(false),
             waiter: RefCell::default(),
@@ -108,11 +108,11 @@ impl Drive {
 
     /// Performs the operations that are due, and wakes the task that waits for them.
     pub(super) fn catch_up(&self) {
-        if self.medium.next_due().is_some_and(|due| due <= now()) {
+        if self.device.next_due().is_some_and(|due| due <= now()) {
             self.has_completions.set(true);
             self.waiter.take().into_iter().for_each(Waker::wake);
         }
-        self.medium.advance_to(now());
+        self.device.advance_to(now());
     }
 
     pub(super) fn poll(&self, context: &Context<'_>) -> Poll<()> {
@@ -126,8 +126,8 @@ impl Drive {
     /// Completes the operations of a process that has ended, as the kernel does.
     pub(super) fn drain(&self) {
         self.waiter.take();
-        while let Some(due) = self.medium.next_due() {
-            self.medium.advance_to(due);
+        while let Some(due) = self.device.next_due() {
+            self.device.advance_to(due);
         }
     }
 
@@ -139,10 +139,10 @@ impl Drive {
         node: &NodeOptions,
     ) -> Result<Storage, String> {
         let mut disk = ProcessDisk {
-            disk: self.medium.attach(),
+            disk: self.device.attach(),
             drive: Rc::clone(self),
         };
-        let (pages, medium) = (Path::new(PAGES), self.medium.clone());
+        let (pages, device) = (Path::new(PAGES), self.device.clone());
         let wal = WalOptions {
             segment_bytes: options.storage.segment_bytes,
             stock: 1,
@@ -151,11 +151,11 @@ impl Drive {
         };
         let log = Wal::open(&mut disk, Path::new(WAL), wal).map_err(text)?;
         recover_page_files(&mut disk, &log.wal, pages).map_err(text)?;
-        if medium.file_number(pages).is_none() {
+        if device.file_number(pages).is_none() {
             let ids = [identity.cluster_id, identity.member_id];
             create_page_file(&mut disk, pages, ids).map_err(text)?;
         }
-        let source = SimulatedSource::new(&medium, PAGES.into(), RANGE_BYTES).map_err(text)?;
+        let source = SimulatedSource::new(&device, PAGES.into(), RANGE_BYTES).map_err(text)?;
         let sizes = StoreOptions {
             reserve_bytes: 1 << 20,
             cache_bytes: options.storage.cache_bytes,
@@ -170,7 +170,7 @@ impl Drive {
             disk: Box::new(disk),
             log,
             page_files: Box::new(SimulatedPageFiles {
-                medium,
+                medium: device,
                 path: PAGES.into(),
                 range_bytes: RANGE_BYTES,
                 sizes,
@@ -199,7 +199,7 @@ impl Disk for ProcessDisk {
 
     fn reap(&mut self, into: &mut Vec<Completion>) {
         outside(|| {
-            self.drive.medium.advance_to(now());
+            self.drive.device.advance_to(now());
             self.disk.reap(into);
         });
         self.drive.has_completions.set(false);

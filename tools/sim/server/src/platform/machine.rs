@@ -8,7 +8,7 @@ use crate::random;
 use crate::report::{self, fail};
 use crate::scheduler::{self, MICROSECOND, MILLISECOND, SECOND, now};
 use reeve_engine::btree::Reader;
-use reeve_engine::disk::SimulatedMedium;
+use reeve_engine::disk::SimulatedDevice;
 use reeve_net::bootstrap::Bootstrap;
 use reeve_net::config::{Config, Url};
 use reeve_net::start::{Member, PoolUsage, STOP_REMOVED, SimulatedProcess};
@@ -97,7 +97,7 @@ impl Machine {
         environment: &Environment,
         number: usize,
         bootstrap: Bootstrap,
-        medium: SimulatedMedium,
+        device: SimulatedDevice,
         format: u64,
     ) -> Rc<Self> {
         let hardware = &environment.options.hardware;
@@ -109,7 +109,7 @@ impl Machine {
         Rc::new(Machine {
             number,
             bootstrap,
-            drive: Drive::new(medium, hardware.disk_latency),
+            drive: Drive::new(device, hardware.disk_latency),
             format: Cell::new(format),
             forces_new_cluster: Cell::default(),
             starts: Cell::default(),
@@ -229,7 +229,7 @@ impl Machine {
         self.network().power_off(self.number);
         self.drive.catch_up();
         self.drop_process();
-        self.drive.medium.lose_power_randomly(random::next());
+        self.drive.device.lose_power_randomly(random::next());
         self.drive.drain();
     }
 
@@ -299,7 +299,7 @@ impl Machine {
     }
 
     fn schedule_disk(self: &Rc<Self>) {
-        let due = self.drive.medium.next_due().unwrap_or(NEVER);
+        let due = self.drive.device.next_due().unwrap_or(NEVER);
         if due < self.disk_at.get() {
             self.disk_at.set(due);
             let machine = Rc::clone(self);
@@ -337,7 +337,7 @@ impl Machine {
         self.check_memory();
         if index == reeve_net::reactor::SEQUENCER {
             // The disk's clock is ahead if the reactor has waited for I/O, as it does at startup.
-            let until = reactor.blocked_until.get().max(self.drive.medium.now());
+            let until = reactor.blocked_until.get().max(self.drive.device.now());
             reactor.blocked_until.set(until);
             self.schedule_disk();
             self.update_ledger();
