@@ -19,6 +19,9 @@ use reeve_testing::server::{Launch, Server};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The log line of a member that serves. The quotes exclude the warning that a member is "not ready to serve client requests yet".
+const READY: &str = r#""ready to serve client requests""#;
+
 /// With these flags, etcd does not commit to its database during a test, so recent writes are only in its WAL.
 const LAZY: [&str; 2] = [
     "--backend-batch-interval=1h",

@@ -22,7 +22,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::rolling::FORWARDING;
 use super::secured::{INITIAL_CHECK, Secured};
-use super::{as_reeve, data_flag, oracle, tool};
+use super::{READY, as_reeve, data_flag, oracle, tool};
 use crate::members::{Cluster, name};
 use reeve_testing::programs::Oracle;
 use reeve_testing::random::Random;
@@ -160,7 +160,7 @@ fn replace_members(cluster: &mut Cluster) {
         server.terminate();
         let stopping = begun.elapsed();
         *server = as_reeve(server).argument(INITIAL_CHECK).spawn();
-        let is_ready = |line: &String| line.contains(FORWARDING) || line.contains("ready to serve");
+        let is_ready = |line: &String| line.contains(FORWARDING) || line.contains(READY);
         let log = &server.stderr;
         let is_ready = log.wait(STEP_TIMEOUT, |lines| lines.iter().any(is_ready));
         assert!(is_ready, "{}", server.printed());

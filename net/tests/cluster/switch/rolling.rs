@@ -13,8 +13,8 @@ use reeve_import::switch::Switch;
 
 use super::secured::{INITIAL_CHECK, Secured};
 use super::{
-    LAZY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle, status_of,
-    tool,
+    LAZY, READY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle,
+    status_of, tool,
 };
 use crate::faults::{assert_writes, begin};
 use crate::history::{Workload, assert_sound};
@@ -60,7 +60,8 @@ pub(super) fn replace(cluster: &mut Cluster, member: usize, program: &Path) {
 
 pub(super) fn await_serving(cluster: &mut Cluster, members: &[usize]) {
     for member in members {
-        let is_ready = cluster.members[*member].becomes_ready();
+        let is_ready = |lines: &[String]| lines.iter().any(|line| line.contains(READY));
+        let is_ready = cluster.members[*member].stderr.wait(TIMEOUT, is_ready);
         assert!(
             is_ready,
             "{} does not serve:\n{}",
@@ -109,14 +110,14 @@ fn five_members_are_replaced_while_they_are_killed() {
         "received the rest of etcd's log",
         "applied the rest of etcd's log",
         "switched from etcd",
-        "ready to serve client requests",
+        READY,
         "is a voter again",
     ];
     for step in 0..lines.len() {
         let deadline = Instant::now() + TIMEOUT;
         let has_passed =
             |server: &Server| lines[step..].iter().any(|text| has_logged(server, text));
-        let is_serving = |server: &Server| has_logged(server, "ready to serve client requests");
+        let is_serving = |server: &Server| has_logged(server, READY);
         while !cluster.members[..3].iter().any(has_passed)
             && !cluster.members[..3].iter().all(is_serving)
         {

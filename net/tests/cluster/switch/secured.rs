@@ -1,16 +1,20 @@
 //! An etcd cluster with client and peer certificates, and with authentication enabled.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use reeve_client::Connection;
 use tempfile::TempDir;
 
-use super::ctl;
+use super::{READY, ctl};
 use crate::members::{Cluster, Plan, name};
 use reeve_testing::certificates::{Authority, Files, Subject};
 use reeve_testing::ports;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::{Launch, Membership, Server};
+
+/// etcd reads its whole database at startup, which can take minutes with a large one.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// kubeadm sets this flag, which makes a starting member hash its whole store.
 pub(super) const INITIAL_CHECK: &str = "--feature-gates=InitialCorruptCheck=true";
@@ -49,19 +53,22 @@ impl Secured {
     /// Starts etcd, after `prepare` has adjusted each launch, and adds the user `root` with the password `secret`.
     pub(super) fn start(&self, oracle: &Oracle, prepare: impl Fn(Launch) -> Launch) -> Cluster {
         let size = self.metrics_ports.len();
-        let plan = Plan::new(size).program(oracle.etcd()).directly();
-        let ports = plan.ports.clone();
+        let ports = Plan::new(size).ports;
         let url = |port: u16| format!("https://127.0.0.1:{port}");
         let peer = |member| format!("{}={}", name(member), url(ports[member].1));
         let peers: Vec<String> = (0..size).map(peer).collect();
-        let cluster = plan.start_with(|member, launch| {
+        let launch = |member: usize| {
             let files = certify(&self.authority, &self.folder, &name(member));
             let (client, peer) = ports[member];
-            let mut launch = launch.membership(Membership {
-                name: name(member),
-                peer_url: url(peer),
-                initial_cluster: peers.join(","),
-            });
+            let launch = Launch::program(oracle.etcd()).io_of_member(member);
+            let mut launch = launch
+                .client_port(client)
+                .peer_port(peer)
+                .membership(Membership {
+                    name: name(member),
+                    peer_url: url(peer),
+                    initial_cluster: peers.join(","),
+                });
             for side in ["--", "--peer-"] {
                 launch = launch
                     .argument(format!("{side}cert-file={}", files.certificate.display()))
@@ -77,7 +84,17 @@ impl Secured {
                 .argument(format!("--listen-metrics-urls=http://{metrics}"))
                 .argument("--bcrypt-cost=4");
             prepare(launch)
-        });
+        };
+        let launches: Vec<Launch> = (0..size).map(launch).collect();
+        let mut cluster = Cluster::start(oracle.etcd(), Vec::new(), None);
+        cluster.members = launches.into_iter().map(Launch::spawn).collect();
+        for server in &mut cluster.members {
+            let is_ready = |line: &String| line.contains(READY);
+            let is_ready = server
+                .stderr
+                .wait(START_TIMEOUT, |lines| lines.iter().any(is_ready));
+            assert!(is_ready, "timed out: {}", server.printed());
+        }
         for command in [
             "user add root:secret",
             "user grant-role root root",
