@@ -104,6 +104,9 @@ pub(crate) struct Pipeline {
     current_command: Bytes,
     /// The time of the turn in which `current` started.
     current_since_ms: u64,
+    /// The latest entry ran out of budget before it finished. Its results are published before the next entry starts. Otherwise a
+    /// series of such entries could end every turn in the middle of an entry, and unpublished results would pile up.
+    has_yielded: bool,
     /// Entries that took more than one turn and were not yet reported.
     long_entries: Vec<LongEntry>,
     /// Counts of applied commands that were not yet reported.
@@ -157,6 +160,7 @@ impl Pipeline {
             current: None,
             current_command: Bytes::new(),
             current_since_ms: 0,
+            has_yielded: false,
             long_entries: Vec::new(),
             applied: Vec::new(),
             applier,
@@ -263,7 +267,8 @@ impl Pipeline {
         self.follows_short_expiry = false;
         loop {
             if self.current.is_none() {
-                let is_spent = limits.entries == 0 || limits.budget.left() == 0;
+                let has_yielded = std::mem::take(&mut self.has_yielded);
+                let is_spent = has_yielded || limits.entries == 0 || limits.budget.left() == 0;
                 if is_spent && !self.entries.is_empty() {
                     // Publish the finished entries and respond before the next one starts.
                     return Ok(Pause::Budget);
@@ -368,7 +373,10 @@ impl Pipeline {
             unreachable!("the caller has seen a task");
         };
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
-            Ok(Step::Yield) => return Ok(Some(Pause::Budget)),
+            Ok(Step::Yield) => {
+                self.has_yielded = true;
+                return Ok(Some(Pause::Budget));
+            }
             Ok(Step::Done(applied)) => Ok(applied),
             Ok(Step::Refused(refusal)) => Err(refusal),
             Err(Stop::NeedPages(mut faults)) => {
