@@ -140,9 +140,10 @@ impl Fixture {
 
     /// The sum of a metric's samples.
     pub fn metric(&self, name: &str) -> f64 {
-        let text = Http::connect(&self.server.endpoint())
-            .request("GET", "/metrics", &[], "")
-            .body;
+        let mut http = Http::connect(&self.server.endpoint());
+        // The server is deliberately overloaded.
+        http.set_timeout(Duration::from_secs(120));
+        let text = http.request("GET", "/metrics", &[], "").body;
         let samples = text.lines().filter(|line| line.starts_with(name));
         samples
             .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
