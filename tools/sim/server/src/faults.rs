@@ -136,7 +136,12 @@ impl Injector {
                     _ => incoming.collect(),
                 };
                 cuts.iter().for_each(|cut| network.cut(*cut));
-                sleep(duration()).await;
+                // The longest partitions outlast the read timeout of the peer links.
+                sleep(pick(&[duration(), between(2 * SECOND, 7 * SECOND)])).await;
+                // Sometimes the connections do not survive, so the delayed messages are lost and the member may need a snapshot.
+                if chance(60) {
+                    cuts.iter().for_each(|(from, to)| network.reset(*from, *to));
+                }
                 cuts.iter().for_each(|cut| network.heal(*cut));
             }
         }

@@ -140,6 +140,8 @@ pub enum Trait {
     NoFaults,
     /// No faults but link resets.
     OnlyLinkResets,
+    /// Members are partitioned.
+    Partitions,
     /// Processes are killed, or lose power.
     Crashes,
     /// Checkpoints are rare, so a restart replays many entries.
@@ -232,6 +234,7 @@ impl Options {
                 self.faults.contains(&Fault::Kill) || self.faults.contains(&Fault::PowerLoss)
             }
             Trait::LongReplays => self.storage.snapshot_count >= 10_000,
+            Trait::Partitions => self.faults.contains(&Fault::Partition),
             Trait::Auth => workload.has_auth,
             Trait::Compactions => workload.has_compactions,
             Trait::Leases => workload.leases > 0,

@@ -8,7 +8,8 @@
 
 use reeve_server_sim::Trait::{
     Auth, Compactions, Crashes, LargeValues, Latency, Leases, Locks, LongReplays, ManyKeys,
-    ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
+    ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, Partitions, SlowReaders, Snapshots,
+    Watches,
 };
 use reeve_server_sim::{Check, FAULT_NAMES, Run, Summary, Trait, run_seeds, silence_servers};
 use std::ops::{ControlFlow, Range};
@@ -188,7 +189,7 @@ planted! {
     closed_watchers_kept: Memory, [ManyWatchers];
     slow_watcher_skips_revision: Watch, [LargeValues];
     progress_while_lagging: Watch, [Watches];
-    ring_gap_ignored: Watch, [Snapshots, Watches];
+    ring_gap_ignored: Watch, [Snapshots, Partitions, Watches];
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
