@@ -120,7 +120,7 @@ fn too_little_disk_space_is_refused() {
         return;
     };
     let mut etcd = Launch::program(oracle.etcd())
-        .data_dir(&disk.path().join("data"))
+        .data_dir(disk.path().join("data"))
         .start();
     ctl(&oracle, &etcd, "put a 1");
     etcd.terminate();

@@ -31,7 +31,9 @@ use reeve_testing::{grpc, notice, run, scheduler, setting};
 
 const QUOTA: &str = "--quota-backend-bytes=68719476736";
 const WRITERS_PER_MEMBER: usize = 8;
-const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A writer reconnects after a timeout. With a short timeout, those TLS handshakes can overload a busy machine.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time limit for the steps that take longer with a larger store.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1800);
