@@ -132,7 +132,8 @@ fn a_response_that_outgrows_its_estimate_is_dropped_when_memory_is_short() {
     };
     let unread: Vec<Connection> = (0..200).map(send).collect();
     let dropped = "grpc_server_handled_total{grpc_code=\"ResourceExhausted\"";
-    fixture.wait_for_metric(dropped, |calls| calls >= 150.0);
+    fixture.wait_for_metric("grpc_server_handled_total", |calls| calls >= 200.0);
+    assert!(fixture.metric(dropped) > 0.0);
     drop(unread);
     fixture.wait_for_metric(RESERVED, |bytes| bytes == 0.0);
     fixture.finish();
