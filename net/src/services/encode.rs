@@ -60,6 +60,30 @@ pub(crate) fn put_pair(pair: &KeyValue<'_>, into: &mut Vec<u8>) {
     pair.encode(into);
 }
 
+/// Up to `most` of the bytes that [`put_pair`] appends, starting at `offset`. The rest of the value is not copied.
+pub(crate) fn part_of_pair(pair: &KeyValue<'_>, mut offset: usize, most: usize) -> Vec<u8> {
+    let (mut head, mut tail) = (Vec::new(), Vec::new());
+    put_length(2, pair.encoded_length() as usize, &mut head);
+    let before_value = KeyValue {
+        value: &[],
+        lease: 0,
+        ..*pair
+    };
+    before_value.encode(&mut head);
+    if !pair.value.is_empty() {
+        put_length(5, pair.value.len(), &mut head);
+    }
+    put_number(6, pair.lease, &mut tail);
+    let rest = (head.len() + pair.value.len() + tail.len()).saturating_sub(offset);
+    let mut part = Vec::with_capacity(rest.min(most));
+    for section in [&head[..], pair.value, &tail[..]] {
+        let wanted = section.get(offset..).unwrap_or_default();
+        part.extend_from_slice(&wanted[..wanted.len().min(most - part.len())]);
+        offset = offset.saturating_sub(section.len());
+    }
+    part
+}
+
 /// The number of bytes that [`put_pair`] appends, based on the value's declared length.
 pub(crate) fn pair_length(pair: &KeyValue<'_>) -> u64 {
     let length = pair.encoded_length();
@@ -307,6 +331,17 @@ mod tests {
                 txn(header(), &result),
                 nested_txn(header(), &result).encode_to_vec()
             );
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_key_value_add_up_to_the_whole() {
+        let mut whole = Vec::new();
+        put_pair(&pair(), &mut whole);
+        for size in 1..=whole.len() {
+            let offsets = (0..whole.len()).step_by(size);
+            let parts = offsets.flat_map(|offset| part_of_pair(&pair(), offset, size));
+            assert_eq!(parts.collect::<Vec<u8>>(), whole);
         }
     }
 

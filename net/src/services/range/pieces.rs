@@ -199,7 +199,12 @@ impl<'r> Pieces<'r> {
         let Some((key, offset)) = self.postponed.front_mut() else {
             return Ok(());
         };
-        let mut encoded = Vec::new();
+        let most = if allowance.is_strict {
+            allowance.bytes
+        } else {
+            usize::MAX
+        };
+        let (mut part, mut length) = (Vec::new(), 0);
         let mut task = RangeTask::new(RangeRequest {
             key: &key[..],
             range_end: &[],
@@ -207,24 +212,19 @@ impl<'r> Pieces<'r> {
         });
         let step = read.view(|view| {
             task.step(view, &mut Budget::unlimited(), &mut |pair| {
-                encode::put_pair(&pair, &mut encoded)
+                length = encode::pair_length(&pair) as usize;
+                part = encode::part_of_pair(&pair, *offset, most);
             })
         });
         if read.finish_slice(step).await?.is_none() {
             return Ok(());
         }
-        let rest = encoded
-            .get(*offset..)
-            .filter(|rest| !rest.is_empty())
-            .ok_or_else(changed)?;
-        let length = if allowance.is_strict {
-            rest.len().min(allowance.bytes)
-        } else {
-            rest.len()
-        };
-        self.produced = budget().responses.count(rest[..length].to_vec());
-        *offset += length;
-        if length == rest.len() {
+        if part.is_empty() {
+            return Err(changed());
+        }
+        *offset += part.len();
+        self.produced = budget().responses.count(part);
+        if *offset == length {
             self.postponed.pop_front();
         }
         Ok(())
