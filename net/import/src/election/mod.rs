@@ -148,6 +148,14 @@ impl Report {
         }
     }
 
+    /// The ID of the peer with the most up-to-date log, if that log is more up to date than this member's. Such a log may hold
+    /// committed entries that this member lacks, even if it is shorter.
+    #[must_use]
+    pub fn more_recent_peer(&self, peers: &[Report]) -> Option<u64> {
+        let best = best(peers.iter().filter(|peer| peer.cluster == self.cluster))?;
+        (best.position > self.position).then_some(best.member)
+    }
+
     /// The next step of a member that continues alone, with `--force-new-cluster`.
     #[must_use]
     pub fn forced_step(&self) -> Step {

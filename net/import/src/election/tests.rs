@@ -20,6 +20,22 @@ fn fenced(member: u64, index: u64, voters: u64, imported: Imported) -> Report {
     }
 }
 
+#[test]
+fn a_shorter_log_of_a_later_term_is_more_recent() {
+    let deposed_leader = ready(1, 120, 5);
+    let follower = Report {
+        position: Position {
+            term: 2,
+            index: 110,
+        },
+        ..ready(2, 0, 5)
+    };
+    let all = [deposed_leader.clone(), follower.clone(), ready(3, 120, 5)];
+    assert_eq!(deposed_leader.more_recent_peer(&all), Some(2));
+    assert_eq!(follower.more_recent_peer(&all), None);
+    assert_eq!(deposed_leader.more_recent_peer(&all[2..]), None);
+}
+
 /// Takes the member's next step, if it has one.
 fn step(member: &mut Report, seen: &[Report]) {
     match member.next_step(seen) {

@@ -33,7 +33,12 @@ pub(super) fn may_skip(switch: &Switch, peers: &[Report]) -> Result<bool, Failur
         let can_provide = match (peer.stage, peer.imported) {
             (Stage::Follows(_) | Stage::Seed, _) => true,
             (_, Imported::Nothing) => false,
-            (_, Imported::Complete) => has_log,
+            (_, Imported::Complete) => {
+                if !has_log {
+                    obstacle = Some("that data is final, and etcd has accepted writes since");
+                }
+                has_log
+            }
             (_, Imported::Committed(index)) => {
                 let is_purged = !has_log && switch.log().is_purged_after(index)?;
                 if is_purged {

@@ -66,6 +66,10 @@ enum SwitchError {
         "--force-new-cluster: the other members are serving, and their writes would be lost. Start without the flag"
     )]
     StillServing,
+    #[error(
+        "--force-new-cluster: member {0:x} has a more recent Raft log, and its writes would be lost. Use the flag on that member"
+    )]
+    MoreRecentPeer(u64),
 }
 
 /// Converts the data directory if it is etcd's. Blocks until enough of the other members run Reeve.
@@ -156,8 +160,8 @@ fn elect(
         if stage == Stage::Joins {
             return Ok(members);
         }
-        if config.force_new_cluster && (survey.etcd_has_quorum() || !survey.reeve.is_empty()) {
-            return Err(SwitchError::StillServing);
+        if config.force_new_cluster {
+            check_may_force(switch.report(), &survey)?;
         }
         let next = if !survey.reeve.is_empty() {
             check_may_join(own, &survey)?;
@@ -217,6 +221,15 @@ fn needs_import(config: &Config, switch: &Switch, survey: &Survey) -> Result<boo
     })
 }
 
+/// `--force-new-cluster` discards the data of the other members, so it is refused if one of them is known to have more.
+fn check_may_force(own: &Report, survey: &Survey) -> Result<(), SwitchError> {
+    if survey.etcd_has_quorum() || !survey.reeve.is_empty() {
+        return Err(SwitchError::StillServing);
+    }
+    let more_recent = own.more_recent_peer(&survey.reports());
+    more_recent.map_or(Ok(()), |peer| Err(SwitchError::MoreRecentPeer(peer)))
+}
+
 /// Joining without data is safe only for a member that has never voted or acknowledged an entry in the Reeve cluster.
 fn check_may_join(own: u64, survey: &Survey) -> Result<(), SwitchError> {
     let records = survey.reeve.iter().flat_map(|(_, members)| members);
@@ -268,6 +281,7 @@ impl Reminder {
         crate::warn!(
             message,
             "stage" => format!("{:?}", report.stage),
+            "last-term" => report.position.term,
             "last-index" => report.position.index,
             "etcd-peers" => survey.etcd.len() as u64,
             "reeve-peers" => survey.standby.len() as u64,
