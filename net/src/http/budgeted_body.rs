@@ -1,11 +1,14 @@
 //! Back-pressure on request bodies that are buffered in memory.
 
 use super::request::{Body, BodyStream, Request};
-use crate::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
+use crate::budget::{Reservation, TooSlow, UNRESERVED_BYTES, budget};
+use crate::reactor::{self, Task};
 use bytes::Bytes;
+use std::cell::RefCell;
+use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
 
 /// A request body whose messages are buffered until they are complete.
 ///
@@ -22,13 +25,46 @@ pub(crate) struct BudgetedBody {
 
 enum Memory {
     Unreserved,
-    Waiting(Pin<Box<dyn Future<Output = Charge>>>),
     /// For a message that is still arriving.
-    Receiving(Reservation),
+    Receiving {
+        claim: Rc<RefCell<Claim>>,
+        _task: Task<()>,
+    },
     /// For a complete message.
     Serving {
         _reservation: Reservation,
     },
+}
+
+/// The reservation for a message that is still arriving.
+#[derive(Default)]
+struct Claim {
+    /// `None` until the pool has granted it, and after the client has lost it.
+    reservation: Option<Reservation>,
+    is_lost: bool,
+    /// Wakes the reader of the body.
+    reader: Option<Waker>,
+}
+
+impl Claim {
+    fn set(&mut self, reservation: Option<Reservation>) {
+        self.is_lost = reservation.is_none();
+        self.reservation = reservation;
+        self.reader.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+/// Waits for `bytes` bytes, and takes them back if the client is too slow. This runs in its own task, because the handler of a stream
+/// stops polling the body while its client does not read. The handler would then keep its place in the pool's queue forever.
+async fn reserve_and_watch(claim: Rc<RefCell<Claim>>, bytes: usize) {
+    let charge = budget().bodies.reserve(bytes).await;
+    claim.borrow_mut().set(Some(charge.into()));
+    poll_fn(|cx| match &mut claim.borrow_mut().reservation {
+        Some(reservation) => reservation.poll_too_slow(cx),
+        None => Poll::Pending,
+    })
+    .await;
+    claim.borrow_mut().set(None);
 }
 
 impl BudgetedBody {
@@ -65,36 +101,46 @@ impl BudgetedBody {
             let text = "the body is longer than its Content-Length";
             return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::InvalidData, text))));
         }
-        loop {
-            match &mut self.memory {
-                Memory::Unreserved | Memory::Serving { .. } => {
-                    let bytes = self.announced.unwrap_or(usize::MAX).min(self.limit);
-                    self.memory = Memory::Waiting(Box::pin(budget().bodies.reserve(bytes)));
-                }
-                Memory::Waiting(reserve) => {
-                    self.memory = Memory::Receiving(ready!(reserve.as_mut().poll(cx)).into());
-                }
-                Memory::Receiving(reservation) => {
-                    let Poll::Ready(piece) = self.body.as_mut().poll_next(cx) else {
-                        let error = ready!(reservation.poll_too_slow(cx));
-                        self.memory = Memory::Unreserved;
-                        let error = io::Error::new(io::ErrorKind::TimedOut, error);
-                        return Poll::Ready(Some(Err(error)));
-                    };
-                    if let Some(Ok(piece)) = &piece {
-                        reservation.record_transfer(piece.len());
-                    }
-                    return Poll::Ready(piece);
-                }
-            }
+        let claim = self.claim();
+        claim.borrow_mut().reader = Some(cx.waker().clone());
+        if claim.borrow().is_lost {
+            self.memory = Memory::Unreserved;
+            return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::TimedOut, TooSlow))));
         }
+        if claim.borrow().reservation.is_none() {
+            return Poll::Pending;
+        }
+        let piece = self.body.as_mut().poll_next(cx);
+        if let Poll::Ready(Some(Ok(piece))) = &piece
+            && let Some(reservation) = &mut claim.borrow_mut().reservation
+        {
+            reservation.record_transfer(piece.len());
+        }
+        piece
+    }
+
+    /// The claim for the current message. The first call for a message starts to reserve its memory.
+    fn claim(&mut self) -> Rc<RefCell<Claim>> {
+        if let Memory::Receiving { claim, .. } = &self.memory {
+            return Rc::clone(claim);
+        }
+        let bytes = self.announced.unwrap_or(usize::MAX).min(self.limit);
+        let claim = Rc::default();
+        self.memory = Memory::Receiving {
+            claim: Rc::clone(&claim),
+            _task: reactor::spawn(reserve_and_watch(Rc::clone(&claim), bytes)),
+        };
+        claim
     }
 
     /// Ends the current message. Up to `bytes` bytes stay reserved for serving it, until the body is read again or dropped.
     pub(crate) fn end_message(&mut self, bytes: usize) {
-        if let Memory::Receiving(mut reservation) =
+        let Memory::Receiving { claim, .. } =
             std::mem::replace(&mut self.memory, Memory::Unreserved)
-        {
+        else {
+            return;
+        };
+        if let Some(mut reservation) = claim.take().reservation {
             reservation.shrink_to(bytes);
             self.memory = Memory::Serving {
                 _reservation: reservation,

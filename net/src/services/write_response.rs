@@ -3,6 +3,9 @@
 //! The sequencer builds a write's response in memory while it applies the write, and it cannot wait for clients. So a write that
 //! returns key-values reserves memory for them before it is proposed. While the pool has plenty of free memory, the write reserves
 //! the most that it could return. Otherwise it estimates the size from the local store, and waits for that much.
+//!
+//! Guarded writes, which is how Kubernetes writes everything, reserve nothing and never wait. They return a key-value only in the
+//! rare case that their comparison fails, and then they have changed nothing, so it is safe to drop the response if memory is short.
 
 use super::estimate::{estimate, is_sorted, unless_closed};
 use super::{convert, errors};
@@ -51,6 +54,8 @@ pub(super) struct WriteResponder {
 enum Permit {
     /// The response has no key-values.
     NotNeeded,
+    /// The request is a guarded write; see [`is_guarded_write`].
+    Guarded,
     Reserved(Charge),
     /// The response is small and the pool is short of memory, so only the connection's limit on responses applies.
     Slot {
@@ -67,9 +72,13 @@ pub(super) fn admit(
     responder: Responder,
     propose: impl FnOnce(&Rc<SequencerHandle>, &RequestContext, &Body<'_>, WriteResponder) + 'static,
 ) {
-    let permit = match worst_case_bytes(body, handle.settings.request_bytes) {
-        0 => Some(Permit::NotNeeded),
-        bytes => budget().results.reserve_spare(bytes).map(Permit::Reserved),
+    let permit = if is_guarded_write(body) {
+        Some(Permit::Guarded)
+    } else {
+        match worst_case_bytes(body, handle.settings.request_bytes) {
+            0 => Some(Permit::NotNeeded),
+            bytes => budget().results.reserve_spare(bytes).map(Permit::Reserved),
+        }
     };
     if let Some(permit) = permit {
         return propose(handle, context, body, WriteResponder { responder, permit });
@@ -89,6 +98,24 @@ pub(super) fn admit(
         }
     })
     .detach();
+}
+
+/// Whether the request is a transaction that returns no key-value if it succeeds, and only reads one key if it fails.
+#[inline]
+fn is_guarded_write(body: &Body<'_>) -> bool {
+    let Body::Txn(txn) = body else {
+        return false;
+    };
+    match (&txn.success[..], &txn.failure[..]) {
+        (
+            [
+                Operation::Put(Put { prev_kv, .. })
+                | Operation::DeleteRange(DeleteRange { prev_kv, .. }),
+            ],
+            [Operation::Range(read)],
+        ) => !prev_kv && read.range_end.is_empty(),
+        _ => false,
+    }
 }
 
 /// The most memory that the response can need, if no key-value is larger than `pair_bytes`.
@@ -200,12 +227,15 @@ impl WriteResponder {
 
 fn finish_large(responder: Responder, permit: Permit, message: Bytes) {
     let pool = &budget().results;
-    let mut charge = match permit {
-        Permit::Reserved(charge) => charge,
-        Permit::NotNeeded | Permit::Slot { .. } => pool.charge(),
+    let ceiling = budget().write_responses_ceiling();
+    let (mut charge, ceiling) = match permit {
+        Permit::Reserved(charge) => (charge, ceiling),
+        Permit::NotNeeded | Permit::Slot { .. } => (pool.charge(), ceiling),
+        // One large sort can fill the pool beyond the ceiling, and that must not make guarded writes fail.
+        Permit::Guarded => (pool.charge(), pool.limit() + budget().sort_limit()),
     };
     let is_underestimated = message.len() > charge.bytes() + UNRESERVED_BYTES;
-    if is_underestimated && pool.used() - charge.bytes() >= budget().write_responses_ceiling() {
+    if is_underestimated && pool.used() - charge.bytes() >= ceiling {
         return responder.finish(Err(errors::response_dropped()));
     }
     charge.set_exactly(message.len());

@@ -55,6 +55,33 @@ fn read_and_write(range: RangeRequest) -> TxnRequest {
     }
 }
 
+/// Kubernetes' update of the first key that [`load_long_keys`] has written, with an outdated revision.
+fn failing_guarded_write(key_bytes: usize) -> TxnRequest {
+    let mut key = key(0).to_vec();
+    key.resize(key_bytes, b'x');
+    let key = bytes::Bytes::from(key);
+    let only = |request| {
+        let request = Some(request);
+        vec![RequestOp { request }]
+    };
+    TxnRequest {
+        compare: vec![Compare {
+            key: key.clone(),
+            target: compare::CompareTarget::Mod.into(),
+            target_union: Some(compare::TargetUnion::ModRevision(1)),
+            ..Compare::default()
+        }],
+        success: only(Request::RequestPut(PutRequest {
+            key: key.clone(),
+            ..PutRequest::default()
+        })),
+        failure: only(Request::RequestRange(RangeRequest {
+            key,
+            ..RangeRequest::default()
+        })),
+    }
+}
+
 /// Sends [`read_and_write`], and checks that the response holds the first `keys` keys with their values of one megabyte.
 async fn check_txn(mut client: Client, range: RangeRequest, keys: u64) {
     let request = read_and_write(range);
@@ -157,6 +184,10 @@ fn clients_that_do_not_read_lose_their_reservations() {
         let small = read_and_write(one_key());
         let response = client.call::<TxnResponse>(kv_methods::TXN, &small).await;
         response.expect("a small response does not wait");
+        let guarded = failing_guarded_write(120_000);
+        let response = client.call::<TxnResponse>(kv_methods::TXN, &guarded).await;
+        let response = response.expect("a guarded write does not wait");
+        assert!(!response.succeeded && response.encoded_len() > 120_000);
         assert!(fixture.metric(RESERVED) >= 24e6);
     });
     // These requests keep the pool contended until both clients have been evicted.
