@@ -189,7 +189,7 @@ planted! {
     closed_watchers_kept: Memory, [ManyWatchers];
     slow_watcher_skips_revision: Watch, [LargeValues];
     progress_while_lagging: Watch, [Watches];
-    ring_gap_ignored: Watch, [Snapshots, Partitions, Watches];
+    ring_gap_ignored: Watch, [Watches];
     catch_up_repeats_events: Watch, [Watches];
     catch_up_without_prev_kv: Watch, [Watches];
     compacted_watcher_dropped: Watch, [Watches, Compactions];
