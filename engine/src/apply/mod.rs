@@ -105,7 +105,8 @@ impl Applier {
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing: call it again.
+    /// Returns [`Stop`](crate::pages::Stop) without changing the store. If pages or space are missing, provide them and call
+    /// `save` again.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         self.state.save(store)
     }

@@ -13,8 +13,8 @@
 //!   access verifies the page again before using it. This costs one checksum per active page and interval, and adds nothing to the
 //!   fast path.
 //! - The kernel evicts pages that have been idle for long, so their verification has expired by the next access. That access first
-//!   asks the kernel whether the page is cached, to avoid blocking on the disk. The result covers the whole block and is valid as
-//!   long as a verification, unless another page has been found evicted since then. A scan that finds an evicted page also checks
+//!   asks the kernel whether the page is cached, to avoid blocking on the disk. The kernel's answer covers the whole block. It is
+//!   reused until the verifications next expire, or until any page is found to be evicted. A scan that finds an evicted page also checks
 //!   the pages ahead.
 //! - A page about to be modified is copied first, and the copy is verified. Corrupt data therefore never gets a valid checksum.
 //! - A [`Scrub`](crate::btree::Scrub) cycles through the resident pages, to find corruption in pages that are not being read.
@@ -57,7 +57,7 @@ pub(crate) struct Residency {
     states: Box<[AtomicU32]>,
     /// Number of blocks with a resident page.
     blocks: AtomicU64,
-    /// No block from here on has ever been resident. A multiple of the blocks per word.
+    /// An exclusive upper bound on the numbers of all blocks that have ever been resident. It is a multiple of the blocks per word.
     end: AtomicU64,
     hand: AtomicU64,
     /// The kernel has evicted a page since verifications last expired, so the cached bits of other pages may be stale.

@@ -1,4 +1,5 @@
-//! `reeve-reruns LOG...` reads the output of failed `cargo test --no-fail-fast` runs, from the root of the workspace.
+//! `reeve-reruns LOG...` reads the output of failed `cargo test --no-fail-fast` runs. Run it in the workspace root, because it
+//! opens source files by relative path.
 //!
 //! If every failure is a timeout, it prints the names of the failed tests, which CI may then run once more. Otherwise it exits
 //! with 1: a wrong result or a crash must fail CI even if it would not happen again.

@@ -30,7 +30,7 @@ pub struct Started<D> {
     pub node: Node<D>,
     /// The number of entries to replay.
     pub entries_to_apply: u64,
-    /// The commands to replay. If there are many, only the last ones are included. The host may prefetch their pages with
+    /// The commands to replay. If there are many, only the last ones are included. The caller may prefetch their pages with
     /// [`missing_pages`](reeve_engine::mvcc::missing_pages).
     pub commands_to_apply: Vec<Bytes>,
 }
@@ -86,7 +86,8 @@ impl<D: Disk> Node<D> {
         let pipeline = Pipeline::new(applier, members, &options)?;
         let housekeeping = Housekeeping::new(&store)?;
         allocate_initial_space(&mut store, file, &mut disk)?;
-        // Admission rejects requests that would not fit. Committed entries must be applied, so they may use the reserve.
+        // Admission control rejects a request before it is proposed if the page file has no space for it. Committed entries must be
+        // applied, so they may use the reserve of free pages.
         store.use_reserve(true);
         let node = Node::assemble(
             options,
@@ -165,8 +166,8 @@ fn consensus_config(options: &NodeOptions) -> Config {
     config
 }
 
-/// The configuration before the first entry. It is empty, unless an early release founded the cluster and stored it in a WAL
-/// record.
+/// The configuration before the first entry. It is empty unless the cluster was bootstrapped by an early release, which stored the
+/// initial configuration in a WAL record.
 fn first_configuration(wal: &Wal) -> Result<ConfigurationState, NodeError> {
     Ok(match wal.configuration() {
         bytes if bytes.is_empty() => ConfigurationState::default(),
@@ -207,7 +208,7 @@ fn recover_log(
         });
     }
     let start = log_start(wal, state);
-    // Load at least one entry, because Raft accepts the terms of unloaded entries only together with a loaded one.
+    // Load at least one entry, because `Raft::new` rejects a `Recovered` that has `terms` but no `entries`.
     let end = read_end(wal, disk, start.index, needed.min(last), kept_bytes)?;
     let hard_state = wal.hard_state();
     Ok(Recovered {

@@ -8,8 +8,7 @@
 
 use reeve_server_sim::Trait::{
     Auth, Compactions, Crashes, LargeValues, Latency, Leases, Locks, LongReplays, ManyKeys,
-    ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, Partitions, SlowReaders, Snapshots,
-    Watches,
+    ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
 };
 use reeve_server_sim::{Check, FAULT_NAMES, Run, Summary, Trait, run_seeds, silence_servers};
 use std::ops::{ControlFlow, Range};

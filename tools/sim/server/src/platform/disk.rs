@@ -183,7 +183,8 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// One process's access to a [`Drive`]. The simulated files do not count as the process's memory.
+/// One process's access to a [`Drive`]. Disk operations run in `outside`, so that the memory that holds the simulated files is
+/// not charged to the simulated process.
 struct ProcessDisk {
     disk: SimulatedDisk,
     drive: Rc<Drive>,

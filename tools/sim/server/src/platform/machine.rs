@@ -22,8 +22,8 @@ use std::time::Duration;
 pub(crate) const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 const SIGTERM: i32 = 15;
-/// The most allocations and deallocations that a task may make between two yield points. They stand in for CPU time, which would
-/// differ between runs of the same seed.
+/// The most allocations and deallocations that a task may make between two yield points. The check counts them because CPU time
+/// would differ between runs of the same seed.
 const WORK_BUDGET: u64 = 20_000;
 /// The heap memory that a process may use above its limit. The limits are scaled down, but its mailboxes and peer queues are not.
 const FIXED_MEMORY_BYTES: u64 = 32 << 20;
