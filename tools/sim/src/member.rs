@@ -273,10 +273,7 @@ impl Member {
         };
         let wal = WalOptions {
             segment_bytes: options.segment_bytes,
-            stock: match options.planted_name {
-                None => [0, 4][(options.seed / 18 % 2) as usize],
-                Some(_) => 0,
-            },
+            stock: [0, 4][(options.seed / 18 % 2) as usize],
             cache_bytes: options.log_cache_bytes,
             ..WalOptions::new(identity)
         };
@@ -349,26 +346,17 @@ impl Member {
             request_nonce: nonce,
             seed,
             incarnation: nonce,
-            // With a planted bug, throttling and the padding allowance are disabled, because they would change the runs of the
-            // seeds that are known to find the bug.
             checkpoints: CheckpointOptions {
-                pace: match options.planted_name {
-                    None => [0, 20, 2000][(options.seed / 3 % 3) as usize],
-                    Some(_) => 0,
-                },
-                padding_bytes: match options.planted_name {
-                    None => [0, 256 << 10][(options.seed / 9 % 2) as usize],
-                    Some(_) => 0,
-                },
+                pace: [0, 20, 2000][(options.seed / 3 % 3) as usize],
+                padding_bytes: [0, 256 << 10][(options.seed / 9 % 2) as usize],
                 ..options.checkpoints
             },
-            large_store_keys: match options.planted_name {
-                None => [1, 5, u64::MAX][(options.seed % 3) as usize],
-                Some(_) => u64::MAX,
-            },
+            large_store_keys: [1, 5, u64::MAX][(options.seed % 3) as usize],
             snapshots: options.snapshots,
             comparison_ticks: CORRUPTION_CHECK_TICKS,
-            auto_compaction: (options.planted_name.is_none() && options.seed.is_multiple_of(3))
+            auto_compaction: options
+                .seed
+                .is_multiple_of(3)
                 .then_some(AutoCompaction::Periodic(Duration::from_secs(5))),
             planted: options.planted,
         }

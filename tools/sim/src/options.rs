@@ -349,13 +349,9 @@ impl Options {
 
     /// Enables a planted bug. Returns `None` if this build has no bug of that name.
     #[must_use]
-    pub fn planting(mut self, name: &str) -> Option<Self> {
+    pub fn planting(self, name: &str) -> Option<Self> {
         let planted = Planted::named(name)?;
         let planted_name = Some(name.to_owned());
-        // Disable the features that would change the runs of the seeds known to find each bug.
-        self.traffic.lockers = 0;
-        self.faults.defragmentation = 0;
-        self.faults.link_reset = 0;
         Some(Self {
             planted,
             planted_name,

@@ -241,37 +241,37 @@ fn check_rare(bug: &str, first: u64) {
 
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    check_rare("vote-not-synced", 20);
+    check_rare("vote-not-synced", 8);
 }
 
 #[test]
 fn finds_a_commit_of_an_old_term() {
-    check_rare("commit-of-old-term", 76);
+    check_rare("commit-of-old-term", 52);
 }
 
 #[test]
 fn finds_a_stale_read_index() {
-    check_rare("stale-read-index", 28);
+    check_rare("stale-read-index", 23);
 }
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_rare("two-configuration-changes", 34);
+    check_rare("two-configuration-changes", 11);
 }
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 57);
+    check_rare("torn-tail-accepted", 11);
 }
 
 #[test]
 fn finds_a_page_that_is_reused_too_early() {
-    check_planted("page-reused-too-early", 6);
+    check_planted("page-reused-too-early", 3);
 }
 
 #[test]
 fn finds_a_lease_expired_by_an_old_leader() {
-    check_planted("lease-expired-by-old-leader", 4);
+    check_planted("lease-expired-by-old-leader", 2);
 }
 
 #[test]
@@ -281,7 +281,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 113);
+    check_rare("snapshot-swapped-early", 31);
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn finds_an_entry_that_is_applied_twice() {
 
 #[test]
 fn finds_a_command_that_is_accepted_twice() {
-    check_planted("repeat-taken", 4);
+    check_planted("repeat-taken", 2);
 }
 
 #[test]
