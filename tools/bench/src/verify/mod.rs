@@ -10,6 +10,8 @@ pub mod linear;
 #[cfg(test)]
 mod linear_test;
 pub mod revisions;
+#[cfg(test)]
+mod revisions_test;
 mod runner;
 
 pub use runner::verify;

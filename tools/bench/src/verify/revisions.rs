@@ -137,15 +137,14 @@ fn watched(history: &History, violations: &mut Vec<Violation>) {
         }
         last = change.revision;
     }
-    if !history.watch_complete {
-        return;
-    }
     let events: HashMap<i64, _> = history
         .changes
         .iter()
         .map(|change| (change.revision, change))
         .collect();
-    for (operation, revision) in acknowledged_writes(history) {
+    // A watcher that did not catch up has still received every event up to its last one.
+    let is_covered = |revision: i64| history.watch_complete || revision <= last;
+    for (operation, revision) in acknowledged_writes(history).filter(|write| is_covered(write.1)) {
         let matches = events.get(&revision).is_some_and(|change| {
             change.key == operation.key && change.value.as_deref() == operation.value()
         });
