@@ -390,7 +390,9 @@ pub struct Server {
 impl Server {
     /// Waits until the server logs that it is ready. Returns `false` if it exits or times out.
     pub fn wait_until_ready(&self) -> bool {
-        let ready = |line: &String| line.contains("ready to serve client requests");
+        let ready = |line: &String| {
+            line.contains("ready to serve client requests") && !line.contains("not ready")
+        };
         self.stderr
             .wait(START_TIMEOUT, |lines| lines.iter().any(ready))
     }
