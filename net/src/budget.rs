@@ -21,6 +21,9 @@ const STEP_BYTES: usize = 16 * 1024;
 /// reactor's limit on pending proposal bytes.
 const MAX_SERVING_BYTES: usize = 48 << 20;
 
+/// The lower bound on [`MemoryBudget::unsent_limit`].
+const MIN_UNSENT_BYTES: usize = 64 << 10;
+
 /// The memory that is assumed if the limit is unknown.
 const ASSUMED_MEMORY: usize = 2 << 30;
 
@@ -87,6 +90,11 @@ impl MemoryBudget {
     /// at once.
     pub(crate) fn write_response_limit(&self) -> u64 {
         ANSWER_BYTES.min(self.responses.limit() as u64)
+    }
+
+    /// The most unsent data that the kernel queues for one client. In a cgroup, socket buffers count against the memory limit.
+    pub(crate) fn unsent_limit(&self) -> usize {
+        (self.responses.limit() / 512).max(MIN_UNSENT_BYTES)
     }
 
     /// The maximum size of the sort keys of one range.

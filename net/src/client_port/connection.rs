@@ -3,6 +3,7 @@
 use super::encryption::Handshake;
 use super::requests::Requests;
 use super::server::Server;
+use crate::budget::budget;
 use crate::grpc::ConnectionInfo;
 use crate::http;
 use crate::http2::{self, PREFACE};
@@ -21,8 +22,9 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
         slot,
     } = arrival;
     let socket = Rc::new(Socket::new(stream));
+    // Setting an option fails only if the connection is already closed, which the first read reports.
+    let _ = socket.limit_unsent(budget().unsent_limit());
     if !server.limits.ping_after_idle.is_zero() {
-        // Fails only if the connection is already closed, which the first read reports.
         let _ = socket.set_user_timeout(server.limits.ping_timeout);
     }
     if detects_tls {

@@ -3,6 +3,7 @@
 use crate::reactor::Watched;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use rustix::net::{RecvFlags, recv};
+use socket2::SockRef;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
@@ -141,6 +142,19 @@ impl Socket {
         let milliseconds = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         match self.stream.get_ref() {
             Stream::Tcp(stream) => Ok(set_tcp_user_timeout(stream, milliseconds)?),
+            Stream::Unix(_) => Ok(()),
+            #[cfg(feature = "simulation")]
+            Stream::Simulated(_) => Ok(()),
+        }
+    }
+
+    /// Sets `TCP_NOTSENT_LOWAT`: the socket stops accepting writes while this much data has not been sent. Unlike a small send
+    /// buffer, this does not limit the data in flight. Has no effect on a Unix socket.
+    pub(crate) fn limit_unsent(&self, bytes: usize) -> io::Result<()> {
+        // The kernel reads the option as a signed integer.
+        let bytes = i32::try_from(bytes).unwrap_or(i32::MAX).unsigned_abs();
+        match self.stream.get_ref() {
+            Stream::Tcp(stream) => SockRef::from(stream).set_tcp_notsent_lowat(bytes),
             Stream::Unix(_) => Ok(()),
             #[cfg(feature = "simulation")]
             Stream::Simulated(_) => Ok(()),

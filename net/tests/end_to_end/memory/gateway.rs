@@ -27,6 +27,20 @@ fn wait_for_response(http: &mut Http) -> HttpResponse {
     http.response("POST")
 }
 
+/// The most bytes that the kernel holds for sending on any of the server's connections at `endpoint`.
+fn largest_send_queue(pid: u32, endpoint: &str) -> u64 {
+    let port = endpoint.rsplit(':').next().expect("a port");
+    let port = format!(":{:04X}", port.parse::<u16>().expect("a port"));
+    let sockets = std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).expect("the sockets");
+    let queues = sockets.lines().filter_map(|line| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let (queued, _) = fields[4].split_once(':')?;
+        let queued = u64::from_str_radix(queued, 16).ok();
+        queued.filter(|_| fields[1].ends_with(&port))
+    });
+    queues.max().unwrap_or(0)
+}
+
 #[test]
 fn a_burst_of_large_json_requests_is_not_refused() {
     let mut fixture = Fixture::new("large JSON requests");
@@ -97,6 +111,8 @@ fn unread_json_responses_count_against_the_budget() {
     for number in 0..KEYS {
         assert!(pairs[number as usize]["value"] == STANDARD.encode(value(number, BYTES)));
     }
+    let queued = largest_send_queue(fixture.server.pid(), &endpoint);
+    assert!((1..500_000).contains(&queued), "{queued} bytes");
     drop(unread);
     fixture.wait_for_metric(RESPONSES, |bytes| bytes == 0.0);
     fixture.finish();
