@@ -1,5 +1,6 @@
 //! The Reeve server.
 
+mod allocator;
 mod auth;
 pub mod bootstrap;
 mod budget;

@@ -6,6 +6,7 @@
 
 mod blocking_pool;
 mod descriptors;
+mod heap_trim;
 mod remote;
 mod run_queues;
 #[cfg(feature = "simulation")]
@@ -18,6 +19,7 @@ mod executor_test;
 
 use self::blocking_pool::BlockingPool;
 use self::descriptors::Descriptors;
+use self::heap_trim::HeapTrimmer;
 use self::remote::Remote;
 use self::run_queues::{QueueId, RunQueues};
 use self::timers::Timers;
@@ -64,6 +66,7 @@ struct Local {
     timers: Rc<Timers>,
     descriptors: Rc<Descriptors>,
     blocking_pool: BlockingPool,
+    heap_trimmer: Option<HeapTrimmer>,
     /// The start of the current time slice.
     begun: Cell<Instant>,
     /// The running task has called [`yield_to_requests`], so it is rescheduled in the bulk queue.
@@ -97,6 +100,7 @@ impl Executor {
             timers: Rc::default(),
             descriptors: Rc::new(Descriptors::new(&remote)?),
             blocking_pool: BlockingPool::new(blocking_threads),
+            heap_trimmer: HeapTrimmer::if_enabled(),
             begun: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
             remote,
@@ -149,16 +153,23 @@ impl Local {
     /// Polls for I/O events, timers and remote wakeups. Blocks if no task is ready.
     fn poll_events(&self) {
         let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
-        let max_wait = if may_sleep {
+        let mut max_wait = if may_sleep {
             self.timers.until_next()
         } else {
             Some(Duration::ZERO)
         };
+        if let Some(trimmer) = &self.heap_trimmer {
+            max_wait = trimmer.limit(max_wait);
+        }
         self.descriptors.poll_events(max_wait);
         self.remote.awake();
-        self.timers.wake_due(Instant::now());
+        let now = Instant::now();
+        self.timers.wake_due(now);
         self.remote
             .take(|queue, task| self.queues.push(queue, task));
+        if let Some(trimmer) = &self.heap_trimmer {
+            trimmer.begin_turn(now, !self.queues.is_idle());
+        }
     }
 
     /// Runs the ready tasks for one time slice.
