@@ -12,11 +12,12 @@ import json
 import os
 import shutil
 import statistics
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
-from kubernetes_scenarios import SCENARIOS, VALUE_SIZES
+from kubernetes_scenarios import SCENARIOS, VALUE_SIZES, Figures
 from servers import ROOT, Kind, Program
 
 # The measurements of one server: the value of each round, by figure.
@@ -55,6 +56,7 @@ resource with `prev_kv`. A run lasts 35 s. Every 10 s it lists all pods, and com
 request. The heartbeat row uses 5 connections and one watcher. The sequencer rows give the CPU time of the thread that applies
 all writes, with four reactors so that this thread serves no connections. The rows for puts and gets use plain TCP, 5 connections
 and 200 requests in flight. Every server fsyncs each write. kine runs on SQLite, with its own periodic compaction turned off.
+It has 12 writes in flight instead of 256, because it fails under the higher load. kine and the value sizes are measured once.
 """
 
 
@@ -105,6 +107,20 @@ def programs(options: argparse.Namespace) -> dict[str, Program]:
     return found
 
 
+def measured(scenario: str, server: str, program: Program) -> Figures:
+    """Run one scenario. If kine or Valkey fails, its cells stay empty and the run continues."""
+    try:
+        with tempfile.TemporaryDirectory(dir=ROOT / "target") as directory:
+            figures = SCENARIOS[scenario][0](program, Path(directory))
+    except subprocess.CalledProcessError as error:
+        if program.kind not in {Kind.KINE, Kind.VALKEY}:
+            raise
+        print(scenario, server, error, file=sys.stderr, flush=True)
+        return {}
+    print(scenario, server, json.dumps(figures), file=sys.stderr, flush=True)
+    return figures
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
@@ -117,16 +133,13 @@ def main() -> None:
     servers = programs(options)
     results: dict[str, Rounds] = {server: {} for server in servers}
     repeated = [name for name in options.scenarios if name not in SINGLE_ROUND_SCENARIOS]
-    for scenario in options.scenarios + repeated * (options.rounds - 1):
-        measure, kinds = SCENARIOS[scenario]
+    for step, scenario in enumerate(options.scenarios + repeated * (options.rounds - 1)):
+        is_first_round = step < len(options.scenarios)
         for server, program in servers.items():
-            if program.kind not in kinds:
-                continue
-            with tempfile.TemporaryDirectory(dir=ROOT / "target") as directory:
-                figures = measure(program, Path(directory))
-            print(scenario, server, json.dumps(figures), file=sys.stderr, flush=True)
-            for name, value in figures.items():
-                results[server].setdefault(f"{scenario}.{name}", []).append(value)
+            # Loading kine takes as long as half a round.
+            if program.kind in SCENARIOS[scenario][1] and (is_first_round or program.kind != Kind.KINE):
+                for name, value in measured(scenario, server, program).items():
+                    results[server].setdefault(f"{scenario}.{name}", []).append(value)
     print(table(results))
     if options.write_docs:
         published = {server: rounds for server, rounds in results.items() if server != "Baseline"}

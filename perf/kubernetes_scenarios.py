@@ -26,7 +26,10 @@ BYTES_PER_SIZE = 100_000_000
 
 def control_plane(arguments: str, program: Program, directory: Path) -> Figures:
     # kine recognizes the API server's compaction by its exact key, so the keys have no prefix.
-    arguments += " --key-prefix=" + " --no-key-versions" * (program.kind == Kind.KINE)
+    arguments += " --key-prefix="
+    if program.kind == Kind.KINE:
+        # With the default of 256 writes in flight, kine fails with "database is locked".
+        arguments += " --no-key-versions --clients=12"
     with started(program, directory, tls=True) as server:
         return server.bench(f"kubernetes {arguments}")
 
