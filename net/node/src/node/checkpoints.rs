@@ -95,6 +95,8 @@ pub(crate) struct Checkpoints {
     quiet_since: (u64, u64),
     /// Whether the member was idle at the last check.
     was_quiet: bool,
+    /// The applied index at the last time that a write-out started while applying was waiting for pages.
+    interrupted_index: Option<u64>,
 }
 
 impl Checkpoints {
@@ -114,6 +116,7 @@ impl Checkpoints {
             ahead_since_ms: None,
             quiet_since: (0, 0),
             was_quiet: false,
+            interrupted_index: None,
         }
     }
 
@@ -377,7 +380,7 @@ impl<D: Disk> Node<D> {
             self.checkpoints.overwrite_space = OverwriteSpace::Sufficient;
         }
         if !is_installing && self.checkpoints.job.is_none() {
-            self.start_due_job(now_ms, turn);
+            self.start_due_job_unless_it_starves_applying(now_ms, turn);
         }
         let slice = self.slice(now_ms);
         self.continue_write_out(now_ms, slice, turn)?;
@@ -397,6 +400,19 @@ impl<D: Disk> Node<D> {
         self.update_disk_full(turn);
         self.report_space(now_ms, turn);
         Ok(())
+    }
+
+    /// Starting a write-out discards the page loads in progress. The retried operation may dirty enough pages for another write-out
+    /// and then miss the same page again, so each entry's loads are discarded at most once.
+    fn start_due_job_unless_it_starves_applying(&mut self, now_ms: u64, turn: &mut Turn) {
+        let index = Some(self.pipeline.applier().state().applied_index);
+        if self.waits_for_pages && self.checkpoints.interrupted_index == index {
+            return;
+        }
+        self.start_due_job(now_ms, turn);
+        if self.waits_for_pages && self.checkpoints.job.is_some() {
+            self.checkpoints.interrupted_index = index;
+        }
     }
 
     /// Starts a checkpoint if the policy asks for one, or else an early write-back if enough pages have settled.

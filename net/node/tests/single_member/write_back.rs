@@ -1,7 +1,7 @@
 //! Back-pressure on clients that send large values faster than the page file accepts them.
 
 use super::{Member, PAGES, new_device, options};
-use reeve_engine::command::{Body, Put};
+use reeve_engine::command::{Body, LeaseGrant, Put};
 use reeve_engine::disk::Action;
 use reeve_engine::disk::simulated::{Delay, IoOutcome, Request};
 use reeve_node::{CheckpointOptions, NodeOptions};
@@ -61,4 +61,39 @@ fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
     device.release();
     member.settle();
     assert_eq!(applied(&member), PUTS);
+}
+
+/// A put stores its value before it detaches the key from its lease. Starting a write-back discards the page loads in progress.
+#[test]
+fn a_put_that_triggers_a_write_back_and_then_misses_a_page_finishes() {
+    let device = new_device();
+    // Above this limit, the put is retried only after the write-back has finished.
+    let mut low_limit = options();
+    low_limit.checkpoints.dirty_limit = low_limit.checkpoints.dirty_bytes;
+    let mut member = Member::start_with(&device, low_limit);
+    member.settle();
+    member.apply_command(&Body::LeaseGrant(LeaseGrant { id: 1, ttl: 1000 }));
+    let put = |value, lease| {
+        Body::Put(Put {
+            key: b"key",
+            value,
+            lease,
+            ..Put::default()
+        })
+    };
+    member.apply_command(&put(b"value", 1));
+    for _ in 0..options().checkpoints.entries {
+        member.put(b"other", b"value");
+    }
+    // The idle member writes a checkpoint. On a simulated disk, that evicts the written pages.
+    for _ in 0..20 {
+        member.now_ms += 100;
+        member.settle();
+    }
+    let value = vec![7; options().checkpoints.dirty_bytes as usize + 50_000];
+    let faults = member.faults;
+    let sequence = member.propose(&put(&value, 0));
+    let has_finished = (0..1000).any(|_| !member.take_turn());
+    assert!(member.faults > faults, "the put missed no page");
+    assert!(has_finished && member.result_of(sequence).is_some());
 }
