@@ -6,7 +6,10 @@ use clap::Parser;
 use std::io::Write;
 use std::num::NonZero;
 use std::ops::ControlFlow;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
+
+/// Longer searches are split across child processes, because a simulated kill can leak the server's memory.
+const SEEDS_PER_PROCESS: u64 = 200;
 
 /// Deterministic simulator: runs one cluster of whole Reeve servers per seed, injects faults and checks the guarantees.
 #[derive(Debug, Parser)]
@@ -36,6 +39,12 @@ struct Arguments {
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if arguments.seeds > SEEDS_PER_PROCESS {
+        return run_in_child_processes(&arguments).unwrap_or_else(|error| {
+            print_line(&format!("failed to start a child process: {error}"));
+            ExitCode::FAILURE
+        });
+    }
     if !arguments.log
         && let Err(error) = silence_servers()
     {
@@ -71,6 +80,29 @@ pub fn main() -> ExitCode {
     });
     print_line(&format!("{runs} seeds, {findings} findings: {total}"));
     ExitCode::from(u8::from(findings > 0))
+}
+
+/// Runs the seeds in batches. Each batch prints its own totals.
+fn run_in_child_processes(arguments: &Arguments) -> std::io::Result<ExitCode> {
+    let end = arguments.seed.saturating_add(arguments.seeds);
+    let (mut batches, mut failed) = (0, 0);
+    for first in (arguments.seed..end).step_by(SEEDS_PER_PROCESS as usize) {
+        let status = Command::new(std::env::current_exe()?)
+            .arg(format!("--seed={first}"))
+            .arg(format!("--seeds={}", SEEDS_PER_PROCESS.min(end - first)))
+            .args(arguments.threads.map(|count| format!("--threads={count}")))
+            .args(arguments.plant.iter().map(|name| format!("--plant={name}")))
+            .args(arguments.log.then_some("--log"))
+            .args(arguments.keep_going.then_some("--keep-going"))
+            .status()?;
+        batches += 1;
+        failed += u64::from(!status.success());
+        if failed > 0 && !arguments.keep_going {
+            break;
+        }
+    }
+    print_line(&format!("{failed} of {batches} batches failed"));
+    Ok(ExitCode::from(u8::from(failed > 0)))
 }
 
 fn print_line(line: &str) {

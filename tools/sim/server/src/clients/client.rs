@@ -202,7 +202,10 @@ impl Client {
         {
             return IoOutcome::Rejected;
         }
-        let is_corruption = failure.is(Code::DataLoss) || failure.is(Code::Internal);
+        // The Lock service reports every error with the code `Unknown`.
+        let is_corruption = failure.is(Code::DataLoss)
+            || failure.is(Code::Internal)
+            || is_any(&["corrupt cluster"]);
         if is_unavailable(failure) || (world.had_corruption() && is_corruption) {
             if world.options.is_fault_free() {
                 fail!(Availability, "{what} failed without any fault: {failure:?}");
