@@ -87,16 +87,21 @@ fn run_in_child_processes(arguments: &Arguments) -> std::io::Result<ExitCode> {
     let end = arguments.seed.saturating_add(arguments.seeds);
     let (mut batches, mut failed) = (0, 0);
     for first in (arguments.seed..end).step_by(SEEDS_PER_PROCESS as usize) {
-        let status = Command::new(std::env::current_exe()?)
+        let count = SEEDS_PER_PROCESS.min(end - first);
+        // This path still names the running build after the binary has been rebuilt.
+        let status = Command::new("/proc/self/exe")
             .arg(format!("--seed={first}"))
-            .arg(format!("--seeds={}", SEEDS_PER_PROCESS.min(end - first)))
+            .arg(format!("--seeds={count}"))
             .args(arguments.threads.map(|count| format!("--threads={count}")))
             .args(arguments.plant.iter().map(|name| format!("--plant={name}")))
             .args(arguments.log.then_some("--log"))
             .args(arguments.keep_going.then_some("--keep-going"))
             .status()?;
         batches += 1;
-        failed += u64::from(!status.success());
+        if !status.success() {
+            print_line(&format!("the {count} seeds from {first} failed: {status}"));
+            failed += 1;
+        }
         if failed > 0 && !arguments.keep_going {
             break;
         }
