@@ -17,21 +17,19 @@ unsafe extern "C" {
     fn mi_option_set(option: c_int, value: c_long);
 }
 
-/// Makes the allocator return freed pages at once instead of after a second. Reactors that start later also call [`trim_heap`].
+/// Makes reactors that start later call [`trim_heap`]. If the process has no other thread yet, this also makes the allocator return
+/// freed pages at once instead of after a second.
 pub(crate) fn release_eagerly() {
     RELEASES_EAGERLY.store(true, Ordering::Relaxed);
-    disable_purge_delay();
+    if std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
+        // SAFETY: the function is not thread-safe, but this is the only thread. mimalloc checks the option's number.
+        unsafe { mi_option_set(PURGE_DELAY_OPTION, 0) }
+    }
 }
 
 /// Whether [`release_eagerly`] has been called.
 pub(crate) fn releases_eagerly() -> bool {
     RELEASES_EAGERLY.load(Ordering::Relaxed)
-}
-
-fn disable_purge_delay() {
-    // SAFETY: mimalloc checks the option's number, and stores the value in one aligned word. A thread that allocates meanwhile
-    // reads the old or the new delay, and both are valid.
-    unsafe { mi_option_set(PURGE_DELAY_OPTION, 0) }
 }
 
 /// Releases the free pages that the calling thread's heap has retained.
@@ -43,16 +41,14 @@ pub(crate) fn trim_heap() {
 mod tests {
     use super::*;
 
-    // SAFETY: as above.
+    // SAFETY: `mimalloc.h` declares this signature. No option changes while several threads run, so reading one cannot race.
     unsafe extern "C" {
         safe fn mi_option_get(option: c_int) -> c_long;
     }
 
-    /// Detects a release of mimalloc that renumbers its options.
+    /// Detects a release of mimalloc that renumbers its options. No other option defaults to 1000.
     #[test]
     fn the_option_number_selects_the_purge_delay() {
         assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 1000);
-        disable_purge_delay();
-        assert_eq!(mi_option_get(PURGE_DELAY_OPTION), 0);
     }
 }

@@ -4,7 +4,7 @@ use reeve_net::bootstrap::{ClientOptions, rebuild_with};
 use reeve_net::config::{self, Config, ConfigError, Outcome};
 use reeve_net::start::{
     Member, OpenError, Opened, STOP_CORRUPT, STOP_FAILED, STOP_REMOVED, bind_peers,
-    fit_into_memory, lock_memory, open, reactor_count,
+    configure_allocator, fit_into_memory, lock_memory, open, reactor_count,
 };
 use reeve_net::{log, reactor};
 use std::collections::BTreeMap;
@@ -72,6 +72,7 @@ fn refuse(error: &ConfigError, arguments: &[String]) -> ExitCode {
 
 /// Runs the server until it is stopped, or runs `reeve rebuild`.
 fn run(loaded: &config::Loaded, arguments: &[String], rebuild: Option<&ClientOptions>) -> ExitCode {
+    configure_allocator(reactor_count(&loaded.config));
     let options = loaded.config.log_options();
     // Block the stop signals before any other thread is spawned, so that only the thread that waits for them receives them.
     let prepared = reactor::block_stop_signals().and_then(|()| log::init(options));

@@ -13,16 +13,20 @@ const BYTES_PER_REACTOR: u64 = 64 << 20;
 /// several MiB even when the thread is idle.
 const HUGE_PAGE_BYTES_PER_REACTOR: u64 = 512 << 20;
 
-/// Sizes the memory budget. If memory is short, also disables transparent huge pages and makes the allocator release memory
-/// eagerly. Call it before the reactors are started.
+/// Makes the allocator release memory eagerly if there are more reactors than the memory limit allows by default. Call it before
+/// any thread is started, including the logger's.
+pub fn configure_allocator(reactors: usize) {
+    if reactors > default_reactors(reactors, memory_limit()) {
+        crate::allocator::release_eagerly();
+    }
+}
+
+/// Sizes the memory budget, and disables transparent huge pages if memory is short. Call it before the reactors are started.
 pub fn fit_into_memory(reactors: usize) {
     let Some(memory) = memory_limit() else {
         return;
     };
     budget().resize(memory);
-    if reactors > default_reactors(reactors, Some(memory)) {
-        crate::allocator::release_eagerly();
-    }
     if memory / (reactors.max(1) as u64) < HUGE_PAGE_BYTES_PER_REACTOR
         && let Err(error) = disable_transparent_huge_pages(true)
     {

@@ -19,5 +19,5 @@ pub use launch::{
 #[cfg(feature = "simulation")]
 pub use launch::{PoolUsage, SimulatedProcess};
 pub use member::Member;
-pub use memory::{fit_into_memory, lock_memory};
+pub use memory::{configure_allocator, fit_into_memory, lock_memory};
 pub use opening::{OpenError, Opened, open};
