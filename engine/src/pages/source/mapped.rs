@@ -347,55 +347,67 @@ mod mapped_test {
         assert_eq!(seen, 2);
     }
 
-    #[test]
-    fn mincore_and_nonblocking_read_agree() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("pages");
+    /// A mapped file of 100 pages that are clean and in the page cache.
+    fn cached_file() -> (tempfile::NamedTempFile, MappedSource) {
+        let file = tempfile::NamedTempFile::new().unwrap();
         let bytes = 100 * PAGE_BYTES;
-        std::fs::write(&path, vec![7; bytes]).unwrap();
-        let source = MappedSource::open(&path, bytes as u64).unwrap();
-        let file = File::open(&path).unwrap();
-        file.sync_all().unwrap();
-        let range = |first: usize, count: usize| (first * PAGE_BYTES, count * PAGE_BYTES);
-        let is_in_cache = |first, count| {
-            let (offset, length) = range(first, count);
-            source.is_resident(offset, length).unwrap()
-                && source.reads_without_blocking(offset, length)
-        };
-        // A nonblocking read may start readahead, which on a busy machine can finish before the call returns.
-        let is_in_its_block = |page: usize| {
-            let (page, block) = (page as u32, page as u32 / 8 * 8);
-            let found = source.cached_around(PageNumber(page), PageNumber(block), 8);
-            found >> (page - block) & 1 == 1
-        };
-        let can_be_missing = |first, count, drop_from_cache: &dyn Fn()| {
-            let (offset, length) = range(first, count);
-            (0..20).any(|_| {
-                drop_from_cache();
-                !source.is_resident(offset, length).unwrap()
-                    && !source.reads_without_blocking(offset, length)
-                    && (count > 1 || !is_in_its_block(first))
-            })
-        };
-        if !source.reads_without_blocking(0, PAGE_BYTES) {
-            return; // This file system does not support `RWF_NOWAIT`.
+        file.as_file().write_all_at(&vec![7; bytes], 0).unwrap();
+        file.as_file().sync_all().unwrap();
+        let source = MappedSource::open(file.path(), bytes as u64).unwrap();
+        (file, source)
+    }
+
+    /// Whether the file system supports `RWF_NOWAIT`. Those that do not, such as tmpfs, may have no page cache to drop.
+    fn supports_nonblocking_reads(source: &MappedSource) -> bool {
+        source.reads_without_blocking(0, PAGE_BYTES)
+    }
+
+    /// The kernel can reclaim a page at any time, and skips a page that is briefly in use when asked to drop it. So a single
+    /// observation of the page cache proves nothing.
+    fn eventually(observe: impl Fn() -> bool) -> bool {
+        (0..1000).any(|attempt| {
+            std::thread::sleep(std::time::Duration::from_millis(attempt.min(10)));
+            observe()
+        })
+    }
+
+    #[test]
+    fn mincore_and_nonblocking_reads_find_cached_pages() {
+        let (_file, source) = cached_file();
+        if !supports_nonblocking_reads(&source) {
+            return;
         }
-        assert!(is_in_cache(0, 100) && is_in_cache(3, 1) && is_in_cache(99, 1));
         let around = |page, block| source.cached_around(PageNumber(page), PageNumber(block), 8);
-        assert_eq!((around(3, 0), around(99, 96)), (0xff, 0xf));
-        let empty_cache = || {
-            // SAFETY: the call affects only the page cache of this test's file.
-            let advised =
-                unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
-            assert_eq!(advised, 0);
-        };
-        assert!(can_be_missing(0, 100, &empty_cache));
+        assert!(eventually(|| {
+            source.populate(PageNumber(0), 100).unwrap();
+            source.is_resident(0, 100 * PAGE_BYTES).unwrap()
+                && source.reads_without_blocking(0, 100 * PAGE_BYTES)
+                && (around(3, 0), around(99, 96)) == (0xff, 0xf)
+        }));
+    }
+
+    /// This test must not read the file: even a nonblocking read starts readahead, which brings the page back.
+    #[test]
+    fn forget_drops_a_mapped_page_from_the_page_cache() {
+        let (_file, source) = cached_file();
+        if !supports_nonblocking_reads(&source) {
+            return;
+        }
         source.populate(PageNumber(50), 1).unwrap();
-        assert!(is_in_cache(50, 1));
-        let forget = || source.forget(PageNumber(50), 1);
-        assert!(
-            can_be_missing(50, 1, &forget),
-            "forget must drop the page from the page cache"
-        );
+        assert!(eventually(|| {
+            source.forget(PageNumber(50), 1);
+            !source.is_cached(PageNumber(50), 1)
+                && source.cached_around(PageNumber(50), PageNumber(48), 8) & 1 << 2 == 0
+        }));
+    }
+
+    #[test]
+    fn a_nonblocking_read_reports_pages_that_are_not_cached() {
+        let (_file, source) = cached_file();
+        // On a fast disk, the readahead that a read starts can finish before that read returns, but not for every page.
+        assert!(eventually(|| {
+            source.forget(PageNumber(0), 100);
+            !source.reads_without_blocking(0, 100 * PAGE_BYTES)
+        }));
     }
 }
