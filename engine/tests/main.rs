@@ -15,6 +15,7 @@ mod pages_bit_rot;
 mod pages_corruption;
 mod pages_crash;
 mod pages_dropped;
+mod read_ahead;
 mod wal;
 mod writing_cost;
 

@@ -225,8 +225,14 @@ impl<'v> Cursor<'v> {
         )?;
         for level in (0..self.root.level).rev() {
             let index = child_index(&node, key, &self.pages)?;
-            levels[usize::from(level) + 1] = Some(Level { node, index });
-            node = open(&self.pages, &child(&node, index)?, self.tree, level)?;
+            let above = Level { node, index };
+            levels[usize::from(level) + 1] = Some(above);
+            // A long scan seeks each time that it resumes. Any other seek may want only one entry.
+            node = if self.read_ahead == READ_FAR_AHEAD {
+                self.open_child(&above, level.into())?
+            } else {
+                open(&self.pages, &child(&node, index)?, self.tree, level)?
+            };
         }
         let found = find(&node, key, &self.pages)?;
         let index = found.unwrap_or_else(|index| index);

@@ -328,7 +328,8 @@ impl HashTask {
                 && (is_fully_compacted
                     || outlasts_compaction(view, tree, key, record, state, &self.superseded)?)
             {
-                let [inline, blob] = hashed_form(view, tree, key, record)?;
+                let [inline, blob] = hashed_form(view, tree, key, record)
+                    .map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
                 budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
                     self.crc = crc32c_append(self.crc, &(part.len() as u64).to_le_bytes());

@@ -88,7 +88,8 @@ pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFaul
     }
 }
 
-/// Adds to `stop` the missing overflow pages of the records after the cursor for which `is_wanted` returns true.
+/// Adds to `stop` the missing overflow pages of the records after the cursor for which `is_wanted` returns true, and the missing
+/// leaves that follow. A scan often first needs a leaf for the last piece of a value, and that lookup has no read-ahead of its own.
 pub(crate) fn with_blobs_ahead<'v>(
     mut cursor: Cursor<'v>,
     stop: Stop,
@@ -96,8 +97,9 @@ pub(crate) fn with_blobs_ahead<'v>(
 ) -> Stop {
     also_missing(stop, |faults| {
         for _ in 0..ROWS_AHEAD {
-            let Ok(Some(entry)) = cursor.next() else {
-                return;
+            let next = cursor.next();
+            let Ok(Some(entry)) = next else {
+                return collect_faults_of(next, faults);
             };
             if is_wanted(&entry) {
                 collect_faults_of(entry.record().blob(), faults);

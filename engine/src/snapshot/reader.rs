@@ -3,7 +3,9 @@
 use super::record::StreamRecord;
 use super::{StreamHasher, StreamSummary};
 use crate::btree::{TreeId, View};
-use crate::mvcc::{DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob};
+use crate::mvcc::{
+    DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob, with_blobs_ahead,
+};
 use crate::pages::Outcome;
 
 /// Scans all trees in steps of bounded size.
@@ -33,7 +35,7 @@ impl SnapshotReader {
     /// [`Stop`](crate::pages::Stop). The records appended before the error remain part of the stream.
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
         while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
-            let mut cursor = view.cursor(tree);
+            let mut cursor = view.cursor(tree).for_long_walks();
             let mut entry = cursor.seek(&self.resume)?;
             while let Some(current_entry) = entry {
                 if into.len() >= limit {
@@ -54,9 +56,11 @@ impl SnapshotReader {
                         _ => record.inline().into(),
                     };
                     let blob = match tree {
-                        TreeId::Revisions => whole_blob(view, key, record)?,
-                        _ => record.blob()?.map(Into::into),
+                        TreeId::Revisions => whole_blob(view, key, record),
+                        _ => record.blob().map(|blob| blob.map(Into::into)),
                     };
+                    let blob =
+                        blob.map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
                     let record = StreamRecord {
                         tree,
                         live: record.live(),
