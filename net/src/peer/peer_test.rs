@@ -124,7 +124,7 @@ pub(super) fn on_reactor<F: Future<Output = ()> + 'static>(
     reactor::run_on_thread(move || async move {
         let late = async {
             reactor::sleep(Duration::from_secs(60)).await;
-            panic!("the test timed out");
+            panic!("timed out after one minute");
         };
         futures_lite::future::or(work(), late).await;
     });

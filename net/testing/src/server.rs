@@ -406,7 +406,7 @@ impl Server {
         };
         assert!(
             status.is_some(),
-            "the server is still running:\n{}",
+            "timed out waiting for the server to exit:\n{}",
             exit.stderr
         );
         exit

@@ -236,10 +236,8 @@ fn responses_may_stay_unread(uses_proxy: bool) {
         }
         let begun = Instant::now();
         while renewals_answered(&server.endpoint()) < RENEWALS {
-            assert!(
-                begun.elapsed() < TIMEOUT && !sender.is_closed(),
-                "the stream has stalled"
-            );
+            assert!(!sender.is_closed(), "the stream has ended");
+            assert!(begun.elapsed() < TIMEOUT, "the stream has stalled");
             sleep(Duration::from_millis(100)).await;
         }
         for id in 1..=RENEWALS {

@@ -55,7 +55,8 @@ fn a_cpu_profile_names_the_servers_functions() {
         "the abandoned profile is still running"
     );
     let is_done = AtomicBool::new(false);
-    let (profile, other) = std::thread::scope(|scope| {
+    let request = || fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=4", "");
+    let [profile, other] = std::thread::scope(|scope| {
         scope.spawn(|| {
             run(async {
                 let mut client = Client::connect(&endpoint).await;
@@ -64,12 +65,12 @@ fn a_cpu_profile_names_the_servers_functions() {
                 }
             });
         });
-        let profile = scope.spawn(|| fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=2", ""));
-        std::thread::sleep(Duration::from_millis(500));
-        let other = fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
-        let profile = profile.join().expect("a profile");
+        let first = scope.spawn(request);
+        let mut responses = [request(), first.join().expect("a response")];
         is_done.store(true, Ordering::Relaxed);
-        (profile, other)
+        // Either request may get the profiler. Its status sorts first.
+        responses.sort();
+        responses
     });
     assert_eq!(profile.0, "HTTP/1.1 200 OK");
     let mut text = Vec::new();

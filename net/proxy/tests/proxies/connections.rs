@@ -85,7 +85,8 @@ fn clients_are_unaffected_by_a_dead_member() {
             response
         }
     });
-    thread::sleep(Duration::from_millis(100));
+    // Connections are accepted in order, so after this one the gateway has accepted both.
+    assert_eq!(round_trip(&address, 1), "1");
     gateway.terminate();
     assert_eq!(busy.join().unwrap(), "51");
     assert!(gateway.child.wait().unwrap().success());

@@ -79,6 +79,7 @@ fn a_descriptor_without_waiters_leaves_epoll() {
 fn timers_fire_in_deadline_order() {
     run(async {
         let ended = Rc::new(RefCell::new(Vec::new()));
+        let begun = Instant::now();
         let waits = [3, 1, 2].map(|length| {
             let ended = Rc::clone(&ended);
             let wait = async move {
@@ -87,12 +88,15 @@ fn timers_fire_in_deadline_order() {
             };
             spawn(wait)
         });
+        yield_now().await;
+        // Each deadline counts from the timer's first poll, so a preemption between those polls can change their order.
+        let is_order_known = begun.elapsed() < DELAY;
         // A cancelled timer wakes no task.
         assert!(poll_once(sleep(DELAY)).await.is_none());
         for wait in waits {
             wait.await;
         }
-        assert_eq!(*ended.borrow(), [1, 2, 3]);
+        assert!(!is_order_known || *ended.borrow() == [1, 2, 3], "{ended:?}");
         assert!(current().timers.until_next().is_none());
     });
 }
@@ -129,6 +133,8 @@ fn tasks_end_with_their_executor() {
 
 #[test]
 fn background_tasks_get_their_share() {
+    const TURN: Duration = Duration::from_micros(20);
+    let begun = Instant::now();
     let (others, background) = run(async {
         let turns = Rc::new([Cell::new(0), Cell::new(0)]);
         let queues = [QueueId::FOREGROUND, Background::new(100).0];
@@ -137,7 +143,7 @@ fn background_tasks_get_their_share() {
             let work = async move {
                 loop {
                     let begun = Instant::now();
-                    while begun.elapsed() < Duration::from_micros(20) {}
+                    while begun.elapsed() < TURN {}
                     let count = &turns[usize::from(queue != QueueId::FOREGROUND)];
                     count.set(count.get() + 1);
                     yield_now().await;
@@ -153,7 +159,12 @@ fn background_tasks_get_their_share() {
         }
         (turns[0].get(), turns[1].get())
     });
-    assert!(background > 0 && background < others / 2, "{background}");
+    // The share is of the elapsed time, which includes any time for which the thread was preempted.
+    let is_limited = TURN * background < begun.elapsed() / 3;
+    assert!(
+        background > 0 && is_limited,
+        "{background} turns, {others} others"
+    );
 }
 
 #[test]

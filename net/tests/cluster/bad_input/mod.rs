@@ -27,7 +27,7 @@ pub fn assert_logs(server: &Server, words: &[&str]) {
         .wait(LOG_TIMEOUT, |lines| lines.iter().any(has_all));
     assert!(
         logged,
-        "nothing with {words:?} in:\n{}",
+        "timed out waiting for {words:?} in:\n{}",
         server.stderr.lines_so_far().concat()
     );
 }

@@ -67,7 +67,7 @@ pub(super) fn await_serving(cluster: &mut Cluster, members: &[usize]) {
         let is_ready = cluster.members[*member].stderr.wait(TIMEOUT, is_ready);
         assert!(
             is_ready,
-            "{} does not serve:\n{}",
+            "timed out waiting for {} to serve:\n{}",
             name(*member),
             cluster.printed()
         );

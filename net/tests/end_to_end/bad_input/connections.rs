@@ -74,7 +74,7 @@ fn running_out_of_file_descriptors_is_logged() {
     let has_warning = |line: &String| line.contains("not accepting connections until others close");
     let has_warning = |lines: &[String]| lines.iter().any(has_warning);
     let is_logged = server.stderr.wait(LONGEST_WAIT, has_warning);
-    assert!(is_logged, "{:?}", server.stderr.lines_so_far());
+    assert!(is_logged, "timed out: {:?}", server.stderr.lines_so_far());
     drop(connections);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;

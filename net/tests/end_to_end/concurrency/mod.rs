@@ -6,7 +6,7 @@
 mod elections;
 mod locks;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
@@ -82,13 +82,18 @@ impl Scenario {
         self.record(describe(path, response));
     }
 
-    /// Sends a request that must block. [`Scenario::end`] records its result.
+    async fn revision(&mut self) -> i64 {
+        let response = self.client.get(b"any").await.expect("a read");
+        response.header.expect("a header").revision
+    }
+
+    /// Sends a request that must write its key and then block. [`Scenario::end`] records its result.
     async fn begin<A: Comparable>(
         &mut self,
         path: &'static str,
         request: &impl Message,
     ) -> Waiting {
-        let mut client = self.client.clone();
+        let (before, mut client) = (self.revision().await, self.client.clone());
         let request = Bytes::from(request.encode_to_vec());
         let mut task = tokio::spawn(async move {
             let response = client.call_raw(path, request).await;
@@ -97,6 +102,12 @@ impl Scenario {
                 response.map(|response| A::decode(response).expect("a response")),
             )
         });
+        // Later requests must not overtake the write, however slow the server is.
+        let end = Instant::now() + RESPONSE_TIMEOUT;
+        while self.revision().await == before && !task.is_finished() {
+            assert!(Instant::now() < end, "{path} wrote no key");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         let early = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;
         assert!(early.is_err(), "{path} did not block: {early:?}");
         Waiting(task)

@@ -291,7 +291,8 @@ fn requests_are_counted_as_by_etcd() {
         let end = Instant::now() + Duration::from_secs(30);
         loop {
             let text = scrape(&server.endpoint());
-            if text.contains("\netcd_debugging_lease_revoked_total 1\n") {
+            let is_counted = |name| text.contains(&format!("\netcd_debugging_{name}_total 1\n"));
+            if is_counted("lease_revoked") && is_counted("server_lease_expired") {
                 break request_counters(&text, &names);
             }
             assert!(Instant::now() < end, "{text}");

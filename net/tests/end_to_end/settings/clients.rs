@@ -130,18 +130,22 @@ fn stream_limit_and_keepalive_flags_take_effect() {
             frames.any(|(kind, payload)| kind == SETTINGS && payload.chunks(6).any(is_limit));
         // Without `--grpc-keepalive-min-time`, a client that pings this often is disconnected.
         let ping_payload = [7; 8];
-        for _ in 0..5 {
+        let (mut acks, mut was_pinged) = (0, false);
+        while acks < 5 {
             connection.send(&frame(PING, 0, 0, &ping_payload));
+            // Wait for the acknowledgement, because a stalled server would otherwise read several pings at once.
+            loop {
+                match connection.frame(Duration::from_secs(10)) {
+                    (PING, payload) if payload == ping_payload => break,
+                    (kind, _) => was_pinged |= kind == PING,
+                }
+            }
+            acks += 1;
             std::thread::sleep(Duration::from_millis(10));
         }
-        let mut acks = 0;
-        loop {
-            match connection.frame(Duration::from_secs(10)) {
-                (PING, payload) if payload == ping_payload => acks += 1,
-                // The server pings too, and gets no acknowledgement.
-                (PING, _) => break,
-                _ => {}
-            }
+        // The server pings too, and gets no acknowledgement.
+        while !was_pinged {
+            was_pinged = connection.frame(Duration::from_secs(10)).0 == PING;
         }
         let end = connection.drain(Duration::from_secs(10));
         (is_limited, acks, end)

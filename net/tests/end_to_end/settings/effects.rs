@@ -63,7 +63,7 @@ fn the_console_log_format_has_columns() {
     let lines = server.stderr.lines_so_far();
     let ready = lines
         .iter()
-        .find(|line| line.contains(READY))
+        .find(|line| line.contains(READY) && !line.contains("not ready"))
         .expect("the line");
     let columns: Vec<&str> = ready.trim_end().split('\t').collect();
     assert_eq!((columns[1], columns[3]), ("info", READY), "{ready}");
@@ -146,11 +146,9 @@ fn auto_compaction_removes_old_revisions() {
             assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
             std::thread::sleep(Duration::from_millis(100));
         }
-        let logged = server.stderr.lines_so_far().concat();
-        assert!(
-            logged.contains("completed auto periodic compaction"),
-            "{logged}"
-        );
+        let is_logged = |line: &String| line.contains("completed auto periodic compaction");
+        let is_logged = |lines: &[String]| lines.iter().any(is_logged);
+        assert!(server.stderr.wait(Duration::from_secs(60), is_logged));
     }
 }
 

@@ -173,12 +173,13 @@ fn history_is_compacted_during_a_run() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("compacted.json");
     let server = Fake::start(Fault::None);
+    let begun = std::time::Instant::now();
     let output = bench(&[
         "put",
         "--endpoints",
         &server.endpoint(),
         "--duration",
-        "300ms",
+        "3s",
         "--warm-up",
         "0s",
         "--compact-every",
@@ -189,7 +190,11 @@ fn history_is_compacted_during_a_run() {
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
     let result = read_result(&json);
     let compactions = result.counters["compactions"];
-    assert!((1..=3).contains(&compactions), "{compactions} in 300 ms");
+    let most = begun.elapsed().as_millis() as u64 / 100 + 1;
+    assert!(
+        (1..=most).contains(&compactions),
+        "{compactions} of at most {most}"
+    );
     assert!(server.compacted() > 1, "compacted an old revision");
 }
 

@@ -131,7 +131,7 @@ func (server *Server) supervise(stderr io.Reader, logger *zap.Logger) {
 	isReady := false
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		log.WriteString(lines.Text() + "\n")
-		if !isReady && strings.Contains(lines.Text(), "ready to serve client requests") {
+		if !isReady && strings.Contains(lines.Text(), `"ready to serve client requests"`) {
 			isReady = true
 			close(server.ready)
 		}
