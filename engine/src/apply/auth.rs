@@ -1,7 +1,5 @@
 //! Authorization of commands at apply time, and the commands that change users and roles.
 
-use bytes::Bytes;
-
 use super::{Applied, Applier, Context};
 use crate::auth::{AuthChange, Caller, Need, PermissionCheck};
 use crate::btree::View;
@@ -10,28 +8,21 @@ use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
 
 /// The progress of one command's permission check, kept between slices (bounded steps).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct CommandAuthorization {
-    command: Bytes,
     check: PermissionCheck,
 }
 
 impl CommandAuthorization {
-    pub(super) fn new(command: &Bytes) -> Self {
-        CommandAuthorization {
-            command: command.clone(),
-            check: PermissionCheck::default(),
-        }
-    }
-
     /// Runs one slice: as much of the work as `budget` allows. Refuses the command if the caller lacks a permission.
     pub(super) fn step(
         &mut self,
+        command: &[u8],
         applier: &mut Applier,
         view: &impl View,
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
-        let Ok(Command { header, body }) = Command::parse(&self.command) else {
+        let Ok(Command { header, body }) = Command::parse(command) else {
             unreachable!("the command was parsed when the task was created");
         };
         let caller = Caller {
@@ -48,7 +39,7 @@ impl CommandAuthorization {
 impl<W: Writer> Context<'_, W> {
     pub(super) fn change_auth(
         &mut self,
-        command: &Bytes,
+        command: &[u8],
         change: &mut AuthChange,
         index: u64,
     ) -> Outcome<Step<Applied>> {

@@ -11,6 +11,7 @@ mod outcome;
 mod txn;
 
 use bytes::Bytes;
+use std::ops::Range;
 
 use crate::alarms::{AlarmTable, Effect};
 use crate::auth::{AuthChange, AuthState, PermissionCache};
@@ -205,6 +206,7 @@ fn bytes_of(pairs: Option<&KeyValues>) -> u64 {
 pub struct ApplyTask {
     index: u64,
     term: u64,
+    command: Bytes,
     request: RequestId,
     name: &'static str,
     response: ResponseBudget,
@@ -226,17 +228,17 @@ enum Work {
     Compact(Compact),
     LeaseGrant(LeaseGrant),
     LeaseRevoke(LeaseRevoke, Deletes),
-    /// An encoded command that sets member attributes, the cluster version or the downgrade target.
-    Members(Bytes),
+    /// Sets member attributes, the cluster version or the downgrade target.
+    Members,
     Alarm(AlarmChange),
-    /// An encoded auth command and its progress.
-    Auth(Bytes, AuthChange),
+    Auth(AuthChange),
 }
 
 #[derive(Debug)]
 struct PutWork {
-    key: Bytes,
-    value: Bytes,
+    /// The positions of the key and the value in the command.
+    key: Range<usize>,
+    value: Range<usize>,
     lease: i64,
     prev_kv: bool,
     ignore_value: bool,
@@ -267,8 +269,8 @@ impl ApplyTask {
         let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
         let work = match parsed.body {
             Body::Put(put) => Work::Put(PutWork {
-                key: command.slice_ref(put.key),
-                value: command.slice_ref(put.value),
+                key: position_in(command, put.key),
+                value: position_in(command, put.value),
                 lease: put.lease,
                 prev_kv: put.prev_kv,
                 ignore_value: put.ignore_value,
@@ -281,25 +283,26 @@ impl ApplyTask {
                 deletes: Deletes::default(),
                 previous: KeyValues::default(),
             }),
-            Body::Txn(_) => Work::Txn(Box::new(TxnWork::new(command.clone()))),
+            Body::Txn(_) => Work::Txn(Box::default()),
             Body::Compact(compact) => Work::Compact(compact),
             Body::LeaseGrant(grant) => Work::LeaseGrant(grant),
             Body::LeaseRevoke(revoke) => Work::LeaseRevoke(revoke, Deletes::default()),
             Body::MemberAttributes(_) | Body::ClusterVersion(_) | Body::Downgrade(_) => {
-                Work::Members(command.clone())
+                Work::Members
             }
             Body::Alarm(change) => Work::Alarm(change),
-            Body::Auth(_) => Work::Auth(command.clone(), AuthChange::default()),
+            Body::Auth(_) => Work::Auth(AuthChange::default()),
         };
         Ok(Self {
             index,
             term,
+            command: command.clone(),
             request: parsed.header.request,
             name,
             response: ResponseBudget::new(response),
             work,
             effect,
-            authorization: Some(CommandAuthorization::new(command)),
+            authorization: Some(CommandAuthorization::default()),
             changes: 0,
             has_packed_values: has_packed_values(command),
         })
@@ -384,7 +387,7 @@ impl ApplyTask {
         // Permissions cannot change between slices either, so they are checked only once.
         if let Some(authorization) = &mut self.authorization {
             if applier.auth.enabled {
-                match authorization.step(applier, store, budget)? {
+                match authorization.step(&self.command, applier, store, budget)? {
                     Step::Done(()) => {}
                     Step::Refused(refusal) => return Ok(Step::Refused(refusal)),
                     Step::Yield => return Ok(Step::Yield),
@@ -401,25 +404,39 @@ impl ApplyTask {
             events,
             has_packed_values: self.has_packed_values,
         };
+        let command = &self.command;
         match &mut self.work {
-            Work::Put(put) => put.step(&mut context),
+            Work::Put(put) => put.step(command, &mut context),
             Work::DeleteRange(delete) => delete.step(&mut context),
-            Work::Txn(txn) => txn.step(&mut context),
+            Work::Txn(txn) => txn.step(command, &mut context),
             Work::Compact(compact) => Ok(context.applier.compact(*compact)),
             Work::LeaseGrant(grant) => context.grant(*grant),
             Work::LeaseRevoke(revoke, deletes) => context.revoke(*revoke, deletes, self.term),
-            Work::Members(command) => context.set_members(command),
+            Work::Members => context.set_members(command),
             Work::Alarm(change) => context.set_alarm(*change),
-            Work::Auth(command, change) => context.change_auth(command, change, self.index),
+            Work::Auth(change) => context.change_auth(command, change, self.index),
         }
     }
 }
 
+/// The position of `part`, which is empty or a slice of `command`.
+fn position_in(command: &[u8], part: &[u8]) -> Range<usize> {
+    if part.is_empty() {
+        return 0..0;
+    }
+    let start = part.as_ptr().addr() - command.as_ptr().addr();
+    start..start + part.len()
+}
+
 impl PutWork {
-    fn step<W: Writer>(&self, context: &mut Context<'_, W>) -> Outcome<Step<Applied>> {
+    fn step<W: Writer>(
+        &self,
+        command: &[u8],
+        context: &mut Context<'_, W>,
+    ) -> Outcome<Step<Applied>> {
         let put = Put {
-            key: &self.key,
-            value: &self.value,
+            key: &command[self.key.clone()],
+            value: &command[self.value.clone()],
             lease: self.lease,
             prev_kv: self.prev_kv,
             ignore_value: self.ignore_value,

@@ -6,12 +6,10 @@ use crate::command::{Body, Command, DeleteRange};
 use crate::mvcc::{FlatOperation, KeyValues, OperationResult, TxnProgress, TxnResult};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
-use bytes::Bytes;
 
 /// The progress of a writing transaction, kept between slices (bounded steps).
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct TxnWork {
-    command: Bytes,
     progress: TxnProgress,
     /// A deletion that takes several slices.
     deletion: Option<(Deletes, KeyValues)>,
@@ -19,22 +17,15 @@ pub(super) struct TxnWork {
 
 impl TxnWork {
     /// `command` must hold a transaction that has already been parsed successfully.
-    pub(super) fn new(command: Bytes) -> Self {
-        Self {
-            command,
-            progress: TxnProgress::default(),
-            deletion: None,
-        }
-    }
-
     pub(super) fn step<W: Writer>(
         &mut self,
+        command: &[u8],
         context: &mut Context<'_, W>,
     ) -> Outcome<Step<Applied>> {
         let Ok(Command {
             body: Body::Txn(txn),
             ..
-        }) = Command::parse(&self.command)
+        }) = Command::parse(command)
         else {
             unreachable!("the command was parsed when the task was made");
         };

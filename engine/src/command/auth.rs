@@ -2,7 +2,7 @@
 
 use flatbuffers::{FlatBufferBuilder, TableFinishedWIPOffset, WIPOffset};
 
-use super::schema::{Node, auth};
+use super::schema::{Fields as _, Node, auth};
 use super::{Access, CommandError, Permission, Secret};
 
 /// A command that changes authentication or authorization. Names are bytes here, although clients can only send UTF-8.

@@ -14,12 +14,12 @@ mod alarm;
 mod auth;
 pub mod check;
 mod encode;
+mod fast_path;
 mod interval;
 mod lengths;
 mod name;
 mod parse;
 mod permission;
-mod quick_put;
 mod schema;
 pub mod size;
 

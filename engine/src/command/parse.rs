@@ -5,7 +5,7 @@ use flatbuffers::InvalidFlatbuffer;
 use crate::value::StoredValue;
 
 use super::schema::{
-    self, Node, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
+    self, Fields, Node, alarm, cluster_version, command, compact, compare, delete_range, downgrade,
     lease_grant, lease_revoke, member_attributes, operation, put, range, txn,
 };
 use super::{
@@ -57,8 +57,8 @@ impl<'a> Command<'a> {
     /// # Errors
     /// Any [`CommandError`], if the bytes are corrupt or come from a later release.
     pub fn parse(buffer: &'a [u8]) -> Result<Self, CommandError> {
-        match super::quick_put::read(buffer) {
-            Some(put) => Ok(put),
+        match super::fast_path::read(buffer) {
+            Some(command) => Ok(command),
             None => Self::verify_and_read(buffer),
         }
     }
@@ -69,7 +69,17 @@ impl<'a> Command<'a> {
                 length: buffer.len(),
             });
         };
-        let bits = root.unsigned(command::MUST_UNDERSTAND) & !UNDERSTOOD;
+        Self::read(root, read_body)
+    }
+
+    /// Decodes the command whose root table is `root`.
+    #[inline]
+    pub(super) fn read<T: Fields<'a>>(
+        root: T,
+        read_body: impl FnOnce(T) -> Result<Body<'a>, CommandError>,
+    ) -> Result<Self, CommandError> {
+        let must_understand = root.unsigned(command::MUST_UNDERSTAND);
+        let bits = must_understand & !UNDERSTOOD;
         if bits != 0 {
             return Err(CommandError::MustUnderstand { bits });
         }
@@ -82,7 +92,7 @@ impl<'a> Command<'a> {
             auth_revision: root.unsigned(command::AUTH_REVISION),
         };
         let body = read_body(root)?;
-        if root.unsigned(command::MUST_UNDERSTAND) & command::PACKED_VALUES != 0
+        if must_understand & command::PACKED_VALUES != 0
             && let Some(put) = body.find_put(&|put| StoredValue::from_packed(put.value).is_none())
         {
             let codec = put.value.first().copied().unwrap_or(0);
@@ -96,7 +106,7 @@ impl<'a> Command<'a> {
 /// accepts.
 #[must_use]
 pub fn has_packed_values(command: &[u8]) -> bool {
-    super::quick_put::must_understand(command)
+    super::fast_path::must_understand(command)
         .is_some_and(|bits| bits & command::PACKED_VALUES != 0)
 }
 
@@ -165,11 +175,12 @@ fn known_flags(field: &'static str, value: u8, known: u8) -> Result<u8, CommandE
     Ok(value)
 }
 
-fn read_put(node: Node<'_>) -> Result<Put<'_>, CommandError> {
+#[inline]
+pub(super) fn read_put<'a>(node: impl Fields<'a>) -> Result<Put<'a>, CommandError> {
     let known = put::PREV_KV | put::IGNORE_VALUE | put::IGNORE_LEASE;
     let flags = known_flags("Put.flags", node.byte(put::FLAGS), known)?;
     Ok(Put {
-        key: node.bytes(put::KEY),
+        key: node.required_bytes(put::KEY),
         value: node.bytes(put::VALUE),
         lease: node.signed(put::LEASE),
         prev_kv: flags & put::PREV_KV != 0,
@@ -178,23 +189,23 @@ fn read_put(node: Node<'_>) -> Result<Put<'_>, CommandError> {
     })
 }
 
-fn read_delete_range(node: Node<'_>) -> Result<DeleteRange<'_>, CommandError> {
+fn read_delete_range<'a>(node: impl Fields<'a>) -> Result<DeleteRange<'a>, CommandError> {
     let flags = node.byte(delete_range::FLAGS);
     let flags = known_flags("DeleteRange.flags", flags, delete_range::PREV_KV)?;
     Ok(DeleteRange {
-        key: node.bytes(delete_range::KEY),
+        key: node.required_bytes(delete_range::KEY),
         range_end: node.bytes(delete_range::RANGE_END),
         prev_kv: flags & delete_range::PREV_KV != 0,
     })
 }
 
-fn read_range(node: Node<'_>) -> Result<RangeRequest<'_>, CommandError> {
+fn read_range<'a>(node: impl Fields<'a>) -> Result<RangeRequest<'a>, CommandError> {
     let known = range::KEYS_ONLY | range::COUNT_ONLY | range::SERIALIZABLE;
     let flags = known_flags("Range.flags", node.byte(range::FLAGS), known)?;
     let order = node.byte(range::SORT_ORDER);
     let target = node.byte(range::SORT_TARGET);
     Ok(RangeRequest {
-        key: node.bytes(range::KEY),
+        key: node.required_bytes(range::KEY),
         range_end: node.bytes(range::RANGE_END),
         limit: node.signed(range::LIMIT),
         revision: node.signed(range::REVISION),
@@ -220,13 +231,13 @@ fn unknown(field: &'static str, value: u8) -> CommandError {
     CommandError::Unknown { field, value }
 }
 
-fn read_compare(node: Node<'_>) -> Result<Compare<'_>, CommandError> {
-    let number = node.signed(compare::NUMBER);
+fn read_compare<'a>(node: impl Fields<'a>) -> Result<Compare<'a>, CommandError> {
+    let (number, value) = (node.signed(compare::NUMBER), node.bytes(compare::VALUE));
     let target = match node.byte(compare::TARGET) {
         0 => CompareTarget::Version(number),
         1 => CompareTarget::Create(number),
         2 => CompareTarget::Mod(number),
-        3 => CompareTarget::Value(node.bytes(compare::VALUE)),
+        3 => CompareTarget::Value(value),
         4 => CompareTarget::Lease(number),
         compare::UNKNOWN => CompareTarget::Unknown,
         value => return Err(unknown("Compare.target", value)),
@@ -239,14 +250,14 @@ fn read_compare(node: Node<'_>) -> Result<Compare<'_>, CommandError> {
         },
     };
     Ok(Compare {
-        key: node.bytes(compare::KEY),
+        key: node.required_bytes(compare::KEY),
         range_end: node.bytes(compare::RANGE_END),
         target,
         relation,
     })
 }
 
-fn read_txn(node: Node<'_>, depth: usize) -> Result<Txn<'_>, CommandError> {
+pub(super) fn read_txn<'a>(node: impl Fields<'a>, depth: usize) -> Result<Txn<'a>, CommandError> {
     if depth > MAX_TXN_DEPTH {
         return Err(CommandError::TooDeep);
     }
@@ -261,7 +272,7 @@ fn read_txn(node: Node<'_>, depth: usize) -> Result<Txn<'_>, CommandError> {
 }
 
 fn read_operations<'a>(
-    nodes: impl ExactSizeIterator<Item = Node<'a>>,
+    nodes: impl ExactSizeIterator<Item = impl Fields<'a>>,
     depth: usize,
 ) -> Result<Vec<Operation<'a>>, CommandError> {
     let mut operations = Vec::with_capacity(nodes.len());
@@ -271,8 +282,8 @@ fn read_operations<'a>(
     Ok(operations)
 }
 
-fn read_operation(node: Node<'_>, depth: usize) -> Result<Operation<'_>, CommandError> {
-    let member = node.byte(operation::BODY_TYPE);
+fn read_operation<'a>(node: impl Fields<'a>, depth: usize) -> Result<Operation<'a>, CommandError> {
+    let member = node.union_member(operation::BODY_TYPE);
     if member > operation::TXN {
         return Err(unknown("Operation.body", member));
     }

@@ -15,13 +15,13 @@ use super::MAX_TXN_DEPTH;
 pub(super) const IDENTIFIER: &str = "RVC1";
 
 /// The shortest buffer that can hold the root offset and the identifier.
-const MIN_BYTES: usize = 8;
+pub(super) const MIN_BYTES: usize = 8;
 
 /// Two tables per nesting level (the operation and its body), plus the command and a margin.
 const MAX_TABLE_DEPTH: usize = 2 * MAX_TXN_DEPTH + 8;
 
 /// A table takes at least its vtable offset and one offset that points to it.
-const MIN_BYTES_PER_TABLE: usize = 8;
+pub(super) const MIN_BYTES_PER_TABLE: usize = 8;
 
 /// The byte position of a field's entry in a vtable.
 const fn slot(field: u16) -> VOffsetT {
@@ -491,41 +491,57 @@ pub(super) fn verified_root(buffer: &[u8]) -> Result<Option<Node<'_>>, InvalidFl
     }))
 }
 
+/// Read access to the fields of a table. An absent field reads as 0 or as empty.
+pub(super) trait Fields<'a>: Copy {
+    fn byte(self, slot: VOffsetT) -> u8;
+    fn signed(self, slot: VOffsetT) -> i64;
+    fn unsigned(self, slot: VOffsetT) -> u64;
+    fn bytes(self, slot: VOffsetT) -> &'a [u8];
+    /// The table that an offset field or a known union member points to.
+    fn node(self, slot: VOffsetT) -> Option<Self>;
+    /// The tables of a vector.
+    fn nodes(self, slot: VOffsetT) -> impl ExactSizeIterator<Item = Self>;
+
+    /// A byte string that the schema requires.
+    fn required_bytes(self, slot: VOffsetT) -> &'a [u8] {
+        self.bytes(slot)
+    }
+
+    /// The type field of a union.
+    fn union_member(self, slot: VOffsetT) -> u8 {
+        self.byte(slot)
+    }
+}
+
 // Each accessor below must be called with a slot of this node's table, and must match the type that the table's `Verifiable`
 // implementation declares for that slot. Only `parse.rs` and `auth.rs` call them, in one function per table.
-impl<'a> Node<'a> {
-    /// A field of one byte; 0 if absent.
-    pub(super) fn byte(self, slot: VOffsetT) -> u8 {
+impl<'a> Fields<'a> for Node<'a> {
+    fn byte(self, slot: VOffsetT) -> u8 {
         // SAFETY: the verifier has checked this slot as u8.
         unsafe { self.0.get::<u8>(slot, None) }.unwrap_or(0)
     }
 
-    /// A signed number; 0 if absent.
-    pub(super) fn signed(self, slot: VOffsetT) -> i64 {
+    fn signed(self, slot: VOffsetT) -> i64 {
         // SAFETY: the verifier has checked this slot as i64.
         unsafe { self.0.get::<i64>(slot, None) }.unwrap_or(0)
     }
 
-    /// An unsigned number; 0 if absent.
-    pub(super) fn unsigned(self, slot: VOffsetT) -> u64 {
+    fn unsigned(self, slot: VOffsetT) -> u64 {
         // SAFETY: the verifier has checked this slot as u64.
         unsafe { self.0.get::<u64>(slot, None) }.unwrap_or(0)
     }
 
-    /// A byte string; empty if absent.
-    pub(super) fn bytes(self, slot: VOffsetT) -> &'a [u8] {
+    fn bytes(self, slot: VOffsetT) -> &'a [u8] {
         // SAFETY: the verifier has checked this slot as a vector of bytes.
         unsafe { self.0.get::<Bytes<'a>>(slot, None) }.map_or(&[], |vector| vector.bytes())
     }
 
-    /// The table that an offset field or a known union member points to.
-    pub(super) fn node(self, slot: VOffsetT) -> Option<Node<'a>> {
+    fn node(self, slot: VOffsetT) -> Option<Node<'a>> {
         // SAFETY: the verifier has checked this slot as an offset to a table.
         unsafe { self.0.get::<ForwardsUOffset<Node<'a>>>(slot, None) }
     }
 
-    /// The tables of a vector; none if absent.
-    pub(super) fn nodes(self, slot: VOffsetT) -> impl ExactSizeIterator<Item = Node<'a>> {
+    fn nodes(self, slot: VOffsetT) -> impl ExactSizeIterator<Item = Node<'a>> {
         type Nodes<'a> = ForwardsUOffset<Vector<'a, ForwardsUOffset<Node<'a>>>>;
         // SAFETY: the verifier has checked this slot as a vector of offsets to tables.
         let vector = unsafe { self.0.get::<Nodes<'a>>(slot, None) };
