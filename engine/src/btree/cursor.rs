@@ -8,7 +8,7 @@ use super::descent::{DEPTH_LIMIT, child, open};
 use super::record::Entry;
 use super::root::TreeRoot;
 use super::search::{child_index, find, malformed};
-use crate::pages::node::Node;
+use crate::pages::node::{Node, Slot};
 use crate::pages::{Outcome, Pages, Stop};
 
 /// The number of leaves to request together when a cursor hits one that is not in memory.
@@ -144,6 +144,9 @@ impl<'v> Cursor<'v> {
         if self.is_before_start || self.levels[0].is_none() {
             return self.first();
         }
+        if let Some(entry) = self.step_within_leaf(|_| true) {
+            return Ok(Some(entry));
+        }
         self.step_right(self.levels)
     }
 
@@ -170,6 +173,11 @@ impl<'v> Cursor<'v> {
         if self.is_past_end {
             return Ok(None);
         }
+        if !self.is_before_start
+            && let Some(entry) = self.step_within_leaf(Slot::is_live)
+        {
+            return Ok(Some(entry));
+        }
         let mut levels = self.levels;
         let mut from = 0;
         match &levels[0] {
@@ -193,6 +201,18 @@ impl<'v> Cursor<'v> {
         }
         let leaf = self.levels[0].as_ref()?;
         Entry::of(&self.pages, &leaf.node, leaf.index)
+    }
+
+    /// Moves to the next cell of the current leaf, if there is one and `is_wanted` accepts it. Unlike the general steps, this does
+    /// not copy the path.
+    #[inline]
+    fn step_within_leaf(&mut self, is_wanted: impl Fn(Slot) -> bool) -> Option<Entry<'v>> {
+        let leaf = self.levels[0].as_mut()?;
+        let index = leaf.index + 1;
+        leaf.node.slot(index).filter(|slot| is_wanted(*slot))?;
+        let entry = Entry::of(&self.pages, &leaf.node, index)?;
+        leaf.index = index;
+        Some(entry)
     }
 
     fn leaf(&self, levels: &Levels<'v>) -> Outcome<Level<'v>> {

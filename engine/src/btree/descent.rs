@@ -2,10 +2,10 @@
 
 use super::root::TreeRoot;
 use super::search::{child_index, malformed};
-use crate::pages::node::Node;
+use crate::pages::node::{Node, head_of};
 use crate::pages::{
     Corruption, Outcome, PageBytes, PageNumber, Pages, Reference, TreeId, Workspace, header,
-    prefetch_slots,
+    prefetch_lines, prefetch_slots,
 };
 
 /// The most levels that a tree can have.
@@ -65,7 +65,50 @@ pub(crate) fn leaf<'a>(
     let mut node = open(pages, &root.reference, tree, root.level)?;
     for level in (0..root.level).rev() {
         let index = child_index(&node, key, pages)?;
-        node = open(pages, &child(&node, index)?, tree, level)?;
+        let reference = child(&node, index)?;
+        let page = pages.page(&reference)?;
+        if level == 0 && tree == TreeId::Revisions as u8 {
+            prefetch_lines(expected_cell(&node, index, key, page).unwrap_or_default());
+        }
+        node = checked_node(page, &reference, tree, level)?;
+    }
+    Ok(Some(node))
+}
+
+/// Estimates where the cell of `key` is in `leaf`, which is child `index` of `parent`, without reading the leaf. Prefetching these
+/// bytes overlaps the cache misses of the cell and of the slots.
+///
+/// Revisions are consecutive numbers, and their cells fill a leaf from its end. So the position follows from the separators on
+/// both sides of the leaf, if the cells are about equal in size.
+#[inline]
+fn expected_cell<'a>(
+    parent: &Node<'_>,
+    index: usize,
+    key: &[u8],
+    leaf: &'a PageBytes,
+) -> Option<&'a [u8]> {
+    /// The typical sizes of a cell, and of the part of a full leaf that holds no cells.
+    const CELL_BYTES: usize = 400;
+    const OTHER_BYTES: usize = 400;
+    let (low, high) = (parent.slot(index)?.head(), parent.slot(index + 1)?.head());
+    let position = head_of(key, parent.head_offset()).checked_sub(low)?;
+    let before = (u64::from(position) * (leaf.len() - OTHER_BYTES) as u64)
+        .checked_div(high.checked_sub(low)?.into())?;
+    leaf.get((leaf.len() - CELL_BYTES).checked_sub(before as usize)?..)
+}
+
+/// The last leaf of the tree.
+pub(crate) fn last_leaf<'a>(
+    pages: &Pages<'a>,
+    root: &TreeRoot,
+    tree: u8,
+) -> Outcome<Option<Node<'a>>> {
+    if root.is_empty() {
+        return Ok(None);
+    }
+    let mut node = open(pages, &root.reference, tree, root.level)?;
+    for level in (0..root.level).rev() {
+        node = open(pages, &child(&node, node.count() - 1)?, tree, level)?;
     }
     Ok(Some(node))
 }
@@ -123,8 +166,8 @@ pub(crate) fn find_path(
 /// A quick check of whether `key` belongs to the last child of an inner page. It may return false negatives.
 #[inline]
 fn is_in_last_child(node: &Node<'_>, key: &[u8]) -> bool {
-    let last = node.inner_cell(node.count() - 1);
-    last.is_some_and(|last| last.key.run.is_none() && key >= last.key.stored)
+    let last = node.short_key(node.count() - 1);
+    last.is_some_and(|last| key >= last)
 }
 
 /// Like [`open`], for a page that is staged or is already held in a writer's buffer.

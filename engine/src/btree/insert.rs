@@ -97,6 +97,12 @@ struct Plan {
     left: Option<usize>,
 }
 
+/// A quick check of whether `key` sorts after all keys of a leaf. It may return false negatives.
+fn is_after_last_key(leaf: &Node<'_>, key: &[u8]) -> bool {
+    let last = leaf.short_key(leaf.count() - 1);
+    leaf.key_prefix().is_empty() && last.is_some_and(|last| key > last)
+}
+
 impl Editor<'_> {
     /// Inserts `record`, or replaces the one with its key.
     pub(crate) fn insert(&mut self, record: &NewRecord<'_>) -> Outcome<()> {
@@ -154,7 +160,11 @@ impl Editor<'_> {
     fn plan(&mut self, path: &TreePath, record: &NewRecord<'_>) -> Outcome<Plan> {
         let pages = self.workspace.pages();
         let leaf = staged_leaf(self.workspace, path, self.tree)?;
-        let found = find(&leaf, record.key, &pages)?;
+        let found = if path.is_rightmost && is_after_last_key(&leaf, record.key) {
+            Err(leaf.count())
+        } else {
+            find(&leaf, record.key, &pages)?
+        };
         let index = found.unwrap_or_else(|index| index);
         let replaced = if found.is_ok() {
             Some(Replaced::of(&leaf, index)?)
@@ -222,10 +232,13 @@ impl Editor<'_> {
         let key_run = replaced.and_then(|replaced| replaced.key_run);
         self.encode(record, key_run, key_prefix, &mut cell);
         *self.last_insert = LastInsert { leaf: page, index };
+        let was_live = replaced.is_some_and(|replaced| replaced.live);
+        let added_live = i64::from(record.live) - i64::from(was_live);
         match left {
             Some(left) => {
                 let place = (index, replaced.is_some());
-                self.redistribute(path, place, MovedCell::whole(&cell, record.live), left);
+                let new = MovedCell::whole(&cell, record.live);
+                self.redistribute(path, place, new, left, added_live);
             }
             None => {
                 let (mut leaf, key) = (self.edit(page), &record.key_here()[key_prefix..]);
@@ -233,8 +246,7 @@ impl Editor<'_> {
                     Some(_) => leaf.replace(index, key, &cell, record.live),
                     None => leaf.insert(index, key, &cell, record.live),
                 }
-                let before = replaced.is_some_and(|replaced| replaced.live);
-                self.add_live(path, 0, i64::from(record.live) - i64::from(before));
+                self.add_live(path, 0, added_live);
             }
         }
         self.scratch.cell = cell;

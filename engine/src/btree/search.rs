@@ -3,7 +3,6 @@
 //! Each slot holds four bytes of its key, called the *head*, so that most comparisons need not read the cell.
 
 use super::run;
-use crate::pages::cell::CellKey;
 use crate::pages::header::{self, KIND_KEY};
 use crate::pages::node::{Node, Slot, head_of};
 use crate::pages::{Corruption, Outcome, Pages, prefetch_lines};
@@ -21,15 +20,12 @@ pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Corruption {
     Corruption::malformed(header::number(node.page()), what)
 }
 
-/// Compares `key`, from which the page's key prefix has been stripped, with a cell's key. Reads the overflow pages of a long key
-/// only if necessary.
-#[inline]
-fn compare(
-    key: &[u8],
-    key_prefix: usize,
-    cell: &CellKey<'_>,
-    pages: &Pages<'_>,
-) -> Outcome<Ordering> {
+/// Compares `key`, from which the page's key prefix has been stripped, with the key of a cell. Reads the overflow pages of a long
+/// key only if necessary.
+#[cold]
+fn compare_long(key: &[u8], node: &Node<'_>, index: usize, pages: &Pages<'_>) -> Outcome<Ordering> {
+    let cell = node.key(index);
+    let cell = cell.ok_or_else(|| malformed(node, "a cell is malformed"))?;
     let Some(long) = &cell.run else {
         return Ok(key.cmp(cell.stored));
     };
@@ -38,7 +34,7 @@ fn compare(
         // `key` starts with the part stored in the cell, so the whole long key is needed.
         Ordering::Equal if known.is_some() => {
             let whole = run::read(pages, long, KIND_KEY)?;
-            Ok(key.cmp(whole.get(key_prefix..).unwrap_or_default()))
+            Ok(key.cmp(whole.get(node.key_prefix().len()..).unwrap_or_default()))
         }
         decided => Ok(decided),
     }
@@ -72,6 +68,9 @@ pub(crate) fn find(
     let mut high = low + equal_heads(same, head);
     if low < high && node.level() == 0 {
         prefetch_lines(node.cell(low).unwrap_or_default());
+        if node.short_key(low) == Some(key) {
+            return Ok(Ok(low));
+        }
     }
     if prefix > 0 {
         // Check the bytes that all keys of the page share. Any cell contains them, so use the cell that is compared next anyway,
@@ -81,7 +80,10 @@ pub(crate) fn find(
         } else {
             low.saturating_sub(1).max(first)
         };
-        let sample = node.key(next).and_then(|cell| cell.stored.get(..prefix));
+        let sample = node
+            .short_key(next)
+            .or_else(|| Some(node.key(next)?.stored));
+        let sample = sample.and_then(|stored| stored.get(..prefix));
         let sample = sample.ok_or_else(|| malformed(node, "a key shorter than the prefix"))?;
         match key[..key.len().min(prefix)].cmp(sample) {
             Ordering::Less => return Ok(Err(first)),
@@ -91,9 +93,11 @@ pub(crate) fn find(
     }
     while low < high {
         let middle = low + (high - low) / 2;
-        let cell = node.key(middle);
-        let cell = cell.ok_or_else(|| malformed(node, "a cell is malformed"))?;
-        match compare(key, key_prefix.len(), &cell, pages)? {
+        let ordering = match node.short_key(middle) {
+            Some(stored) => key.cmp(stored),
+            None => compare_long(key, node, middle, pages)?,
+        };
+        match ordering {
             Ordering::Less => high = middle,
             Ordering::Equal => return Ok(Ok(middle)),
             Ordering::Greater => low = middle + 1,

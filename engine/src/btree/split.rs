@@ -188,15 +188,22 @@ struct PendingSeparator {
 
 impl Editor<'_> {
     /// Rebuilds the leaf of `path` with the new cell, moves any cells after the first `left` to a new page, and updates the counts
-    /// above.
+    /// above. `added_live` is the change in the tree's number of live records.
     pub(crate) fn redistribute(
         &mut self,
         path: &TreePath,
         (index, replaces): (usize, bool),
         new: MovedCell<'_>,
         left: usize,
+        added_live: i64,
     ) {
         let page = path.steps[0].page;
+        if !replaces && left == index && left == self.edit(page).node().count() {
+            // The leaf stays as it is, and the new cell starts the next one.
+            let right = self.create(0);
+            self.rebuild_leaf(right, 0..1, |_| new);
+            return self.link_leaf(path, right, added_live);
+        }
         let old = *self.workspace.edit(page);
         let Some(node) = Node::new(&old) else {
             unreachable!("the page was validated during planning")
@@ -209,15 +216,17 @@ impl Editor<'_> {
                 node.moved_cell(at - usize::from(!replaces && at > index))
             }
         };
-        let keeps_left = !replaces && left == index && left == node.count();
-        if !keeps_left {
-            self.rebuild_leaf(page, 0..left, cell);
-        }
+        self.rebuild_leaf(page, 0..left, cell);
         if left == count {
-            return self.carry_up(path, None);
+            return self.add_live(path, 0, added_live);
         }
         let right = self.create(0);
         self.rebuild_leaf(right, left..count, cell);
+        self.link_leaf(path, right, added_live);
+    }
+
+    /// Adds the new leaf `right` after the leaf of `path`, with the separator that is in the scratch buffer.
+    fn link_leaf(&mut self, path: &TreePath, right: PageNumber, added_live: i64) {
         let separator = std::mem::take(&mut self.scratch.separator);
         let key = self.create_key(&separator);
         let carry = PendingSeparator {
@@ -226,7 +235,7 @@ impl Editor<'_> {
             right: self.fresh(right),
         };
         self.scratch.separator = separator;
-        self.carry_up(path, Some(carry));
+        self.carry_up(path, carry, added_live);
     }
 
     /// A reference to a page that was just created or modified.
@@ -242,19 +251,19 @@ impl Editor<'_> {
         }
     }
 
-    /// Inserts the separator, if there is one, into the leaf's parent, splits inner pages as needed, and updates the counts along
-    /// the path.
-    fn carry_up(&mut self, path: &TreePath, mut carry: Option<PendingSeparator>) {
+    /// Inserts the separator into the leaf's parent, splits inner pages as needed, and updates the counts along the path. Only the
+    /// pages that were split are recounted.
+    fn carry_up(&mut self, path: &TreePath, mut up: PendingSeparator, added_live: i64) {
         for level in 0..=path.top {
-            let page = path.steps[level].page;
-            let left = self.fresh(page);
+            let left = self.fresh(path.steps[level].page);
             self.change_reference(path, level, |reference| *reference = left);
-            let Some(up) = carry.take() else { continue };
             if level == path.top {
-                self.grow(left, &up);
-                return;
+                return self.grow(left, &up);
             }
-            carry = self.insert_separator(path, level + 1, up);
+            match self.insert_separator(path, level + 1, up) {
+                Some(next) => up = next,
+                None => return self.add_live(path, level + 1, added_live),
+            }
         }
     }
 

@@ -1,13 +1,10 @@
 //! Sizes appended records so that they fill the last leaf of a tree exactly.
 
-use super::descent::leaf;
+use super::descent::last_leaf;
 use super::run;
 use super::view::View;
 use crate::pages::cell::{CAPACITY, CELL_LIMIT, LEAF_KEY, REFERENCE_BYTES, SLOT_BYTES};
 use crate::pages::{Outcome, TreeId};
-
-/// A key greater than every key of `revisions`.
-const HIGHEST_KEY: [u8; 17] = [u8::MAX; 17];
 
 /// If a leaf has less free space than this, the space is left unused, because another record's key and slot would take about as
 /// much.
@@ -23,12 +20,7 @@ impl TreeEnd {
     /// Measures the last leaf. Also returns whether the tree has a key at or after `key`.
     pub(crate) fn of_revisions(view: &impl View, key: &[u8]) -> Outcome<(Self, bool)> {
         let tree = TreeId::Revisions;
-        let last = leaf(
-            &view.pages(),
-            &view.tree_root(tree),
-            tree as u8,
-            &HIGHEST_KEY,
-        )?;
+        let last = last_leaf(&view.pages(), &view.tree_root(tree), tree as u8)?;
         let free = last.map_or(0, |leaf| leaf.free_bytes());
         let last_key = last.and_then(|leaf| leaf.key(leaf.count() - 1));
         Ok((

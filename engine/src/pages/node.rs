@@ -10,7 +10,9 @@
 //!
 //! No input makes this module panic or read outside the page. Invalid data yields `None`.
 
-use super::cell::{CAPACITY, CellKey, InnerCell, LeafCell, SLOT_BYTES};
+use super::cell::{
+    CAPACITY, CellKey, INNER_KEY, InnerCell, LEAF_KEY, LONG_KEY, LeafCell, SLOT_BYTES,
+};
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes};
 use super::key_prefix::MovedCell;
@@ -180,6 +182,21 @@ impl<'a> Node<'a> {
         } else {
             Some(self.inner_cell(index)?.key)
         }
+    }
+
+    /// The part of a cell's key that the page stores, unless it is a long key. Searches use this, because it does not decode the
+    /// rest of the cell.
+    #[inline]
+    pub(crate) fn short_key(&self, index: usize) -> Option<&'a [u8]> {
+        let cell = self.cell(index)?;
+        if cell.first()? & LONG_KEY != 0 {
+            return None;
+        }
+        if self.level() > 0 {
+            return cell.get(INNER_KEY..);
+        }
+        let (head, rest) = cell.split_first_chunk::<LEAF_KEY>()?;
+        rest.get(..usize::from(u16::from_le_bytes([head[1], head[2]])))
     }
 
     /// The index of the first cell with a meaningful key. An inner page ignores its first key.

@@ -22,7 +22,8 @@ struct Slot {
 
 struct Chunk {
     slots: [Slot; CHUNK_SLOTS],
-    /// Slots in use. Only the writer accesses it.
+    /// Slots in use. Only the writer accesses it, so it needs no atomic read-modify-write, which would wait for the stores of the
+    /// page copy before it.
     occupied: AtomicU32,
 }
 
@@ -175,7 +176,8 @@ impl PageTable {
         slot.metadata
             .store(created_stamp << 16 | u64::from(pages), Ordering::Relaxed);
         slot.bytes.store(bytes.as_ptr(), Ordering::Release);
-        chunk.occupied.fetch_add(1, Ordering::Relaxed);
+        let occupied = chunk.occupied.load(Ordering::Relaxed) + 1;
+        chunk.occupied.store(occupied, Ordering::Relaxed);
     }
 
     /// Removes the image of `page`, and its chunk if that becomes empty.
@@ -190,7 +192,9 @@ impl PageTable {
         let slot = &chunk.slots[page.0 as usize % CHUNK_SLOTS];
         let bytes = NonNull::new(slot.bytes.swap(std::ptr::null_mut(), Ordering::AcqRel))?;
         let pages = (slot.metadata.load(Ordering::Relaxed) & 0xFFFF) as u16;
-        if chunk.occupied.fetch_sub(1, Ordering::Relaxed) == 1 {
+        let occupied = chunk.occupied.load(Ordering::Relaxed) - 1;
+        chunk.occupied.store(occupied, Ordering::Relaxed);
+        if occupied == 0 {
             entry.store(std::ptr::null_mut(), Ordering::Release);
             // SAFETY: the chunk has left the directory, so only readers with older guards can hold it, and the drop is deferred
             // until they finish.
