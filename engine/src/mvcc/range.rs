@@ -87,7 +87,20 @@ impl<'r> RangeTask<'r> {
         budget: &mut Budget,
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
-        let state = State::load(view)?;
+        self.step_with_state(view, &State::load(view)?, budget, sink)
+    }
+
+    /// Like [`step`](Self::step), for a caller that has already loaded the `state` of this view.
+    ///
+    /// # Errors
+    /// As for [`step`](Self::step).
+    pub fn step_with_state<V: View>(
+        &mut self,
+        view: &V,
+        state: &State,
+        budget: &mut Budget,
+        sink: &mut dyn FnMut(KeyValue<'_>),
+    ) -> Outcome<Step<RangeSummary>> {
         let point = ReadPoint {
             current: state.revision,
             compacted: state.compacted,

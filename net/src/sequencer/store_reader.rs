@@ -9,7 +9,8 @@ use super::{Failure, Pager};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use reeve_engine::btree::{Pinned, ReadView, Reader};
-use reeve_engine::pages::Stop;
+use reeve_engine::mvcc::State;
+use reeve_engine::pages::{Outcome, Stop};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,11 +21,29 @@ use std::sync::{Mutex, PoisonError};
 pub(crate) struct StoreReader {
     reader: Reader,
     pager: Pager,
+    /// The result of the last call of [`StoreReader::state`], and the sequence number of its view.
+    last_state: Cell<Option<(u64, State)>>,
 }
 
 impl StoreReader {
     pub(crate) fn new(reader: Reader, pager: Pager) -> Self {
-        StoreReader { reader, pager }
+        StoreReader {
+            reader,
+            pager,
+            last_state: Cell::new(None),
+        }
+    }
+
+    /// As [`State::load`], for a view of this same store. Consecutive reads of one root share the lookup.
+    pub(crate) fn state(&self, view: &ReadView<'_>) -> Outcome<State> {
+        if let Some((sequence, state)) = self.last_state.get()
+            && sequence == view.sequence()
+        {
+            return Ok(state);
+        }
+        let state = State::load(view)?;
+        self.last_state.set(Some((view.sequence(), state)));
+        Ok(state)
     }
 
     /// The reader for the store's published versions.

@@ -108,9 +108,8 @@ fn try_at_once(
     let step = handle
         .access
         .with_permission(&view, context, &needs, |view| {
-            task.step(view, &mut Budget::new(SLICE), &mut |pair| {
-                collected.add(&pair)
-            })
+            let (state, budget) = (store.state(view)?, &mut Budget::new(SLICE));
+            task.step_with_state(view, &state, budget, &mut |pair| collected.add(&pair))
         });
     match (step, collected.encoded) {
         (Ok(Step::Done(summary)), Some(mut message)) => {
