@@ -17,8 +17,8 @@ use crate::servers::Servers;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
     /// The number of server processes that were found.
-    processes: usize,
-    cpu_seconds: f64,
+    pub(super) processes: usize,
+    pub(super) cpu_seconds: f64,
     written_bytes: u64,
     pub(super) anonymous_bytes: u64,
 }
