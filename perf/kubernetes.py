@@ -8,6 +8,7 @@ docs/performance.md.
 
 import argparse
 import datetime
+import itertools
 import json
 import os
 import shutil
@@ -53,10 +54,12 @@ SINGLE_ROUND_SCENARIOS = {"sizes"}
 METHOD = """\
 The cluster has 5,000 nodes and 100,000 pods of 10 KB. Three API servers send guarded transactions over TLS and watch every
 resource with `prev_kv`. A run lasts 35 s. Every 10 s it lists all pods, and compacts the history up to the previous compaction
-request. The heartbeat row uses 5 connections and one watcher. The sequencer rows give the CPU time of the thread that applies
-all writes, with four reactors so that this thread serves no connections. The rows for puts and gets use plain TCP, 5 connections
-and 200 requests in flight. Every server fsyncs each write. kine runs on SQLite, with its own periodic compaction turned off.
-It has 12 writes in flight instead of 256, because it fails under the higher load. kine and the value sizes are measured once.
+request. The CPU time per GB listed is for one more list, once the server is idle. The heartbeat row uses 5 connections and one
+watcher. The sequencer rows give the CPU time of the thread that applies all writes, with four reactors so that this thread serves
+no connections. At full rate, small puts arrive faster than pods, so more of them share each fsync. The rows for puts and gets use
+plain TCP, 5 connections and 200 requests in flight. Every server fsyncs each write. kine runs on SQLite, with its own periodic
+compaction turned off. It has 12 writes in flight instead of 256, because it fails under the higher load. kine and the value sizes
+are measured once.
 """
 
 
@@ -132,12 +135,13 @@ def main() -> None:
     options = parser.parse_args()
     servers = programs(options)
     results: dict[str, Rounds] = {server: {} for server in servers}
-    repeated = [name for name in options.scenarios if name not in SINGLE_ROUND_SCENARIOS]
-    for step, scenario in enumerate(options.scenarios + repeated * (options.rounds - 1)):
-        is_first_round = step < len(options.scenarios)
-        for server, program in servers.items():
+    for number in range(options.rounds):
+        # A server inherits the state of the host's memory and disk from the one before it, so the order alternates.
+        order = list(servers.items())[:: -1 if number % 2 else 1]
+        for scenario, (server, program) in itertools.product(options.scenarios, order):
             # Loading kine takes as long as half a round.
-            if program.kind in SCENARIOS[scenario][1] and (is_first_round or program.kind != Kind.KINE):
+            runs_once = scenario in SINGLE_ROUND_SCENARIOS or program.kind == Kind.KINE
+            if program.kind in SCENARIOS[scenario][1] and not (runs_once and number > 0):
                 for name, value in measured(scenario, server, program).items():
                     results[server].setdefault(f"{scenario}.{name}", []).append(value)
     print(table(results))
