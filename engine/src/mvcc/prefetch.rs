@@ -9,6 +9,10 @@ use crate::pages::{Outcome, PageFault, Stop};
 /// After a page fault, a scan checks this many of the following rows for further missing pages.
 pub(crate) const ROWS_AHEAD: u32 = 64;
 
+/// The limit on the size of the blobs that a scan checks for missing pages. Checking a blob that is in memory may verify its
+/// checksum.
+const BLOB_BYTES_AHEAD: u64 = 2 << 20;
+
 /// Reports the rows that a command will read first, so that their pages can be loaded during the WAL fsync. Rows that are
 /// discovered only later, such as old values, are not included.
 ///
@@ -96,6 +100,7 @@ pub(crate) fn with_blobs_ahead<'v>(
     is_wanted: &mut dyn FnMut(&Entry<'v>) -> bool,
 ) -> Stop {
     also_missing(stop, |faults| {
+        let mut bytes = 0;
         for _ in 0..ROWS_AHEAD {
             let next = cursor.next();
             let Ok(Some(entry)) = next else {
@@ -103,8 +108,9 @@ pub(crate) fn with_blobs_ahead<'v>(
             };
             if is_wanted(&entry) {
                 collect_faults_of(entry.record().blob(), faults);
+                bytes += entry.record().blob_length().unwrap_or(0);
             }
-            if has_enough_faults(faults) {
+            if has_enough_faults(faults) || bytes >= BLOB_BYTES_AHEAD {
                 return;
             }
         }

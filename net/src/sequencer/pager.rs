@@ -12,8 +12,11 @@ use std::sync::{Arc, OnceLock};
 /// The maximum number of queued load requests.
 const QUEUE_CAPACITY: usize = 4096;
 
-/// The maximum number of pages per request that a reactor loads itself from the kernel's page cache. Each takes a few microseconds.
+/// The maximum number of faults per request that a reactor resolves itself from the kernel's page cache.
 const MAX_INLINE_FAULTS: usize = 8;
+
+/// The limit on the total pages of those faults, if there are several. Each page takes a few microseconds.
+const MAX_INLINE_PAGES: u32 = 64;
 
 struct Request {
     space: Arc<PageSpace>,
@@ -110,7 +113,7 @@ impl Pager {
             crate::reactor::sleep(host.thread_delay()).await;
             return Ok(self.space.load_pages(&faults)?);
         }
-        if faults.len() <= MAX_INLINE_FAULTS && self.space.bring_in_cached(&faults)? {
+        if is_small(&faults) && self.space.bring_in_cached(&faults)? {
             return Ok(());
         }
         let reply = Arc::new(ThreadReply::default());
@@ -126,6 +129,12 @@ impl Pager {
         }
         reply.wait().await
     }
+}
+
+/// Whether loading these pages from the kernel's page cache is quick enough for a reactor.
+fn is_small(faults: &[PageFault]) -> bool {
+    let pages = || faults.iter().map(|fault| fault.count).sum::<u32>();
+    faults.len() == 1 || faults.len() <= MAX_INLINE_FAULTS && pages() <= MAX_INLINE_PAGES
 }
 
 fn serve(queue: &Receiver<Request>) {
