@@ -37,8 +37,10 @@ use report::{Report, Usage};
 /// The interval at which background threads check for the end of the run, and at which the servers' memory is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The servers count as idle once they have used at most this share of one core during one interval.
+/// The servers count as idle once they have used at most this share of one core during one [`IDLE_INTERVAL`].
 const IDLE_CPU_SHARE: f64 = 0.05;
+
+/// The sampling interval while waiting for the servers to become idle.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Loads the cluster's objects, runs the workload and prints the result. With `--no-load` it only checks the stored pods.
@@ -64,27 +66,28 @@ pub(crate) fn run(
     }
     if !options.heartbeats_only {
         let mut lister = Lister::new(&servers, &objects, options.list);
-        let before = usage_when_idle(&servers, run.timeout);
+        let before = usage_when_idle(&servers, run.timeout, stop);
         let listed = lister.list(1)?;
-        report.add_idle_list(&listed, &before, &Usage::read(&servers));
+        let used = before.map(|before| Usage::read(&servers).since(&before));
+        report.add_idle_list(&listed, used);
     }
     printer::line(&report);
     let json = run.output.json.as_deref();
     json.map_or(Ok(()), |path| write(path, &to_json(&report)?))
 }
 
-/// Waits up to `timeout` for the servers to finish their background work, such as compaction, and returns their usage at that time.
-fn usage_when_idle(servers: &Servers, timeout: Duration) -> Usage {
+/// Waits for the servers to finish their background work, such as compaction, and returns their usage at that time. Returns `None`
+/// if there is no local server, or if the wait times out or is interrupted.
+fn usage_when_idle(servers: &Servers, timeout: Duration, stop: &AtomicBool) -> Option<Usage> {
     let end = now() + nanos(timeout);
     let mut usage = Usage::read(servers);
-    while usage.processes > 0 && now() < end {
-        std::thread::sleep(IDLE_INTERVAL);
+    while usage.processes > 0 && now() < end && sleep_until(now() + nanos(IDLE_INTERVAL), stop) {
         let earlier = std::mem::replace(&mut usage, Usage::read(servers));
         if usage.since(&earlier).cpu_seconds <= IDLE_CPU_SHARE * IDLE_INTERVAL.as_secs_f64() {
-            break;
+            return Some(usage);
         }
     }
-    usage
+    None
 }
 
 /// Creates the objects, then measures the writes while lists and compactions run concurrently.

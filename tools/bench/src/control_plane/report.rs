@@ -95,12 +95,13 @@ impl Report {
         }
     }
 
-    pub(super) fn add_idle_list(&mut self, listed: &Listed, before: &Usage, after: &Usage) {
+    /// `used` is the servers' usage during the list, if they were otherwise idle.
+    pub(super) fn add_idle_list(&mut self, listed: &Listed, used: Option<Usage>) {
         let gigabytes = listed.bytes as f64 / 1e9;
         self.0.insert("pods_checked", listed.keys as f64);
         self.0.insert("pods_gb", gigabytes);
-        if after.processes > 0 && listed.bytes > 0 {
-            let seconds = after.since(before).cpu_seconds;
+        if let Some(used) = used.filter(|used| used.processes > 0 && listed.bytes > 0) {
+            let seconds = used.cpu_seconds;
             self.0
                 .insert("server_cpu_s_per_gb_listed", seconds / gigabytes);
         }
