@@ -406,7 +406,7 @@ impl Server {
         };
         assert!(
             status.is_some(),
-            "timed out waiting for the server to exit:\n{}",
+            "the server is still running:\n{}",
             exit.stderr
         );
         exit

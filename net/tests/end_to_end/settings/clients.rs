@@ -130,8 +130,8 @@ fn stream_limit_and_keepalive_flags_take_effect() {
             frames.any(|(kind, payload)| kind == SETTINGS && payload.chunks(6).any(is_limit));
         // Without `--grpc-keepalive-min-time`, a client that pings this often is disconnected.
         let ping_payload = [7; 8];
-        let (mut acks, mut was_pinged) = (0, false);
-        while acks < 5 {
+        let mut was_pinged = false;
+        for _ in 0..5 {
             connection.send(&frame(PING, 0, 0, &ping_payload));
             // Wait for the acknowledgement, because a stalled server would otherwise read several pings at once.
             loop {
@@ -140,7 +140,6 @@ fn stream_limit_and_keepalive_flags_take_effect() {
                     (kind, _) => was_pinged |= kind == PING,
                 }
             }
-            acks += 1;
             std::thread::sleep(Duration::from_millis(10));
         }
         // The server pings too, and gets no acknowledgement.
@@ -148,9 +147,9 @@ fn stream_limit_and_keepalive_flags_take_effect() {
             was_pinged = connection.frame(Duration::from_secs(10)).0 == PING;
         }
         let end = connection.drain(Duration::from_secs(10));
-        (is_limited, acks, end)
+        (is_limited, end)
     });
-    assert_eq!(results, [(true, 5, End::Closed); 2]);
+    assert_eq!(results, [(true, End::Closed); 2]);
 }
 
 #[test]
