@@ -87,12 +87,13 @@ fn expected_cell<'a>(
     key: &[u8],
     leaf: &'a PageBytes,
 ) -> Option<&'a [u8]> {
-    /// The typical sizes of a cell, and of the part of a full leaf that holds no cells.
+    /// The typical size of a cell.
     const CELL_BYTES: usize = 400;
-    const OTHER_BYTES: usize = 400;
+    /// The typical size of the header, slots and free space of a full leaf.
+    const LEAF_OVERHEAD_BYTES: usize = 400;
     let (low, high) = (parent.slot(index)?.head(), parent.slot(index + 1)?.head());
     let position = head_of(key, parent.head_offset()).checked_sub(low)?;
-    let before = (u64::from(position) * (leaf.len() - OTHER_BYTES) as u64)
+    let before = (u64::from(position) * (leaf.len() - LEAF_OVERHEAD_BYTES) as u64)
         .checked_div(high.checked_sub(low)?.into())?;
     leaf.get((leaf.len() - CELL_BYTES).checked_sub(before as usize)?..)
 }

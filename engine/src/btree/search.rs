@@ -3,6 +3,7 @@
 //! Each slot holds four bytes of its key, called the *head*, so that most comparisons need not read the cell.
 
 use super::run;
+use crate::pages::cell::CellKey;
 use crate::pages::header::{self, KIND_KEY};
 use crate::pages::node::{Node, Slot, head_of};
 use crate::pages::{Corruption, Outcome, Pages, prefetch_lines};
@@ -20,14 +21,17 @@ pub(crate) fn malformed(node: &Node<'_>, what: &'static str) -> Corruption {
     Corruption::malformed(header::number(node.page()), what)
 }
 
-/// Compares `key`, from which the page's key prefix has been stripped, with the key of a cell. Reads the overflow pages of a long
+/// Compares `key`, from which the page's key prefix has been stripped, with the long key of a cell. Reads the overflow pages of that
 /// key only if necessary.
 #[cold]
 fn compare_long(key: &[u8], node: &Node<'_>, index: usize, pages: &Pages<'_>) -> Outcome<Ordering> {
-    let cell = node.key(index);
-    let cell = cell.ok_or_else(|| malformed(node, "a cell is malformed"))?;
-    let Some(long) = &cell.run else {
-        return Ok(key.cmp(cell.stored));
+    let Some(
+        cell @ CellKey {
+            run: Some(long), ..
+        },
+    ) = &node.key(index)
+    else {
+        return Err(malformed(node, "a cell is malformed").into());
     };
     let known = key.get(..cell.stored.len());
     match known.unwrap_or(key).cmp(cell.stored) {

@@ -232,6 +232,7 @@ fn unknown(field: &'static str, value: u8) -> CommandError {
 }
 
 fn read_compare<'a>(node: impl Fields<'a>) -> Result<Compare<'a>, CommandError> {
+    // Read the value for every target, because the fast path checks only the fields that are read.
     let (number, value) = (node.signed(compare::NUMBER), node.bytes(compare::VALUE));
     let target = match node.byte(compare::TARGET) {
         0 => CompareTarget::Version(number),

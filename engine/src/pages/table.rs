@@ -22,8 +22,7 @@ struct Slot {
 
 struct Chunk {
     slots: [Slot; CHUNK_SLOTS],
-    /// Slots in use. Only the writer accesses it, so it needs no atomic read-modify-write, which would wait for the stores of the
-    /// page copy before it.
+    /// Slots in use. Only the writer accesses it. An atomic read-modify-write would stall until the preceding page copy completes.
     occupied: AtomicU32,
 }
 

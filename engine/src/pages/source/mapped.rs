@@ -386,7 +386,7 @@ mod mapped_test {
         }));
     }
 
-    /// This test must not read the file: even a nonblocking read starts readahead, which brings the page back.
+    /// This test must not read the file after `forget`: even a nonblocking read starts readahead, which brings the page back.
     #[test]
     fn forget_drops_a_mapped_page_from_the_page_cache() {
         let (_file, source) = cached_file();
