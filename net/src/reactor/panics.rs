@@ -25,7 +25,8 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     let thread = std::thread::current();
     let name = thread.name().unwrap_or_default();
     if name == REACTOR_THREAD {
-        crate::fatal!("a reactor has panicked; aborting", "error" => message, "at" => location);
+        // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.
+        crate::error!("a reactor has panicked; aborting", "error" => message, "at" => location);
         crate::log::flush();
         abort();
     }

@@ -103,7 +103,8 @@ impl Member {
             if let Err(error) = sequencer.run(leaving, ended, on_removal).await {
                 member.fence_if_diverged(&error);
                 let reason = member.record_failure(&FatalError::of_node(&error, &member.pages));
-                crate::fatal!("the member has failed and is shutting down", "error" => reason.clone());
+                // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.
+                crate::error!("the member has failed and is shutting down", "error" => reason.clone());
                 let end = if member.needs_repair() {
                     STOP_CORRUPT
                 } else {

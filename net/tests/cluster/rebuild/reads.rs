@@ -112,6 +112,8 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
             .lines()
             .find(|line| line.contains("has failed and is shutting down"));
         let ended = ended.unwrap_or_else(|| panic!("{}", exit.stderr));
+        // Bitnami's start script deletes the data directory after a line of level fatal.
+        assert!(ended.contains(r#""level":"error""#), "{ended}");
         for fragment in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
             assert!(ended.contains(fragment), "{ended}");
         }
