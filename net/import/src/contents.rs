@@ -17,7 +17,7 @@ use reeve_node::RestoredMembers;
 
 /// A summary of an import.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct TakenOver {
+pub struct ImportSummary {
     /// The current revision.
     pub revision: i64,
     /// The number of puts and deletes in the history.
@@ -26,17 +26,17 @@ pub struct TakenOver {
 
 /// Imports the etcd database `file` into an empty store, and raises the store's revision by `bump`. `progress` is called with the
 /// size of each record.
-pub fn take_over(
+pub fn import_database(
     file: &SnapshotFile,
     store: &mut NewStore<'_>,
     members: &RestoredMembers,
     bump: i64,
     progress: &mut dyn FnMut(u64),
-) -> Result<TakenOver, Failure> {
+) -> Result<ImportSummary, Failure> {
     file.storage_version()?;
     let compactions = Compactions::read(file)?;
-    let mut summary = TakenOver {
-        revision: compactions.asked_for.max(1),
+    let mut summary = ImportSummary {
+        revision: compactions.scheduled.max(1),
         changes: 0,
     };
     let mut history = HistoryImport::new(compactions.finished);
@@ -56,8 +56,8 @@ pub fn take_over(
         store.change(|store| history.add(store, &record))
     })?;
     import_leases(file, store)?;
-    take_over_auth(file, store)?;
-    let mut compacted = compactions.asked_for;
+    import_auth(file, store)?;
+    let mut compacted = compactions.scheduled;
     if bump > 0 {
         let raised = summary.revision.checked_add(bump);
         let raised = raised.filter(|revision| *revision <= schema::HIGHEST_REVISION);
@@ -89,7 +89,7 @@ fn import_leases(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Fa
 }
 
 /// Imports the users, the roles and whether authentication is enabled. The store must have no users or roles yet.
-pub fn take_over_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
+pub fn import_auth(file: &SnapshotFile, store: &mut NewStore<'_>) -> Result<(), Failure> {
     let enabled = file.value(schema::AUTH, schema::AUTH_ENABLED)?;
     let revision = file.value(schema::AUTH, schema::AUTH_REVISION)?;
     let revision = revision.and_then(|bytes| Some(u64::from_be_bytes(bytes.try_into().ok()?)));

@@ -11,7 +11,7 @@ pub struct Compactions {
     /// The last compaction that has finished deleting its revisions.
     pub finished: i64,
     /// The last compaction that was scheduled. Earlier revisions cannot be read.
-    pub asked_for: i64,
+    pub scheduled: i64,
 }
 
 impl Compactions {
@@ -27,10 +27,10 @@ impl Compactions {
             Ok(revision.main)
         };
         let finished = revision(schema::FINISHED_COMPACTION)?;
-        let asked_for = revision(schema::SCHEDULED_COMPACTION)?.max(finished);
+        let scheduled = revision(schema::SCHEDULED_COMPACTION)?.max(finished);
         Ok(Compactions {
             finished,
-            asked_for,
+            scheduled,
         })
     }
 }
@@ -47,7 +47,7 @@ pub(crate) fn current_revision(file: &SnapshotFile) -> Result<i64, Failure> {
         None => 1,
     };
     // A compaction can remove the last revision if that revision deleted a key.
-    Ok(last.max(Compactions::read(file)?.asked_for))
+    Ok(last.max(Compactions::read(file)?.scheduled))
 }
 
 /// Calls `change` for each revision. The placeholder revision that `etcdutl snapshot restore --bump-revision` adds has an empty

@@ -20,7 +20,7 @@ pub(crate) struct HistoryHash {
 /// included.
 pub(crate) fn hash(path: &Path, wanted: i64) -> Result<HistoryHash, Failure> {
     let file = SnapshotFile::open(path)?;
-    let compacted = Compactions::read(&file)?.asked_for;
+    let compacted = Compactions::read(&file)?.scheduled;
     let mut current = compacted.max(1);
     let mut newest: HashMap<Vec<u8>, RevisionKey> = HashMap::new();
     each_change(&file, |revision, _, kv| {

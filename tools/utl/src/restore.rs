@@ -7,7 +7,7 @@ use crate::new_directory::NewDirectory;
 use crate::new_store::NewStore;
 use crate::options::{Restore, only};
 use crate::snapshot_file::SnapshotFile;
-use reeve_import::contents::take_over;
+use reeve_import::contents::import_database;
 use reeve_import::etcd::EtcdMember;
 use reeve_import::{export, layout};
 use std::io::Write as _;
@@ -116,7 +116,7 @@ fn fill(
         PostImport::BumpRevision(bump) => bump,
         PostImport::ReplayWal(_) => 0,
     };
-    let mut taken = take_over(
+    let mut taken = import_database(
         file,
         &mut store,
         initial_cluster.members(),

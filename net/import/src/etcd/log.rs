@@ -44,7 +44,7 @@ impl EtcdLog {
         // When etcd installs a snapshot from the leader, the uncommitted entries that the snapshot supersedes stay in the WAL.
         let is_superseded = wal.snapshots.iter().any(|snapshot| {
             let found = (wal.entries).binary_search_by_key(&snapshot.index, |entry| entry.index);
-            found.is_ok_and(|place| wal.entries[place].term != snapshot.term)
+            found.is_ok_and(|offset| wal.entries[offset].term != snapshot.term)
         });
         let suffix = LogSuffix::new(after, self.end, wal.entries).filter(|_| !is_superseded);
         suffix.ok_or_else(|| {
@@ -182,11 +182,11 @@ mod tests {
         assert_eq!(LogSuffix::decode(&bytes, 4, end).unwrap().entries, entries);
         assert!(LogSuffix::decode(&bytes, 3, end).is_none());
         assert!(LogSuffix::decode(&bytes, 4, Position { term: 3, ..end }).is_none());
-        for place in 0..bytes.len() {
+        for offset in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[place] ^= 1;
+            flipped[offset] ^= 1;
             assert!(LogSuffix::decode(&flipped, 4, end).is_none());
-            assert!(LogSuffix::decode(&bytes[..place], 4, end).is_none());
+            assert!(LogSuffix::decode(&bytes[..offset], 4, end).is_none());
         }
     }
 }

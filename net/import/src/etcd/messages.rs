@@ -59,13 +59,13 @@ pub(super) const CONF_CHANGE: i32 = 1;
 /// An entry of etcd's Raft log (`raftpb.Entry`).
 #[derive(Clone, PartialEq, Message)]
 pub struct Entry {
-    /// Its type.
+    /// The `raftpb.EntryType`: a request or a membership change.
     #[prost(int32, tag = "1")]
     pub kind: i32,
-    /// Its term.
+    /// The term of the leader that appended the entry.
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// Its index.
+    /// The log index.
     #[prost(uint64, tag = "3")]
     pub index: u64,
     /// The request or membership change.

@@ -4,7 +4,7 @@
 //! The second part applies the rest of this member's log or a peer's log, and takes only as long as that rest is large.
 
 use super::{Status, Switch, threaded_disk};
-use crate::contents::take_over;
+use crate::contents::import_database;
 use crate::election::{Imported, Stage};
 use crate::etcd::{Alarms, EtcdMember, Extent, LogSuffix, Replayed};
 use crate::failure::Failure;
@@ -37,7 +37,7 @@ impl Switch {
         let pages = self.staging().join(PAGES);
         let mut disk = threaded_disk(&pages)?;
         let mut store = NewStore::create(&mut disk, &pages, self.identity())?;
-        take_over(&source.file, &mut store, &members, 0, progress)?;
+        import_database(&source.file, &mut store, &members, 0, progress)?;
         let alarms = Alarms::read(&source.file)?;
         let replayed = source.replay_part(0, source.commit, alarms, &mut store)?;
         self.check_alarms(&replayed)?;

@@ -22,14 +22,14 @@ use reeve_testing::random::Random;
 use reeve_testing::{ports, scheduler};
 
 /// A cluster of three etcd members under load.
-struct Walk<'a> {
+struct Scenario<'a> {
     oracle: &'a Oracle,
     reeveutl: PathBuf,
     cluster: &'a mut Cluster,
     workload: &'a Workload,
 }
 
-impl Walk<'_> {
+impl Scenario<'_> {
     fn open(&self, member: usize) -> Switch {
         let layout = Layout::new(self.cluster.members[member].data_dir(), None);
         Switch::open(layout).expect("the member's files")
@@ -176,15 +176,15 @@ fn members_are_killed_and_rolled_back_at_each_step() {
     let mut cluster = etcd_cluster(&oracle, 3);
     let members = ctl(&oracle, &cluster.members[2], "member list");
     let workload = start_load(&cluster, &mut Random::with_logged_seed(test));
-    let mut walk = Walk {
+    let mut scenario = Scenario {
         oracle: &oracle,
         reeveutl,
         cluster: &mut cluster,
         workload: &workload,
     };
-    walk.reversible_steps();
-    walk.election();
-    walk.joining();
+    scenario.reversible_steps();
+    scenario.election();
+    scenario.joining();
     finish(test, workload, &mut cluster);
     assert_eq!(ctl(&oracle, &cluster.members[2], "member list"), members);
 }

@@ -10,7 +10,7 @@ use reeve_engine::btree::TreeId;
 use reeve_engine::disk::FileDisk;
 use reeve_engine::lease::{LeaseRow, save_lease};
 use reeve_engine::mvcc::{Budget, EtcdRecord, HistoryImport, KeyValue, KvHash, Revision, State};
-use reeve_import::contents::{take_over, take_over_auth};
+use reeve_import::contents::{import_auth, import_database};
 use std::path::Path;
 
 /// A store that contains etcd's history up to some revision.
@@ -40,7 +40,7 @@ impl<'a> CopiedStore<'a> {
         // Remove the file of an interrupted attempt.
         let _ = std::fs::remove_file(pages);
         let mut store = NewStore::create(disk, pages, initial_cluster.identity())?;
-        take_over(file, &mut store, initial_cluster.members(), 0, &mut |_| {})?;
+        import_database(file, &mut store, initial_cluster.members(), 0, &mut |_| {})?;
         store.checkpoint()?;
         Self::of(store)
     }
@@ -208,7 +208,7 @@ impl<'a> CopiedStore<'a> {
 
     pub(super) fn replace_auth(&mut self, file: &SnapshotFile) -> Result<(), Failure> {
         self.store.clear(TreeId::Auth)?;
-        take_over_auth(file, &mut self.store)
+        import_auth(file, &mut self.store)
     }
 
     /// Closes the file without saving further changes.
