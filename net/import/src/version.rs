@@ -11,6 +11,8 @@ impl Version {
     pub const OLDEST: Version = Version(3, 4);
     /// The first version that records its storage version, and keeps its members in the database rather than the v2 store.
     pub const WITH_STORAGE_VERSION: Version = Version(3, 6);
+    /// The first version in which every patch release checks the permissions of all parts of a transaction.
+    pub(crate) const WITH_FULL_TXN_CHECKS: Version = Version(3, 7);
     /// The newest version whose files can be read.
     pub const NEWEST: Version = Version(3, 7);
 

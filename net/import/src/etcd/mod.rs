@@ -3,6 +3,7 @@
 mod log;
 mod membership;
 pub(crate) mod messages;
+mod permissions;
 mod replay;
 pub mod v2;
 mod v2_keys;
@@ -45,9 +46,9 @@ pub(crate) enum Extent {
 /// The validated files of an etcd member. This value holds a lock on the database, which keeps etcd from starting.
 #[derive(Debug)]
 pub struct EtcdMember {
-    /// Its database.
+    /// The member's bbolt database.
     pub file: SnapshotFile,
-    /// Its cluster ID and member ID.
+    /// The cluster ID and member ID from the WAL.
     pub identity: Identity,
     /// The last entry of its Raft log.
     pub position: Position,
@@ -57,12 +58,14 @@ pub struct EtcdMember {
     pub membership: Membership,
     /// The etcd version whose storage format the files use.
     pub version: Version,
-    /// Its v2 store.
+    /// The v2 store, from the latest snapshot file and the WAL.
     pub v2: V2Store,
     /// The index of the last entry that the database includes.
     pub(crate) applied: u64,
     /// The highest index that is known to be committed.
     pub(crate) commit: u64,
+    /// The term of the entry at `commit`, or 0 if that entry was not read.
+    pub(crate) commit_term: u64,
     /// The v3 requests in the WAL that have not been applied to the database.
     tail: Vec<Entry>,
     _lock: File,
@@ -118,6 +121,7 @@ impl EtcdMember {
             v2,
             applied,
             commit,
+            commit_term: term_at(&wal, commit).unwrap_or(0),
             tail: wal.entries.into_iter().filter(is_pending).collect(),
             _lock: lock,
         })
@@ -155,10 +159,10 @@ impl EtcdMember {
         alarms: Alarms,
         store: &mut NewStore<'_>,
     ) -> Result<Replayed, Failure> {
-        let place = |index| self.tail.partition_point(|entry| entry.index <= index);
-        let entries = &self.tail[place(after)..place(last)];
+        let offset_after = |index| self.tail.partition_point(|entry| entry.index <= index);
+        let entries = &self.tail[offset_after(after)..offset_after(last)];
         let mut commands = Commands::begin(store, alarms)?;
-        replay::apply_requests(&self.file, entries, &mut commands)?;
+        replay::apply_requests(&self.file, self.version, entries, &mut commands)?;
         commands.finish()
     }
 
@@ -172,7 +176,12 @@ impl EtcdMember {
     ) -> Result<Replayed, Failure> {
         let applied = self.tail.partition_point(|entry| entry.index <= index);
         let mut commands = Commands::begin(store, alarms)?;
-        replay::apply_requests(&self.file, &self.tail[applied..], &mut commands)?;
+        replay::apply_requests(
+            &self.file,
+            self.version,
+            &self.tail[applied..],
+            &mut commands,
+        )?;
         v2_keys::import(&self.v2, &mut commands)?;
         commands.finish()
     }
@@ -184,6 +193,12 @@ impl EtcdMember {
         let entries = suffix.entries.into_iter();
         self.tail.extend(entries.filter(is_v3_request));
     }
+}
+
+fn term_at(wal: &WalContents, index: u64) -> Option<u64> {
+    let entries = wal.entries.iter().map(|entry| (entry.term, entry.index));
+    let (term, _) = entries.chain([wal.last]).find(|entry| entry.1 == index)?;
+    Some(term)
 }
 
 fn is_v3_request(entry: &Entry) -> bool {

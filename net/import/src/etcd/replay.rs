@@ -1,16 +1,18 @@
 //! Applies the requests that are in etcd's WAL but not in its database, as etcd would at its next start.
 
 use super::messages::{Entry, InternalRequest, Request};
+use super::permissions::older_etcd_may_write;
 use crate::failure::Failure;
 use crate::new_store::NewStore;
 use crate::snapshot_file::SnapshotFile;
+use crate::version::Version;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{self as pb, alarm_request::AlarmAction, request_op};
 use reeve_bbolt::schema;
 use reeve_engine::apply::Applier;
-use reeve_engine::auth::{Access, Permission, ROOT, Secret};
+use reeve_engine::auth::{Access, Caller, Permission, ROOT, Secret};
 use reeve_engine::command::{AuthCommand, Body, Compact, Encoder, Header, LeaseGrant, LeaseRevoke};
 use reeve_engine::lease::{clamp_ttl, minimum_ttl};
 use reeve_engine::mvcc::{Refusal, State};
@@ -85,6 +87,27 @@ impl<'a, 'b> Commands<'a, 'b> {
         self.store.apply(&mut self.applier, entry, &command)
     }
 
+    /// Fails if an older etcd may have applied and acknowledged the transaction at `index`, which the replay has denied.
+    fn check_denial(
+        &mut self,
+        header: &Header<'_>,
+        txn: &pb::TxnRequest,
+        index: u64,
+    ) -> Result<(), Failure> {
+        let caller = Caller {
+            user: header.user,
+            revision: header.auth_revision,
+        };
+        if !older_etcd_may_write(self.store, &self.applier.auth(), &caller, txn)? {
+            return Ok(());
+        }
+        Err(Failure::Source(format!(
+            "WAL entry {index} is a transaction of user {:?} that etcd 3.7 denies, but that this older etcd may have applied. Start \
+             etcd, grant the user the missing permissions, write any key, and stop etcd with SIGTERM",
+            String::from_utf8_lossy(header.user)
+        )))
+    }
+
     /// Raises the revision to `revision` if it is lower. The skipped revisions have no changes.
     pub(super) fn raise_revision(&mut self, revision: i64) -> Result<(), Failure> {
         let mut state = self.applier.state();
@@ -154,9 +177,10 @@ impl Alarms {
     }
 }
 
-/// Applies entries that hold v3 requests. `file` is the database that error messages name.
+/// Applies entries that hold v3 requests. `file` is the database that error messages name, and `version` is its etcd version.
 pub(super) fn apply_requests(
     file: &SnapshotFile,
+    version: Version,
     entries: &[Entry],
     commands: &mut Commands<'_, '_>,
 ) -> Result<(), Failure> {
@@ -180,8 +204,14 @@ pub(super) fn apply_requests(
             ..Header::default()
         };
         let refusal = commands.apply_as(&header, &body)?;
-        let is_auth = matches!(body, Body::Auth(_));
-        denied += usize::from(!is_auth && matches!(refusal, Some(Refusal::Auth(_))));
+        let is_denied = matches!(refusal, Some(Refusal::Auth(_)));
+        denied += usize::from(is_denied && !matches!(body, Body::Auth(_)));
+        if is_denied
+            && version < Version::WITH_FULL_TXN_CHECKS
+            && let Request::Txn(txn) = &request
+        {
+            commands.check_denial(&header, txn, entry.index)?;
+        }
     }
     if denied > 0 {
         commands.warn(format!(
