@@ -42,7 +42,8 @@ impl Bootstrap {
     /// It has run, or was removed.
     #[deprecated(note = "use `start::open`")]
     pub fn check_unmet(&self, credentials: &Arc<Credentials>) -> Result<(), String> {
-        self.check_never_started(credentials)
+        self.clone()
+            .check_never_started(credentials)
             .map_err(|error| error.to_string())
     }
 

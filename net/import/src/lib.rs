@@ -3,7 +3,7 @@
 //! - [`etcd`] reads the files of a stopped etcd member, and [`contents`] copies its database into a [`new_store`].
 //! - [`export`] writes a store as an etcd database.
 //! - [`switch`] migrates a data directory to Reeve in place, and [`rollback`] converts it back.
-//! - [`election`] chooses the member whose data the migrated cluster starts from.
+//! - [`election`] chooses the member whose data the migrated cluster starts from, and [`origin`] records the result.
 //! - [`layout`] describes the data directory at each step.
 //!
 //! All functions do blocking file I/O. None uses the network.
@@ -19,6 +19,7 @@ pub mod layout;
 mod lock;
 pub mod member_files;
 pub mod new_store;
+pub mod origin;
 pub mod rollback;
 pub mod snapshot_file;
 pub mod switch;

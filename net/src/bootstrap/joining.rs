@@ -2,7 +2,7 @@
 
 use super::difference::difference;
 use crate::config::{Config, ETCD_VERSION, Url, urls_equivalent};
-use crate::peer::http::{CLUSTER_ID, PeerClient, REEVE_VERSION, read_listing};
+use crate::peer::http::{CLUSTER_ID, ORIGIN, PeerClient, REEVE_VERSION, STANDBY, read_listing};
 use crate::tls::Credentials;
 use reeve_node::MemberRecord;
 use std::collections::BTreeMap;
@@ -21,6 +21,19 @@ pub(super) struct RemoteCluster {
     pub(super) members: Vec<MemberRecord>,
     /// Whether the responding member runs Reeve.
     pub(super) is_reeve: bool,
+    /// Whether the cluster was migrated from etcd in place.
+    pub(super) is_migrated: bool,
+}
+
+/// Why no peer provided a member list.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum FetchError {
+    #[error("could not retrieve cluster information from the given URLs")]
+    Unreachable,
+    #[error("failed to get raft cluster member(s) from the given URLs")]
+    NoMembers,
+    #[error("the member at {0} is switching from etcd")]
+    Standby(String),
 }
 
 /// Fetches the cluster that this member is joining, and finds this member's ID in it.
@@ -65,13 +78,13 @@ pub(super) fn join(
 pub(super) fn fetch_from_each<'a>(
     urls: &'a [Url],
     credentials: &Arc<Credentials>,
-) -> impl Iterator<Item = RemoteCluster> + 'a {
+) -> impl Iterator<Item = Result<RemoteCluster, FetchError>> + 'a {
     let client = PeerClient {
         timeout: BOOTSTRAP_TIMEOUT,
         credentials: Arc::clone(credentials),
     };
-    let ask = move |url| fetch(&client, std::slice::from_ref(url), false).ok();
-    urls.iter().filter_map(ask)
+    let ask = move |url| fetch(&client, std::slice::from_ref(url), false);
+    urls.iter().map(ask)
 }
 
 /// The peer URLs of all other members, sorted.
@@ -87,12 +100,13 @@ pub(super) fn fetch(
     client: &PeerClient,
     urls: &[Url],
     log_failures: bool,
-) -> Result<RemoteCluster, String> {
+) -> Result<RemoteCluster, FetchError> {
     let warn = |message: &str, url: &Url, error: &dyn std::fmt::Display| {
         if log_failures {
             crate::warn!(message, "address" => format!("{url}/members"), "error" => error.to_string());
         }
     };
+    let mut failure = FetchError::Unreachable;
     for url in urls {
         let response = match client.request("GET", url, "/members") {
             Ok(response) => response,
@@ -101,6 +115,10 @@ pub(super) fn fetch(
                 continue;
             }
         };
+        if response.header(STANDBY).is_some() {
+            failure = FetchError::Standby(url.to_string());
+            continue;
+        }
         let members = match read_listing(&response.body) {
             Ok(members) => members,
             Err(error) => {
@@ -117,15 +135,16 @@ pub(super) fn fetch(
             }
         };
         if members.is_empty() {
-            return Err("failed to get raft cluster member(s) from the given URLs".to_owned());
+            return Err(FetchError::NoMembers);
         }
         return Ok(RemoteCluster {
             id,
             members,
             is_reeve: response.header(REEVE_VERSION).is_some(),
+            is_migrated: response.header(ORIGIN).is_some(),
         });
     }
-    Err("could not retrieve cluster information from the given URLs".to_owned())
+    Err(failure)
 }
 
 /// Matches the cluster's members with those of `--initial-cluster` by peer URL, and returns the ID of the one named `own`.
@@ -301,7 +320,7 @@ mod tests {
         drop(closed);
         let fetched = fetch(&client, &[url], false);
         let expected = "could not retrieve cluster information from the given URLs";
-        assert_eq!(fetched, Err(expected.to_owned()));
+        assert_eq!(fetched.unwrap_err().to_string(), expected);
     }
 
     #[test]

@@ -29,7 +29,7 @@ use crate::config::{ClusterState, Config, Url, urls_equivalent};
 use crate::storage::{FatalError, REBUILD, has_wal};
 use crate::tls::Credentials;
 use difference::difference;
-use joining::{RemoteCluster, texts};
+use joining::{FetchError, RemoteCluster, texts};
 use reeve_engine::disk::{Access, FileDisk};
 use reeve_engine::wal::{Identity, Wal};
 use reeve_node::{MemberRecord, identity};
@@ -136,18 +136,32 @@ impl Bootstrap {
     /// Checks with the peers that this member, which has no WAL, has never run. If it has, it has lost its votes and acknowledged
     /// entries. Blocks while it queries the peers.
     ///
+    /// If the peers have migrated this cluster from etcd, clears `founders`, so that this member joins them as a learner.
+    ///
     /// # Errors
     /// The member has run before, was removed from the cluster, or would bootstrap a second cluster. The message tells the operator
     /// what to do.
     pub(crate) fn check_never_started(
-        &self,
+        &mut self,
         credentials: &Arc<Credentials>,
     ) -> Result<(), FatalError> {
         let others = self.peers.iter().filter(|member| member.id != self.member);
         let urls = others.flat_map(|member| &member.peer_urls);
         let urls: Vec<Url> = urls.filter_map(|url| Url::parse(url).ok()).collect();
         let serves = |member: &MemberRecord| !member.client_urls.is_empty();
+        let mut is_migrated = false;
         for remote in joining::fetch_from_each(&urls, credentials) {
+            let remote = match remote {
+                Ok(remote) => remote,
+                Err(error @ FetchError::Standby(_)) if !self.founders.is_empty() => {
+                    return Err(FatalError::Other(format!(
+                        "{error}, and this member has no data, so it would bootstrap an empty cluster. Restore its data \
+                         directory, or start it again once the other members serve. Nothing was changed"
+                    )));
+                }
+                Err(_) => continue,
+            };
+            is_migrated |= remote.is_migrated && remote.id == self.cluster;
             self.check_same_cluster(&remote)?;
             let own = remote
                 .members
@@ -176,6 +190,9 @@ impl Bootstrap {
                     self.member, self.cluster
                 )));
             }
+        }
+        if is_migrated {
+            self.founders.clear();
         }
         Ok(())
     }
@@ -222,7 +239,7 @@ impl Bootstrap {
         config: &Config,
         credentials: &Arc<Credentials>,
     ) -> Result<Self, FatalError> {
-        let bootstrap = match config.initial_cluster_state {
+        let mut bootstrap = match config.initial_cluster_state {
             ClusterState::Existing => Self::joining(config, credentials)?,
             ClusterState::New => {
                 let founding = Self::founding(config)?;
@@ -402,6 +419,7 @@ mod tests {
                 id: theirs.cluster,
                 members,
                 is_reeve: true,
+                is_migrated: false,
             }
         };
         assert_eq!(ours.check_same_cluster(&serving(THREE, "old")), Ok(()));

@@ -7,6 +7,7 @@ use crate::endpoints::Versions;
 use crate::grpc::Status;
 use crate::peer::http::{PeerHash, PeerOutcome, PeerRefusal, PeerSource};
 use crate::sequencer::SequencerHandle;
+use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
 use std::rc::Rc;
 
@@ -46,6 +47,14 @@ impl PeerSource for PeerService {
                 .records()
                 .await
                 .map_err(|failure| refusal(&failure.into()))
+        })
+    }
+
+    fn origin(&self) -> PeerOutcome<Option<Origin>> {
+        let cluster = Rc::clone(&self.cluster);
+        Box::pin(async move {
+            let origin = cluster.handle().read(|reader| Origin::load(&reader.view()));
+            origin.await.map_err(|failure| refusal(&failure.into()))
         })
     }
 

@@ -83,7 +83,7 @@ pub fn open(config: &Config) -> Result<Opened, OpenError> {
     // The peer port is not bound yet, so a peer that runs the same check against this member is refused at once instead of timing
     // out.
     let new_member = match recorded {
-        Some(recorded) => {
+        Some(mut recorded) => {
             recorded.check_never_started(&credentials)?;
             Some(recorded)
         }

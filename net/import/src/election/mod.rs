@@ -8,7 +8,7 @@
 //!    committed part of its log into a separate directory ([`Imported::Committed`]).
 //! 2. [`Stage::Fenced`], once a majority is ready: etcd can no longer start on the data directory, so the member's log is final.
 //! 3. [`Imported::Complete`], on one member: it applies the remaining entries of the most up-to-date log to its import, and thereby
-//!    becomes a candidate. If that log is a peer's, the member takes over the peer's log position, as a Raft follower would.
+//!    becomes a candidate. If that log is a peer's, the member adopts the peer's log position, as a Raft follower would.
 //! 4. [`Stage::Follows`], if a candidate has a higher rank. Or [`Stage::Seed`], if a candidate and its direct and indirect followers
 //!    form a majority. This choice is made once and never revoked.
 //!
@@ -18,18 +18,19 @@
 //! **The seed has every committed entry.** Its log is at least as up to date as the logs of a majority, which is Raft's election
 //! restriction (section 5.4.1 of the paper). The seed needs a majority in every voter configuration from its commit index on. A
 //! majority of one configuration includes a member that has the next committed membership change, so no change is missed. If the
-//! seed took over a peer's log, that log has every committed entry too, and so it begins with the entries that the seed had imported.
+//! seed adopted a peer's log, that log has every committed entry too, and so it begins with the entries that the seed had imported.
 //!
-//! **etcd cannot commit any more entries.** The majority that supports the seed is permanently fenced.
+//! **etcd cannot commit any more entries.** The majority that supports the seed is permanently fenced. Restoring a copy
+//! of a data directory removes its fence, so the seed also records that majority in an [`Origin`](crate::origin::Origin).
 
 use serde::{Deserialize, Serialize};
 
 /// The last entry of a Raft log. A greater position is more up to date.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// Its term.
+    /// The Raft term of the entry.
     pub term: u64,
-    /// Its index.
+    /// The log index of the entry.
     pub index: u64,
 }
 
@@ -79,7 +80,7 @@ pub struct Report {
     pub position: Position,
     /// The voter IDs at the member's commit index, followed by the voter IDs after each later membership change.
     pub voter_sets: Vec<Vec<u64>>,
-    /// Its stage.
+    /// The member's last persisted stage.
     pub stage: Stage,
     /// The state of its import.
     pub imported: Imported,
@@ -123,6 +124,25 @@ impl Report {
         };
         let mut chain = std::iter::successors(Some(self), followed).take(all.len());
         self.position <= candidate.position && chain.any(|report| report.member == candidate.member)
+    }
+
+    /// The IDs of this member and of its direct and indirect followers.
+    pub(crate) fn supporters(&self, peers: &[Report]) -> Vec<u64> {
+        let all: Vec<&Report> = peers.iter().chain([self]).collect();
+        let supporters = all.iter().filter(|report| report.supports(self, &all));
+        supporters.map(|report| report.member).collect()
+    }
+
+    /// Whether these peers have elected a seed, or are enough to elect one without this member.
+    #[must_use]
+    pub fn can_be_outvoted_by(&self, peers: &[Report]) -> bool {
+        let others: Vec<&Report> = peers
+            .iter()
+            .filter(|peer| peer.member != self.member)
+            .collect();
+        others.iter().any(|peer| {
+            matches!(peer.stage, Stage::Seed | Stage::Joins) || peer.has_quorum(&others)
+        })
     }
 
     /// This member's next step, if any. The reports of its peers may be incomplete or out of date.

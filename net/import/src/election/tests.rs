@@ -154,3 +154,13 @@ fn a_pending_membership_change_needs_both_majorities() {
     };
     assert_eq!(own.next_step(&[follower(2), foreign]), None);
 }
+
+#[test]
+fn peers_with_a_majority_or_a_seed_outvote_a_member() {
+    let own = ready(1, 9, 3);
+    assert!(!own.can_be_outvoted_by(&[ready(2, 9, 3)]));
+    assert!(own.can_be_outvoted_by(&[ready(2, 9, 3), ready(3, 9, 3)]));
+    let mut seed = ready(2, 9, 3);
+    seed.stage = Stage::Seed;
+    assert!(own.can_be_outvoted_by(&[seed]));
+}

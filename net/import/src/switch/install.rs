@@ -40,6 +40,7 @@ impl Switch {
         if !is_seed {
             files::remove(&pages)?;
         } else if exists(&pages) {
+            self.write_origin()?;
             files::rename(&pages, &layout.member.join(PAGES))?;
         }
         self.create_wal(is_seed)?;

@@ -133,7 +133,9 @@ impl Switch {
         for member in &mut members {
             member.learner = member.id != status.report.member;
         }
-        let applied = (status.report.position.index, status.term);
+        // Skip one index. The log of a restored etcd member ends at the same position as that of a member bootstrapped from flags,
+        // which would otherwise appear to be up to date and receive no snapshot.
+        let applied = (status.report.position.index + 1, status.term);
         let members = RestoredMembers::continuing(members, applied);
         members.map_err(|error| Failure::at(&self.layout.member, error))
     }
@@ -154,6 +156,12 @@ impl Switch {
         self.discard()
     }
 
+    /// Enters [`Stage::Seed`], and records which of the peers have elected this member.
+    pub fn become_seed(&mut self, peers: &[Report]) -> Result<(), Failure> {
+        self.status.supporters = self.report().supporters(peers);
+        self.advance(Stage::Seed)
+    }
+
     /// Moves to a later stage and persists it. Leaving [`Stage::Ready`] fences the directory.
     pub fn advance(&mut self, stage: Stage) -> Result<(), Failure> {
         let imported = self.report().imported;
@@ -162,6 +170,12 @@ impl Switch {
         if was_ready {
             if stage == Stage::Joins || imported == Imported::Nothing {
                 self.discard()?;
+            }
+            if stage == Stage::Joins
+                && !self.has_space_for_snapshot()
+                && let Some(source) = &self.source
+            {
+                self.check_space(source)?;
             }
             let kept = self.kept_database();
             files::create_directory(&self.staging())?;

@@ -1,6 +1,6 @@
 //! The state of a member's migration, which the member persists and sends to its peers.
 
-use crate::election::{Imported, Report, Stage};
+use crate::election::{Imported, Position, Report, Stage};
 use crate::etcd::{Alarms, EtcdMember};
 use crate::failure::Failure;
 use crate::history::current_revision;
@@ -13,6 +13,12 @@ use std::collections::BTreeSet;
 pub struct Status {
     /// The election report.
     pub report: Report,
+    /// The last entry of this member's own etcd log that is known to be committed. Its term is 0 if unknown.
+    #[serde(default)]
+    pub committed: Position,
+    /// On the seed, the IDs of the members that elected it.
+    #[serde(default)]
+    pub(super) supporters: Vec<u64>,
     /// The term in which the Reeve cluster begins.
     pub(super) term: u64,
     pub(super) etcd_version: String,
@@ -50,6 +56,11 @@ impl Status {
                 stage: Stage::Ready,
                 imported: Imported::Nothing,
             },
+            committed: Position {
+                term: source.commit_term,
+                index: source.commit,
+            },
+            supporters: Vec::new(),
             term: source.term,
             etcd_version: source.version.to_string(),
             members: source.membership.members.values().map(peer).collect(),

@@ -1,7 +1,7 @@
 //! Builds the page file in the staging directory.
 //!
-//! The page file is built in two parts. The first part takes as long as the database is large, and includes only committed entries.
-//! The second part applies the rest of this member's log or a peer's log, and takes only as long as that rest is large.
+//! The page file is built in two parts. The first part takes time proportional to the database size, and includes only committed entries.
+//! The second part applies the rest of this member's log or a peer's log, and takes time proportional to those entries.
 
 use super::{Status, Switch, threaded_disk};
 use crate::contents::import_database;
@@ -12,6 +12,7 @@ use crate::files;
 use crate::history::each_change;
 use crate::member_files::PAGES;
 use crate::new_store::NewStore;
+use crate::origin::Origin;
 use reeve_engine::btree::TreeId;
 use reeve_engine::command::DOWNGRADE_FORMAT;
 use reeve_engine::members::{AgreedVersion, remove_member, save_version};
@@ -148,6 +149,19 @@ impl Switch {
         store.finish(members.applied())
     }
 
+    /// Adds the result of the election to the seed's complete page file. Idempotent.
+    pub(super) fn write_origin(&self) -> Result<(), Failure> {
+        let origin = Origin {
+            position: self.report().position,
+            supporters: self.status.supporters.clone(),
+        };
+        let pages = self.staging().join(PAGES);
+        let mut disk = threaded_disk(&pages)?;
+        let mut store = NewStore::open(&mut disk, &pages)?;
+        store.change(|store| origin.save(store))?;
+        store.finish(self.first_members(&self.status)?.applied())
+    }
+
     fn check_alarms(&self, replayed: &Replayed) -> Result<(), Failure> {
         if replayed.is_corrupt {
             let what = "etcd has a CORRUPT alarm: replace the corrupt member and disarm the alarm with etcd first";
@@ -156,7 +170,8 @@ impl Switch {
         Ok(())
     }
 
-    fn check_space(&self, source: &EtcdMember) -> Result<(), Failure> {
+    /// Fails unless there is enough free space for a second copy of etcd's data.
+    pub(super) fn check_space(&self, source: &EtcdMember) -> Result<(), Failure> {
         let Some(free) = files::free_bytes(&self.layout.member) else {
             return Ok(());
         };

@@ -7,6 +7,7 @@
 //! GET  /members/report        status, metrics and certificate expiry for the console (Reeve only)
 //! GET  /version               the server, cluster and storage versions
 //! GET  /downgrade/enabled     whether a downgrade is in progress
+//! GET  /raft/stream/...       410 for an etcd process whose member has been migrated to Reeve, otherwise 404
 //! ```
 
 mod client;
@@ -22,6 +23,7 @@ pub(crate) use serve::handler;
 
 use crate::endpoints::Versions;
 use crate::http::{Request, Response};
+use reeve_import::origin::Origin;
 use reeve_node::MemberRecord;
 use std::future::Future;
 use std::pin::Pin;
@@ -32,6 +34,12 @@ pub(crate) const CLUSTER_ID: &str = "X-Etcd-Cluster-Id";
 
 /// The header with the Reeve release, by which a joining member distinguishes Reeve from etcd.
 pub(crate) const REEVE_VERSION: &str = "X-Reeve-Version";
+
+/// The header that marks a response from a member in standby during a migration from etcd.
+pub(crate) const STANDBY: &str = "X-Reeve-Switch";
+
+/// The header of `/members` with the [`Origin`] of a cluster that was migrated from etcd.
+pub(crate) const ORIGIN: &str = "X-Reeve-Origin";
 
 /// A hash of the key-value history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +76,10 @@ pub(crate) trait PeerSource {
     fn report(&self) -> PeerOutcome<String>;
     /// The members, sorted by ID.
     fn members(&self) -> PeerOutcome<Vec<MemberRecord>>;
+    /// The cluster's origin, if it was migrated from etcd.
+    fn origin(&self) -> PeerOutcome<Option<Origin>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Promotes a learner, authorized by `token`, and returns the new member list. A request that was already forwarded is not
     /// forwarded again.
     fn promote(
@@ -115,6 +127,7 @@ async fn respond(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Res
         REPORT => only("GET", request, report(source)).await,
         "/version" => only("GET", request, async { source.versions().respond() }).await,
         "/downgrade/enabled" => only("GET", request, downgrade(source)).await,
+        path if path.starts_with("/raft/stream/") => return etcd_stream(source, request).await,
         path => match path.strip_prefix(PROMOTE) {
             Some(id) => only("POST", request, promote(source, request, id)).await,
             None => return Response::not_found(),
@@ -149,11 +162,36 @@ async fn report(source: &dyn PeerSource) -> Response {
 }
 
 async fn members(source: &dyn PeerSource) -> Response {
-    let response = match source.members().await {
-        Ok(members) => Response::new(200, JSON, write_listing(&members)),
-        Err(refusal) => refused(&refusal),
+    let response = match (source.members().await, source.origin().await) {
+        (Ok(members), Ok(None)) => Response::new(200, JSON, write_listing(&members)),
+        (Ok(members), Ok(Some(origin))) => {
+            Response::new(200, JSON, write_listing(&members)).with(ORIGIN, origin.to_json())
+        }
+        (Err(refusal), _) | (_, Err(refusal)) => refused(&refusal),
     };
     with_cluster_id(response, source)
+}
+
+/// Stops an etcd process that runs on an old copy of a migrated member's data directory, because it could give etcd a quorum
+/// again. etcd exits when it receives status 410.
+///
+/// Members that were never replaced keep running. They are too few for a quorum, and on status 410 etcd advises the operator to
+/// delete the data directory, which they still need in order to join.
+async fn etcd_stream(source: &dyn PeerSource, request: &Request) -> Response {
+    let id_in = |header: &str| u64::from_str_radix(request.header(header)?, 16).ok();
+    let sender =
+        id_in("x-server-from").filter(|_| id_in("x-etcd-cluster-id") == Some(source.cluster()));
+    let (Some(sender), Ok(Some(origin))) = (sender, source.origin().await) else {
+        return Response::not_found();
+    };
+    let members = source.members().await.unwrap_or_default();
+    let has_joined = |member: &MemberRecord| member.id == sender && !member.client_urls.is_empty();
+    if !origin.supporters.contains(&sender) && !members.iter().any(has_joined) {
+        return Response::not_found();
+    }
+    // etcd ignores the status of a response without a version.
+    Response::error(410, "this member has been migrated to Reeve")
+        .with("X-Server-Version", crate::config::ETCD_VERSION)
 }
 
 async fn promote(source: &dyn PeerSource, request: &Request, id: &str) -> Response {

@@ -27,7 +27,7 @@ use importing::Importer;
 use reeve_import::election::{Imported, Report, Stage, Step};
 use reeve_import::failure::Failure;
 use reeve_import::layout::{Kind, Layout};
-use reeve_import::switch::Switch;
+use reeve_import::switch::{Status, Switch};
 use reeve_node::MemberRecord;
 use standby::Standby;
 use std::time::{Duration, Instant};
@@ -63,6 +63,16 @@ enum SwitchError {
     )]
     AlreadyJoined(u64),
     #[error(
+        "member {0:x} runs Reeve with data that was not imported from etcd, and joining it would discard this member's data. If it \
+         started on an empty data directory, stop it, move that directory away, and start it after the other members serve"
+    )]
+    NotMigrated(u64),
+    #[error(
+        "etcd has committed entries that the Reeve cluster lacks (up to index {0}), so both may have accepted writes. Stop etcd on \
+         all members, and see \"Two clusters\" in the migration guide"
+    )]
+    Diverged(u64),
+    #[error(
         "--force-new-cluster: the other members are serving, and their writes would be lost. Start without the flag"
     )]
     StillServing,
@@ -70,6 +80,15 @@ enum SwitchError {
         "--force-new-cluster: member {0:x} has a more recent Raft log, and its writes would be lost. Use the flag on that member"
     )]
     MoreRecentPeer(u64),
+    #[error(
+        "--force-new-cluster: the other members have a majority, and would form a second cluster. Start without the flag"
+    )]
+    PeersHaveQuorum,
+    #[error(
+        "--force-new-cluster: this member has voted for member {0:x}, which is running and could form a second cluster. Start \
+         without the flag, or use it on that member"
+    )]
+    VotedForPeer(u64),
 }
 
 /// Converts the data directory if it is etcd's. Blocks until enough of the other members run Reeve.
@@ -83,7 +102,9 @@ pub(super) fn from_etcd(config: &Config, layout: Layout) -> Result<(), OpenError
         Ok(Err(error)) => {
             let reason = format!("cannot import etcd's data directory: {error}");
             Err(match error {
-                SwitchError::AlreadyJoined(_) => OpenError::NeedsRepair(reason),
+                SwitchError::AlreadyJoined(_) | SwitchError::Diverged(_) => {
+                    OpenError::NeedsRepair(reason)
+                }
                 _ => OpenError::Refused(reason),
             })
         }
@@ -162,9 +183,14 @@ fn elect(
         }
         if config.force_new_cluster {
             check_may_force(switch.report(), &survey)?;
+            if let Some(peer) = survey.unreported.first() {
+                reminder.log_unreported(*peer);
+                std::thread::sleep(STANDBY_INTERVAL);
+                continue;
+            }
         }
         let next = if !survey.reeve.is_empty() {
-            check_may_join(own, &survey)?;
+            check_may_join(switch.status(), &survey)?;
             Some(Step::Enter(Stage::Joins))
         } else if may_have_missed_peer(switch, &survey) && begun.elapsed() < IMPORT_DELAY {
             std::thread::sleep(OUTAGE_INTERVAL);
@@ -179,15 +205,15 @@ fn elect(
         };
         if let Some(next) = next {
             match next {
-                Step::Enter(stage) => {
-                    switch.advance(stage)?;
-                    log_stage(switch);
-                }
+                Step::Enter(stage) => enter(switch, stage, &survey)?,
                 Step::CompleteFrom(source) => {
                     importer.complete(switch, source, &survey, &members)?;
                 }
             }
-            standby.publish(switch, &[]);
+            // A member that continues alone must not publish an earlier vote, which could elect a second seed.
+            if !config.force_new_cluster {
+                standby.publish(switch, &[]);
+            }
             continue;
         }
         let is_forwarding = standby.publish(switch, &survey.etcd_client_urls());
@@ -221,30 +247,60 @@ fn needs_import(config: &Config, switch: &Switch, survey: &Survey) -> Result<boo
     })
 }
 
-/// `--force-new-cluster` discards the data of the other members, so it is refused if one of them is known to have more.
+/// `--force-new-cluster` discards the data of the other members, so it is refused if one of them is known to have more, or
+/// could start a second cluster.
 fn check_may_force(own: &Report, survey: &Survey) -> Result<(), SwitchError> {
     if survey.etcd_has_quorum() || !survey.reeve.is_empty() {
         return Err(SwitchError::StillServing);
     }
-    let more_recent = own.more_recent_peer(&survey.reports());
-    more_recent.map_or(Ok(()), |peer| Err(SwitchError::MoreRecentPeer(peer)))
+    let peers = survey.reports();
+    if own.can_be_outvoted_by(&peers) {
+        return Err(SwitchError::PeersHaveQuorum);
+    }
+    if let Some(peer) = own.more_recent_peer(&peers) {
+        return Err(SwitchError::MoreRecentPeer(peer));
+    }
+    let followed = peers
+        .iter()
+        .find(|peer| own.stage == Stage::Follows(peer.member));
+    followed.map_or(Ok(()), |peer| Err(SwitchError::VotedForPeer(peer.member)))
 }
 
-/// Joining without data is safe only for a member that has never voted or acknowledged an entry in the Reeve cluster.
-fn check_may_join(own: u64, survey: &Survey) -> Result<(), SwitchError> {
+/// Joining without data is safe only for a member that has never voted or acknowledged an entry in the Reeve cluster, and only if
+/// that cluster started from all the entries that this member knows to be committed.
+fn check_may_join(status: &Status, survey: &Survey) -> Result<(), SwitchError> {
+    let own = status.report.member;
     let records = survey.reeve.iter().flat_map(|(_, members)| members);
     let records: Vec<&MemberRecord> = records.filter(|record| record.id == own).collect();
     if records.is_empty() {
         return Err(SwitchError::NotMember(own));
     }
+    let mut origins = survey
+        .origins
+        .iter()
+        .filter_map(|(_, origin)| origin.as_ref());
+    if origins.any(|origin| origin.lacks(status.committed)) {
+        return Err(SwitchError::Diverged(status.committed.index));
+    }
     if records.iter().any(|record| !record.client_urls.is_empty()) {
         return Err(SwitchError::AlreadyJoined(own));
     }
+    let foreign = survey.origins.iter().find(|(_, origin)| origin.is_none());
+    foreign.map_or(Ok(()), |(peer, _)| Err(SwitchError::NotMigrated(*peer)))
+}
+
+fn enter(switch: &mut Switch, stage: Stage, survey: &Survey) -> Result<(), Failure> {
+    if stage == Stage::Seed {
+        switch.become_seed(&survey.reports())?;
+    } else {
+        switch.advance(stage)?;
+    }
+    log_stage(stage);
     Ok(())
 }
 
-fn log_stage(switch: &Switch) {
-    match switch.report().stage {
+fn log_stage(stage: Stage) {
+    match stage {
         Stage::Ready => {}
         Stage::Fenced => {
             crate::info!("a majority runs Reeve: etcd can no longer start on this data directory")
@@ -265,14 +321,32 @@ fn log_stage(switch: &Switch) {
 struct Reminder(Option<(bool, Instant)>);
 
 impl Reminder {
-    fn log(&mut self, is_forwarding: bool, report: &Report, survey: &Survey) {
+    /// Whether to log now. If so, restarts the interval.
+    fn is_due(&mut self, is_forwarding: bool) -> bool {
         let is_recent = |(was, when): (bool, Instant)| {
             was == is_forwarding && when.elapsed() < REMINDER_INTERVAL
         };
         if self.0.is_some_and(is_recent) {
-            return;
+            return false;
         }
         self.0 = Some((is_forwarding, Instant::now()));
+        true
+    }
+
+    fn log_unreported(&mut self, peer: u64) {
+        if self.is_due(false) {
+            crate::warn!(
+                "--force-new-cluster: waiting for a member to report its Raft log; it is still importing, or also has the flag",
+                "remote-member-id" => format!("{peer:x}"),
+            );
+            notify::systemd(notify::EXTEND_TIMEOUT);
+        }
+    }
+
+    fn log(&mut self, is_forwarding: bool, report: &Report, survey: &Survey) {
+        if !self.is_due(is_forwarding) {
+            return;
+        }
         let message = if is_forwarding {
             "forwarding clients to etcd until a majority runs Reeve; the cluster tolerates one failure fewer"
         } else {

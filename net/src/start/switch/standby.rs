@@ -3,7 +3,6 @@
 
 use super::forward::{self, MAX_CLIENTS, OpenSockets, Upstream, accept};
 use super::log_transfer::{self, CHUNK_TIMEOUT, LogServer};
-use super::survey::REPORT_HEADER;
 use crate::client_port::{MetricsPort, Server, ServerOptions};
 use crate::config::{Config, ETCD_VERSION, Url};
 use crate::endpoints::{
@@ -12,6 +11,7 @@ use crate::endpoints::{
 use crate::grpc::{Router, Status};
 use crate::http::{self, BodyStream, Handler, HandlerFuture, Request, Response};
 use crate::http2::Limits;
+use crate::peer::http::STANDBY;
 use crate::reactor::{
     self, Capacity, MailboxSender, NameResolver, Priority, Reactors, Task, mailbox,
 };
@@ -47,7 +47,7 @@ struct State {
     /// Set while a peer may need this member's log.
     log: Option<Arc<LogServer>>,
     upstreams: Vec<Upstream>,
-    is_over: bool,
+    is_stopping: bool,
 }
 
 #[derive(Clone, Default)]
@@ -140,7 +140,7 @@ impl Standby {
 impl Drop for Standby {
     /// Closes all connections and frees the ports.
     fn drop(&mut self) {
-        self.shared.get().is_over = true;
+        self.shared.get().is_stopping = true;
         if let Some(Err(error)) = self.reactors.take().map(Reactors::join) {
             crate::warn!("the standby server failed", "error" => error.to_string());
         }
@@ -159,7 +159,7 @@ async fn serve(
     let mut peers = accept(peers, MAX_PEERS, &mut acceptors);
     let (mut local, connections) = (LocalServer::start(&setup), Connections::new());
     let (mut turn, mut was_forwarding, names) = (0, false, Rc::new(NameResolver::default()));
-    while !setup.shared.get().is_over {
+    while !setup.shared.get().is_stopping {
         let is_forwarding = setup.shared.is_forwarding();
         if is_forwarding && !was_forwarding {
             // Close the connections whose requests were being rejected locally, so that their clients reconnect and are forwarded.
@@ -368,7 +368,7 @@ impl Handler for PeerRequests<'_> {
         let response = match request.path.as_str() {
             "/members" => {
                 let status = self.shared.get().status.clone();
-                Some(Response::new(503, "application/json", status).with(REPORT_HEADER, "1"))
+                Some(Response::new(503, "application/json", status).with(STANDBY, "1"))
             }
             path if path.starts_with(log_transfer::PATH) => None,
             _ => Some(Response::error(503, REASON)),

@@ -2,13 +2,13 @@
 //! /members` on the peer port distinguishes the three cases.
 
 use crate::config::Url;
-use crate::peer::http::{CLUSTER_ID, PeerClient, PeerResponse, REEVE_VERSION, read_listing};
+use crate::peer::http::{
+    CLUSTER_ID, ORIGIN, PeerClient, PeerResponse, REEVE_VERSION, STANDBY, read_listing,
+};
 use reeve_import::election::Report;
+use reeve_import::origin::Origin;
 use reeve_import::switch::Status;
 use reeve_node::MemberRecord;
-
-/// The header that marks a response from a member in standby. The body of that response is the member's [`Status`].
-pub(super) const REPORT_HEADER: &str = "X-Reeve-Switch";
 
 /// The responses of the other members of this cluster.
 #[derive(Debug, Default)]
@@ -19,6 +19,10 @@ pub(super) struct Survey {
     pub(super) standby: Vec<Status>,
     /// The ID and member list of each member that runs Reeve and has data.
     pub(super) reeve: Vec<(u64, Vec<MemberRecord>)>,
+    /// The ID and origin of each member in `reeve`. The origin is `None` if the member's data did not come from etcd.
+    pub(super) origins: Vec<(u64, Option<Origin>)>,
+    /// The ID of each member in standby that reports no status, because it is importing or has `--force-new-cluster`.
+    pub(super) unreported: Vec<u64>,
     /// The errors of the requests that failed.
     pub(super) errors: Vec<String>,
 }
@@ -55,8 +59,11 @@ impl Survey {
     }
 
     fn add(&mut self, cluster: u64, peer: u64, response: &PeerResponse) {
-        if response.header(REPORT_HEADER).is_some() {
+        if response.header(STANDBY).is_some() {
             let status = serde_json::from_slice::<Status>(&response.body).ok();
+            if status.is_none() {
+                self.unreported.push(peer);
+            }
             let is_expected =
                 |status: &Status| status.report.cluster == cluster && status.report.member == peer;
             self.standby.extend(status.filter(is_expected));
@@ -77,6 +84,9 @@ impl Survey {
         if members.is_empty() {
             // The peer has joined the Reeve cluster, but has not received its snapshot yet.
         } else if response.header(REEVE_VERSION).is_some() {
+            let origin = response.header(ORIGIN).map(str::as_bytes);
+            self.origins
+                .push((peer, origin.and_then(Origin::from_json)));
             self.reeve.push((peer, members));
         } else {
             self.etcd.push((peer, members));
