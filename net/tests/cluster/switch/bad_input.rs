@@ -5,10 +5,12 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
+use super::rolling::{await_serving, replace};
 use super::{as_reeve, ctl, oracle};
-use reeve_testing::scheduler;
+use crate::members::Plan;
 use reeve_testing::server::Launch;
 use reeve_testing::small_disk::SmallDisk;
+use reeve_testing::{programs, scheduler};
 
 /// Every path with a hash of its content.
 fn fingerprint(directory: &Path) -> BTreeMap<PathBuf, u64> {
@@ -128,4 +130,25 @@ fn too_little_disk_space_is_refused() {
     assert_refused(as_reeve(&etcd), "not enough disk space");
     disk.grow();
     assert_eq!(ctl(&oracle, &as_reeve(&etcd).start(), "get a"), "a\n1\n");
+}
+
+#[test]
+fn a_member_without_space_for_a_snapshot_does_not_join() {
+    let _permit = scheduler::shared();
+    let test = "switch::join_space";
+    let (Some(oracle), Some(disk)) = (oracle(test), SmallDisk::mount(test, 200)) else {
+        return;
+    };
+    let plan = Plan::new(3).program(oracle.etcd()).without_proxies();
+    let mut cluster = plan.start_with(|member, launch| match member {
+        2 => launch.data_dir(disk.path().join("data")),
+        _ => launch,
+    });
+    (0..3).for_each(|member| cluster.kill(member));
+    (0..2).for_each(|member| replace(&mut cluster, member, &programs::under_test()));
+    await_serving(&mut cluster, &[0, 1]);
+    disk.fill_until_free(20);
+    assert_refused(as_reeve(&cluster.members[2]), "not enough disk space");
+    disk.grow();
+    as_reeve(&cluster.members[2]).start();
 }

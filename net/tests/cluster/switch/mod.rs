@@ -2,10 +2,12 @@
 //! etcd.
 
 mod bad_input;
+mod old_etcd;
 mod pause;
 mod rolling;
 mod secured;
 mod single;
+mod split_brain;
 mod steps;
 
 use std::path::Path;
@@ -106,5 +108,15 @@ fn assert_etcd_refuses(oracle: &Oracle, launch: Launch) {
         refusal.stderr.contains("failed to open database"),
         "{}",
         refusal.stderr
+    );
+}
+
+/// Starts a server, and checks that it logs `reason` and exits.
+fn assert_exits(launch: Launch, reason: &str) {
+    let exit = launch.run_until_exit();
+    assert!(
+        exit.stderr.contains(reason),
+        "no {reason:?} in:\n{}",
+        exit.stderr
     );
 }

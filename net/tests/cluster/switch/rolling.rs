@@ -22,7 +22,7 @@ use crate::members::{Cluster, Plan, name, url};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
-use reeve_testing::server::Server;
+use reeve_testing::server::{Launch, Server};
 use reeve_testing::{ports, run, scheduler};
 
 pub(super) const FORWARDING: &str = "forwarding clients to etcd";
@@ -161,6 +161,22 @@ fn all_members_are_replaced_at_once() {
     finish(test, workload, &mut cluster);
 }
 
+/// Replaces the data of a stopped member by running `etcdutl snapshot restore`.
+pub(super) fn restore(oracle: &Oracle, launch: &Launch, snapshot: &str) {
+    let (data, config) = (launch.folder(), launch.cluster_config());
+    std::fs::remove_dir_all(data.join("member")).expect("a directory");
+    let flags = [
+        data_flag(data),
+        format!("--name={}", config.name),
+        format!("--initial-cluster={}", config.initial_cluster),
+        format!("--initial-advertise-peer-urls={}", config.peer_url),
+    ];
+    let mut arguments = vec!["snapshot", "restore", snapshot];
+    arguments.extend(flags.iter().map(String::as_str));
+    let (is_done, printed) = tool(&oracle.etcdutl(), &arguments);
+    assert!(is_done, "{printed}");
+}
+
 /// The usual restore runbook: `etcdutl snapshot restore` for each member, then start the servers.
 #[test]
 fn members_restored_by_etcdutl_form_a_cluster() {
@@ -180,18 +196,7 @@ fn members_restored_by_etcdutl_form_a_cluster() {
     for member in 0..3 {
         cluster.kill(member);
         let launch = cluster.members[member].launch();
-        let (data, config) = (launch.folder(), launch.cluster_config());
-        std::fs::remove_dir_all(data.join("member")).expect("a directory");
-        let flags = [
-            data_flag(data),
-            format!("--name={}", config.name),
-            format!("--initial-cluster={}", config.initial_cluster),
-            format!("--initial-advertise-peer-urls={}", config.peer_url),
-        ];
-        let mut arguments = vec!["snapshot", "restore", &snapshot];
-        arguments.extend(flags.iter().map(String::as_str));
-        let (is_done, printed) = tool(&oracle.etcdutl(), &arguments);
-        assert!(is_done, "{printed}");
+        restore(&oracle, &launch, &snapshot);
         if member == 0 {
             // The restored member has its old ID, and has forgotten its votes.
             let refusal = launch.run_until_exit();

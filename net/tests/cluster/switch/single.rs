@@ -8,7 +8,8 @@ use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
 use super::{
-    LAZY, as_reeve, assert_etcd_refuses, await_log, ctl, data_flag, oracle, tool, try_ctl,
+    LAZY, as_reeve, assert_etcd_refuses, assert_exits, await_log, ctl, data_flag, oracle, tool,
+    try_ctl,
 };
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::scheduler;
@@ -215,4 +216,44 @@ fn a_directory_of_etcd_3_4_is_imported() {
         }
     }
     assert!(printed.contains("v2 store has keys"), "{printed}");
+}
+
+/// A directory in place of a temporary file makes each operation fail after it has moved most of the files.
+#[test]
+fn an_interrupted_install_and_an_interrupted_rollback_are_resumed() {
+    let _permit = scheduler::shared();
+    let (Some(oracle), Some(reeveutl)) = (oracle("switch::interrupted"), reeveutl()) else {
+        return;
+    };
+    let mut etcd = Launch::program(oracle.etcd()).start();
+    ctl(&oracle, &etcd, "put a 1");
+    etcd.terminate();
+    let member = etcd.data_dir().join("member");
+    let mut switch = Switch::open(Layout::new(etcd.data_dir(), None)).expect("etcd's files");
+    switch.import(&mut |_| {}).expect("an import");
+    switch.advance(Stage::Fenced).expect("a fence");
+    switch.complete(None).expect("a complete import");
+    switch.become_seed(&[]).expect("the next stage");
+    let obstacle = member.join("reeve.new");
+    fs::create_dir(&obstacle).expect("a directory");
+    switch.install().expect_err("an obstacle");
+    assert!(member.join("reeve.pages").exists());
+    assert_etcd_refuses(&oracle, etcd.launch());
+    fs::remove_dir(obstacle).expect("a directory");
+    let mut reeve = as_reeve(&etcd).start();
+    ctl(&oracle, &reeve, "put b 2");
+    reeve.terminate();
+
+    let obstacle = member.join("wal/0000000000000000-0000000000000000.new");
+    fs::create_dir(&obstacle).expect("a directory");
+    let rollback = ["rollback", &data_flag(etcd.data_dir())];
+    assert!(!tool(&reeveutl, &rollback).0);
+    assert!(!member.join("reeve.pages").exists());
+    assert_etcd_refuses(&oracle, etcd.launch());
+    assert_exits(reeve.launch(), "rollback");
+    fs::remove_dir(obstacle).expect("a directory");
+    let (is_done, printed) = tool(&reeveutl, &rollback);
+    assert!(is_done, "{printed}");
+    etcd.restart();
+    assert_eq!(ctl(&oracle, &etcd, "get a z"), "a\n1\nb\n2\n");
 }
