@@ -121,13 +121,15 @@ pub(crate) fn forwarded_promotion(id: u64, check_only: bool) -> String {
 const JSON: &str = "application/json";
 
 async fn respond(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Response {
+    if request.path.starts_with("/raft/stream/") {
+        return etcd_stream(source, request).await;
+    }
     let response = match request.path.as_str() {
         "/members" => only("GET", request, members(source)).await,
         "/members/hashkv" => only("GET", request, hash(source, request, body)).await,
         REPORT => only("GET", request, report(source)).await,
         "/version" => only("GET", request, async { source.versions().respond() }).await,
         "/downgrade/enabled" => only("GET", request, downgrade(source)).await,
-        path if path.starts_with("/raft/stream/") => return etcd_stream(source, request).await,
         path => match path.strip_prefix(PROMOTE) {
             Some(id) => only("POST", request, promote(source, request, id)).await,
             None => return Response::not_found(),
