@@ -50,21 +50,22 @@ pub(crate) struct DialError {
 impl Endpoint {
     /// Accepts any form that [`Address`] parses.
     pub(crate) fn new(text: &str, connection: &Connection) -> Result<Self, ConnectError> {
-        let refused = |reason: String| ConnectError::Settings(format!("{text}: {reason}"));
-        let unusable = |error: transport::Error| refused(root_cause(&error).to_string());
-        let address = Address::read(text, connection.is_secure).map_err(refused)?;
+        let settings_error = |reason: String| ConnectError::Settings(format!("{text}: {reason}"));
+        let transport_error =
+            |error: transport::Error| settings_error(root_cause(&error).to_string());
+        let address = Address::read(text, connection.is_secure).map_err(settings_error)?;
         // The custom connector does the TLS handshake. tonic is configured for plaintext, and uses `https` only as the `:scheme` of
         // requests.
         let mut settings =
             transport::Endpoint::from_shared(format!("http://{}", address.authority))
-                .map_err(unusable)?
+                .map_err(transport_error)?
                 .initial_stream_window_size(WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .http2_keep_alive_interval(connection.keepalive_time.max(MIN_KEEPALIVE_INTERVAL))
                 .keep_alive_timeout(connection.keepalive_timeout);
         if address.is_secure {
             let origin = format!("https://{}", address.authority).parse::<Uri>();
-            settings = settings.origin(origin.map_err(|error| refused(error.to_string()))?);
+            settings = settings.origin(origin.map_err(|error| settings_error(error.to_string()))?);
         }
         Ok(Endpoint {
             name: text.trim().to_owned(),
@@ -82,14 +83,14 @@ impl Endpoint {
             return Ok(channel);
         }
         let (preface_sender, preface_received) = oneshot::channel();
-        let (socket, limit, mut preface_sender) =
+        let (socket, timeout, mut preface_sender) =
             (self.socket.clone(), self.dial_timeout, Some(preface_sender));
         let tls = self.tls.clone();
         let connect = tower::service_fn(move |uri: Uri| {
             let (socket, tls, preface_sender) =
                 (socket.clone(), tls.clone(), preface_sender.take());
             async move {
-                let dial = PrefaceStream::new(uri, socket.as_deref(), tls, limit, preface_sender);
+                let dial = PrefaceStream::new(uri, socket.as_deref(), tls, timeout, preface_sender);
                 dial.await.map(TokioIo::new)
             }
         });

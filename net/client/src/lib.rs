@@ -77,7 +77,7 @@ pub struct Client {
     /// Whether the client has authenticated, or has learned that authentication is disabled.
     is_logged_in: Cell<bool>,
     token: RefCell<Option<String>>,
-    limit: Duration,
+    request_timeout: Duration,
     /// Timeout for connecting to any of the endpoints.
     connect_timeout: Duration,
     largest_request: usize,
@@ -102,16 +102,16 @@ impl Client {
         };
         let login = connection.login.clone().filter(is_usable);
         // Like etcd's client, start with a random endpoint, so that short-lived clients spread over all members.
-        let any = RandomState::new().hash_one(()) as usize;
+        let random = RandomState::new().hash_one(()) as usize;
         Ok(Client {
             endpoints: all.collect::<Result<_, ConnectError>>()?,
-            current: Cell::new(any % endpoints.len()),
+            current: Cell::new(random % endpoints.len()),
             has_responded: Cell::new(false),
             waits_for_server: connection.waits_for_server,
             login,
             is_logged_in: Cell::new(false),
             token: RefCell::new(connection.token.clone()),
-            limit: connection.limit,
+            request_timeout: connection.limit,
             connect_timeout: connection.limit,
             largest_request: connection.largest_request,
             largest_answer: connection.largest_answer,
@@ -157,7 +157,7 @@ impl Client {
     /// Removes the request timeout. The connection timeout still applies.
     #[must_use]
     pub fn without_timeout(mut self) -> Self {
-        self.limit = UNLIMITED;
+        self.request_timeout = UNLIMITED;
         self
     }
 
@@ -254,7 +254,7 @@ impl Client {
         request: Bytes,
         max_response_bytes: usize,
     ) -> Result<Bytes, Status> {
-        let end = Instant::now() + self.limit;
+        let end = Instant::now() + self.request_timeout;
         let method = PathAndQuery::from_static(path);
         let mut untried_endpoints = self.endpoints.len() - 1;
         loop {
@@ -300,7 +300,7 @@ impl Client {
         requests: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
         self.log_in().await?;
-        let end = Instant::now() + self.limit;
+        let end = Instant::now() + self.request_timeout;
         let (index, mut grpc) = self.ready().await?;
         let request = self.request(requests)?;
         let opened = grpc.streaming(request, PathAndQuery::from_static(path), Raw);
@@ -320,7 +320,7 @@ impl Client {
         exchange: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let response = timeout_at(end, exchange).await.unwrap_or_else(|_| {
-            let text = format!("no response within {:?}", self.limit);
+            let text = format!("no response within {:?}", self.request_timeout);
             Err(Status::deadline_exceeded(text))
         });
         if response.as_ref().is_err_and(is_endpoint_failure) {

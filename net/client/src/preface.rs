@@ -29,13 +29,13 @@ pub(crate) struct PrefaceStream {
 }
 
 impl PrefaceStream {
-    /// Connects to the Unix `socket` if there is one, and otherwise to the host of `uri` with the timeout `limit`. Then performs
+    /// Connects to the Unix `socket` if there is one, and otherwise to the host of `uri` within `timeout`. Then performs
     /// the TLS handshake, if any.
     pub(crate) async fn new(
         uri: Uri,
         socket: Option<&Path>,
         tls: Option<Tls>,
-        limit: Duration,
+        timeout: Duration,
         preface_sender: Option<Sender<io::Result<()>>>,
     ) -> Result<Self, StdError> {
         let stream: Box<dyn Stream> = match socket {
@@ -44,7 +44,7 @@ impl PrefaceStream {
                 let mut connector = HttpConnector::new();
                 connector.enforce_http(false);
                 connector.set_nodelay(true);
-                connector.set_connect_timeout(Some(limit));
+                connector.set_connect_timeout(Some(timeout));
                 Box::new(connector.oneshot(uri).await?.into_inner())
             }
         };

@@ -206,12 +206,12 @@ impl Findings {
     fn check_space(&mut self, member: &Member, status: &pb::StatusResponse) {
         let (name, is_reeve) = (member.display_name(), member.is_reeve());
         // etcd's quota applies to the file size, which only defragmentation reduces.
-        let counted = if is_reeve {
+        let quota_usage = if is_reeve {
             status.db_size_in_use
         } else {
             status.db_size
         };
-        let percent = counted.saturating_mul(100) / status.db_size_quota.max(1);
+        let percent = quota_usage.saturating_mul(100) / status.db_size_quota.max(1);
         if status.db_size_quota > 0 && percent >= 80 {
             let quota = human_bytes(status.db_size_quota.unsigned_abs());
             let text = format!("{name} uses {percent} % of its quota of {quota}");
@@ -311,10 +311,10 @@ impl Findings {
             }
         }
         if versions.len() > 1 {
-            let of = |((version, _), names): (&(&String, bool), &Vec<String>)| {
+            let describe = |((version, _), names): (&(&String, bool), &Vec<String>)| {
                 format!("{version} ({})", names.join(", "))
             };
-            let versions: Vec<String> = versions.iter().map(of).collect();
+            let versions: Vec<String> = versions.iter().map(describe).collect();
             let text = format!("members run different versions: {}", versions.join("; "));
             self.add(Severity::Warning, text, "Finish the upgrade.");
         }

@@ -41,7 +41,7 @@ pub fn value(text: &str, name: &str) -> Option<f64> {
     lines(text, name).next().map(|(_, value)| value)
 }
 
-pub(crate) fn times(text: &str, name: &str) -> Option<Latency> {
+pub(crate) fn latency(text: &str, name: &str) -> Option<Latency> {
     let count = value(text, &format!("{name}_count"))?;
     let buckets = format!("{name}_bucket");
     let found = lines(text, &buckets).find(|(_, passed)| *passed >= count * 0.99)?;
@@ -58,13 +58,16 @@ mod tests {
     fn finds_the_p99_bucket() {
         let text = "# TYPE a_seconds histogram\na_seconds_bucket{le=\"0.001\"} 50\na_seconds_bucket{le=\"0.002\"} 99\n\
                     a_seconds_bucket{le=\"+Inf\"} 100\na_seconds_sum 1\na_seconds_count 100\nother 5\n";
-        let times = times(text, "a_seconds").unwrap();
-        assert_eq!((times.count, times.p99), (100.0, 0.002));
+        let summary = latency(text, "a_seconds").unwrap();
+        assert_eq!((summary.count, summary.p99), (100.0, 0.002));
         assert_eq!(value(text, "other"), Some(5.0));
         assert!(!has(text, "oth") && !has(text, "a_seconds"));
-        assert_eq!(super::times(text, "b_seconds"), None);
+        assert_eq!(super::latency(text, "b_seconds"), None);
         // The p99 falls into the `+Inf` bucket.
         let p99 = text.replace("} 99", "} 98");
-        assert_eq!(super::times(&p99, "a_seconds").unwrap().p99, f64::INFINITY);
+        assert_eq!(
+            super::latency(&p99, "a_seconds").unwrap().p99,
+            f64::INFINITY
+        );
     }
 }

@@ -78,7 +78,7 @@ impl Member {
     /// WAL fsync latency since the member started.
     #[must_use]
     pub fn wal_fsync_latency(&self) -> Option<Latency> {
-        metrics::times(self.metrics()?, "etcd_disk_wal_fsync_duration_seconds")
+        metrics::latency(self.metrics()?, "etcd_disk_wal_fsync_duration_seconds")
     }
 
     /// Whether the member runs Reeve rather than etcd.

@@ -176,8 +176,8 @@ impl Messages {
         if self.partial.capacity() - self.partial.len() < head.len() {
             let is_small_start = self.partial.is_empty()
                 && (head.len() <= SMALL_START_BYTES || missing > GROWTH_BYTES);
-            let least = if is_small_start { 0 } else { GROWTH_BYTES };
-            let step = missing.min(least.max(self.partial.len()));
+            let min_step = if is_small_start { 0 } else { GROWTH_BYTES };
+            let step = missing.min(min_step.max(self.partial.len()));
             self.partial.reserve(step.max(head.len()));
         }
         self.partial.extend_from_slice(head);

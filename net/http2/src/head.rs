@@ -298,7 +298,7 @@ pub(crate) enum Block {
 
 /// A decoded header block, valid until the HPACK dynamic table changes.
 #[derive(Debug)]
-struct Cached {
+struct CachedHead {
     generation: u64,
     block: Vec<u8>,
     head: Rc<RequestHead>,
@@ -312,7 +312,7 @@ pub(crate) struct HeadReader {
     list: FieldList,
     /// The most recent head, and the fields that it was built from.
     last: Option<(Rc<RequestHead>, Vec<Rc<Field>>)>,
-    cache: Vec<Cached>,
+    cache: Vec<CachedHead>,
     replace_next: usize,
 }
 
@@ -412,7 +412,7 @@ impl HeadReader {
         self.list.clear();
         if generation == self.decoder.generation() && block.len() <= CACHED_BLOCK_BYTES {
             let head = Rc::clone(head);
-            let entry = Cached {
+            let entry = CachedHead {
                 generation,
                 block: block.to_vec(),
                 head,
@@ -422,7 +422,7 @@ impl HeadReader {
         }
     }
 
-    fn cache_entry(&mut self, entry: Cached) {
+    fn cache_entry(&mut self, entry: CachedHead) {
         if self.cache.len() < CACHED_HEADS {
             self.cache.push(entry);
         } else if let Some(slot) = self.cache.get_mut(self.replace_next) {

@@ -140,13 +140,13 @@ impl Bucket {
         self.earn_up_to(tokens, self.rate.burst);
     }
 
-    /// Like [`Bucket::earn`], but fills the bucket up to `most` tokens, which may exceed its burst size.
+    /// Like [`Bucket::earn`], but fills the bucket up to `ceiling` tokens, which may exceed its burst size.
     #[inline]
-    pub(crate) fn earn_up_to(&mut self, tokens: u32, most: u32) {
+    pub(crate) fn earn_up_to(&mut self, tokens: u32, ceiling: u32) {
         self.tokens = self
             .tokens
             .saturating_add(tokens)
-            .min(most)
+            .min(ceiling)
             .max(self.tokens);
     }
 

@@ -126,7 +126,7 @@ impl Output {
     /// # Panics
     /// If `count` exceeds the length.
     pub fn written(&mut self, mut count: usize) {
-        assert!(count <= self.len(), "more was written than there was");
+        assert!(count <= self.len(), "count exceeds the output length");
         self.open_frame = None;
         while count > 0 {
             let run = self.copied_run().len().min(count);
@@ -136,7 +136,7 @@ impl Output {
                 break;
             }
             let Some((_, piece)) = self.shared.front_mut() else {
-                unreachable!("the length was checked above");
+                unreachable!("the output length exceeds the buffered bytes");
             };
             let taken = piece.len().min(count);
             piece.advance(taken);
@@ -146,7 +146,7 @@ impl Output {
                 self.shared.pop_front();
             }
         }
-        self.tidy();
+        self.compact();
     }
 
     /// The copied bytes before the next shared piece.
@@ -155,7 +155,7 @@ impl Output {
         self.copied.get(self.consumed..end).unwrap_or_default()
     }
 
-    fn tidy(&mut self) {
+    fn compact(&mut self) {
         if self.consumed == self.copied.len() && self.shared.is_empty() {
             self.consumed = 0;
             if self.copied.capacity() > KEPT_BYTES {

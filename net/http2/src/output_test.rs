@@ -65,7 +65,7 @@ fn written_bytes_are_freed_under_a_steady_backlog() {
 }
 
 #[test]
-#[should_panic(expected = "more was written than there was")]
+#[should_panic(expected = "count exceeds the output length")]
 fn consuming_more_than_the_length_panics() {
     let mut output = Output::default();
     output.buffer().push(1);

@@ -45,7 +45,7 @@ pub(crate) struct Stream {
     pub(crate) queued: bool,
     /// The stream has more to send, but its own window is exhausted.
     pub(crate) starved: bool,
-    /// The client has used its one DATA frame that may be tiny without counting as a control frame.
+    /// The stream has received a tiny DATA frame. Further ones count as control frames.
     pub(crate) had_tiny_data: bool,
     /// The bytes that the server may still send.
     pub(crate) send_window: i64,
@@ -136,7 +136,7 @@ impl Streams {
         let id = stream.id;
         assert!(
             self.index.last().is_none_or(|last| last.id < id),
-            "stream ids ascend"
+            "stream IDs must increase"
         );
         let slot = match self.vacant.pop() {
             Some(slot) => {
@@ -204,7 +204,7 @@ impl Streams {
 
 /// How a stream was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     /// Both sides have sent END_STREAM.
     Complete,
     /// The client has reset it.
@@ -214,26 +214,26 @@ pub(crate) enum Ending {
 }
 
 /// The number of closed streams that are remembered, to distinguish late frames from invalid ones.
-const REMEMBERED: usize = 128;
+const MAX_CLOSED_STREAMS: usize = 128;
 
 /// The most recently closed streams.
 #[derive(Debug, Default)]
-pub(crate) struct Ended {
-    streams: VecDeque<(u32, Ending)>,
+pub(crate) struct ClosedStreams {
+    streams: VecDeque<(u32, CloseReason)>,
 }
 
-impl Ended {
-    pub(crate) fn push(&mut self, id: u32, ending: Ending) {
-        if self.streams.len() == REMEMBERED {
+impl ClosedStreams {
+    pub(crate) fn push(&mut self, id: u32, close_reason: CloseReason) {
+        if self.streams.len() == MAX_CLOSED_STREAMS {
             self.streams.pop_front();
         }
-        self.streams.push_back((id, ending));
+        self.streams.push_back((id, close_reason));
     }
 
     /// How stream `id` ended, if that is still known.
-    pub(crate) fn find(&self, id: u32) -> Option<Ending> {
+    pub(crate) fn find(&self, id: u32) -> Option<CloseReason> {
         let found = self.streams.iter().rev().find(|(ended, _)| *ended == id);
-        found.map(|(_, ending)| *ending)
+        found.map(|(_, close_reason)| *close_reason)
     }
 }
 

@@ -65,18 +65,18 @@ fn a_long_lived_stream_does_not_make_the_index_grow() {
 
 #[test]
 fn recently_ended_streams_are_remembered() {
-    let mut ended = Ended::default();
+    let mut ended = ClosedStreams::default();
     for id in 0..1_000 {
         ended.push(
             id,
             if id % 2 == 0 {
-                Ending::Complete
+                CloseReason::Complete
             } else {
-                Ending::OwnReset
+                CloseReason::OwnReset
             },
         );
     }
-    assert_eq!(ended.find(999), Some(Ending::OwnReset));
-    assert_eq!(ended.find(872), Some(Ending::Complete));
+    assert_eq!(ended.find(999), Some(CloseReason::OwnReset));
+    assert_eq!(ended.find(872), Some(CloseReason::Complete));
     assert_eq!(ended.find(871), None);
 }

@@ -306,7 +306,7 @@ fn hpack_bomb() {
     bomb.extend([0xbe; 10_000]);
     let flags = END_HEADERS | END_STREAM;
     assert_eq!(
-        client.resets(&frame(HEADERS, flags, 5, &bomb)),
+        client.expect_reset(&frame(HEADERS, flags, 5, &bomb)),
         ErrorCode::FRAME_SIZE_ERROR
     );
     let attack = |round| frame(HEADERS, flags, 2 * round + 7, &bomb);
@@ -326,7 +326,7 @@ fn too_many_fields() {
     let allowed = limits::MAX_HEADER_FIELDS - CALL.len();
     assert_eq!(Client::new().ok(&many(allowed)).len(), 1);
     assert_eq!(
-        Client::new().resets(&many(allowed + 1)),
+        Client::new().expect_reset(&many(allowed + 1)),
         ErrorCode::FRAME_SIZE_ERROR
     );
 }
@@ -371,7 +371,7 @@ fn too_many_streams_are_refused() {
     client.call(3, false);
     client.call(5, false);
     let fourth = frame(HEADERS, END_HEADERS, 7, &block(&CALL));
-    assert_eq!(client.resets(&fourth), ErrorCode::REFUSED_STREAM);
+    assert_eq!(client.expect_reset(&fourth), ErrorCode::REFUSED_STREAM);
     assert!(
         client.ok(&frame(DATA, END_STREAM, 7, &[0; 9])).is_empty(),
         "DATA on a refused stream must be ignored"

@@ -405,7 +405,7 @@ async fn check_response(response: http::Response<h2::RecvStream>, kind: Kind, me
                 message.len()
             );
         }
-        Kind::Reset => unreachable!("handled by the caller"),
+        Kind::Reset => unreachable!("the caller must handle resets"),
     }
 }
 

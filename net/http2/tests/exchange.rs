@@ -73,7 +73,7 @@ fn input_may_be_split_anywhere() {
     ];
     let whole = whole.concat();
     for size in 1..whole.len() {
-        let mut client = Client::mute(Config::default());
+        let mut client = Client::before_preface(Config::default());
         let mut bodies: [Vec<u8>; 2] = Default::default();
         let (mut requests, mut ends) = (0, 0);
         for chunk in whole.chunks(size) {

@@ -78,7 +78,7 @@ fn a_client_without_a_preface_is_dropped() {
         PREFACE,
         &[PREFACE, &[0, 0, 0, 4]].concat(),
     ] {
-        let mut client = Client::mute(Config::default());
+        let mut client = Client::before_preface(Config::default());
         client.send(sent).unwrap();
         client.now += SECOND * 4;
         assert_eq!(client.connection.tick(client.now), Ok(()));

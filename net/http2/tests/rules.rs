@@ -15,11 +15,11 @@ fn the_preface_is_checked_byte_by_byte() {
         let mut wrong = PREFACE.to_vec();
         wrong[at] ^= 1;
         assert_eq!(
-            Client::mute(Config::default()).dies(&wrong[..=at]),
+            Client::before_preface(Config::default()).expect_close(&wrong[..=at]),
             PROTOCOL
         );
     }
-    let mut client = Client::mute(Config::default());
+    let mut client = Client::before_preface(Config::default());
     for byte in PREFACE {
         assert!(client.ok(&[*byte]).is_empty());
     }
@@ -34,9 +34,9 @@ fn settings_come_first() {
         frame(DATA, 0, 1, &[]),
     ];
     for first in first_frames {
-        let mut client = Client::mute(Config::default());
+        let mut client = Client::before_preface(Config::default());
         client.send(PREFACE).unwrap();
-        assert_eq!(client.dies(&first), PROTOCOL, "{first:?}");
+        assert_eq!(client.expect_close(&first), PROTOCOL, "{first:?}");
     }
 }
 
@@ -192,7 +192,7 @@ fn connection_errors_close_the_connection() {
     for (name, bytes, code) in cases {
         let mut client = Client::new();
         client.call(1, false);
-        assert_eq!(client.dies(&bytes), code, "{name}");
+        assert_eq!(client.expect_close(&bytes), code, "{name}");
         assert_eq!(client.connection.open_streams(), 0, "{name}");
     }
 }
@@ -201,11 +201,14 @@ fn connection_errors_close_the_connection() {
 fn data_padding_is_checked() {
     let mut client = Client::new();
     client.call(1, false);
-    assert_eq!(client.dies(&frame(DATA, PADDED, 1, &[])), SIZE);
+    assert_eq!(client.expect_close(&frame(DATA, PADDED, 1, &[])), SIZE);
     for payload in [&[1][..], &[2, 0], &[255, 1, 2, 3]] {
         let mut client = Client::new();
         client.call(1, false);
-        assert_eq!(client.dies(&frame(DATA, PADDED, 1, payload)), PROTOCOL);
+        assert_eq!(
+            client.expect_close(&frame(DATA, PADDED, 1, payload)),
+            PROTOCOL
+        );
     }
 }
 
@@ -214,7 +217,7 @@ fn stream_ids_must_increase() {
     let mut client = Client::new();
     client.call(5, false);
     let late = frame(HEADERS, END_HEADERS, 3, &block(&CALL));
-    assert_eq!(client.dies(&late), PROTOCOL);
+    assert_eq!(client.expect_close(&late), PROTOCOL);
 }
 
 #[test]
@@ -265,7 +268,7 @@ fn stream_errors_reset_only_their_stream() {
         let mut client = Client::new();
         let stream = client.call(1, false);
         let other = client.call(3, true);
-        assert_eq!(client.resets(&bytes), expected, "{name}");
+        assert_eq!(client.expect_reset(&bytes), expected, "{name}");
         let [
             Event::Reset {
                 stream: reset,
@@ -293,13 +296,13 @@ fn frames_after_end_stream_are_an_error() {
     ] {
         let mut client = Client::new();
         client.call(1, true);
-        assert_eq!(client.resets(&bytes), CLOSED);
+        assert_eq!(client.expect_reset(&bytes), CLOSED);
 
         let mut client = Client::new();
         let stream = client.call(1, true);
         client.connection.respond_unary(stream, &[]).unwrap();
         client.output();
-        assert_eq!(client.dies(&bytes), CLOSED);
+        assert_eq!(client.expect_close(&bytes), CLOSED);
     }
 }
 
@@ -308,9 +311,9 @@ fn frames_after_a_client_reset_are_an_error() {
     let mut client = Client::new();
     client.call(1, false);
     client.ok(&frame(RST_STREAM, 0, 1, &[0; 4]));
-    assert_eq!(client.resets(&frame(DATA, 0, 1, &[0; 9])), CLOSED);
+    assert_eq!(client.expect_reset(&frame(DATA, 0, 1, &[0; 9])), CLOSED);
     assert_eq!(
-        client.dies(&frame(HEADERS, END_HEADERS, 1, &block(&CALL))),
+        client.expect_close(&frame(HEADERS, END_HEADERS, 1, &block(&CALL))),
         CLOSED
     );
 }
@@ -345,7 +348,7 @@ fn header_blocks_are_not_interrupted() {
     ] {
         let mut client = Client::new();
         client.ok(&begun);
-        assert_eq!(client.dies(&other), PROTOCOL);
+        assert_eq!(client.expect_close(&other), PROTOCOL);
     }
     let mut client = Client::new();
     let (middle, last) = tail.split_at(5);
@@ -379,7 +382,7 @@ fn padding_and_priority_of_headers_are_stripped() {
     assert!(matches!(events[..], [Event::Request { .. }]), "{events:?}");
     // The same payload on stream 11 makes that stream depend on itself.
     assert_eq!(
-        client.resets(&frame(HEADERS, flags, 11, &payload)),
+        client.expect_reset(&frame(HEADERS, flags, 11, &payload)),
         PROTOCOL
     );
 }
@@ -459,7 +462,7 @@ fn malformed_requests_are_reset() {
     ];
     for (name, fields) in cases {
         let mut client = Client::new();
-        assert_eq!(client.resets(&request(&fields)), PROTOCOL, "{name}");
+        assert_eq!(client.expect_reset(&request(&fields)), PROTOCOL, "{name}");
         assert!(client.events.is_empty(), "{name}: unexpected event");
     }
     // In grpc-go, a path without a leading slash bypassed authorization (CVE-2026-33186).
@@ -473,7 +476,7 @@ fn malformed_requests_are_reset() {
         let mut client = Client::new();
         let fields = [(":method", method), (":scheme", "http"), (":path", path)];
         assert_eq!(
-            client.resets(&request(&fields)),
+            client.expect_reset(&request(&fields)),
             PROTOCOL,
             "{method} {path}"
         );
@@ -557,7 +560,7 @@ fn the_server_sends_settings_first() {
         max_concurrent_streams: 7,
         ..Config::default()
     };
-    let frames = Client::mute(config).output();
+    let frames = Client::before_preface(config).output();
     assert_eq!(frames[0].kind, SETTINGS);
     let expected = [setting(3, 7), setting(4, 65_536), setting(6, 65_536)].concat();
     assert_eq!(frames[0].payload, expected);

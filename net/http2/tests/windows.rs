@@ -84,7 +84,7 @@ fn initial_window_overflow_is_a_connection_error() {
     let mut client = Client::new();
     client.call(1, true);
     client.ok(&window_update(1, (1 << 31) - 1 - 65_535));
-    let code = client.dies(&frame(SETTINGS, 0, 0, &setting(4, 65_536)));
+    let code = client.expect_close(&frame(SETTINGS, 0, 0, &setting(4, 65_536)));
     assert_eq!(code, ErrorCode::FLOW_CONTROL_ERROR);
 }
 
@@ -363,7 +363,7 @@ fn receive_windows_are_enforced() {
         client.ok(&frame(DATA, 0, 1, &[0; 16_384]));
     }
     assert_eq!(
-        client.resets(&frame(DATA, 0, 1, &[0])),
+        client.expect_reset(&frame(DATA, 0, 1, &[0])),
         ErrorCode::FLOW_CONTROL_ERROR
     );
 
@@ -379,7 +379,7 @@ fn receive_windows_are_enforced() {
         client.ok(&frame(DATA, 0, stream, &[0; 16_384]));
     }
     assert_eq!(
-        client.dies(&frame(DATA, 0, 3, &[0; 16_384])),
+        client.expect_close(&frame(DATA, 0, 3, &[0; 16_384])),
         ErrorCode::FLOW_CONTROL_ERROR
     );
 }

@@ -19,9 +19,9 @@ pub(super) fn integer<T: FromStr>(token: &Token<'_>) -> Option<T> {
 /// Whether the text is exactly one JSON number.
 fn is_number(text: &str) -> bool {
     let mut scanner = Scanner::new();
-    let begins = text.starts_with(|first: char| first == '-' || first.is_ascii_digit());
-    let goes_on = |byte| scanner.step(byte) == Ok(super::Progress::Within);
-    begins && text.bytes().all(goes_on) && scanner.is_complete_number()
+    let starts_like_number = text.starts_with(|first: char| first == '-' || first.is_ascii_digit());
+    let continues_number = |byte| scanner.step(byte) == Ok(super::Progress::Within);
+    starts_like_number && text.bytes().all(continues_number) && scanner.is_complete_number()
 }
 
 /// Rewrites a JSON number as plain digits; `None` if it is not integral or is too long.

@@ -54,8 +54,8 @@ impl Output {
         let Some(length) = length else {
             return;
         };
-        let within = self.length_bytes - length.value;
-        length.value = self.bytes.len() - length.at + within;
+        let nested_prefix_bytes = self.length_bytes - length.value;
+        length.value = self.bytes.len() - length.at + nested_prefix_bytes;
         self.length_bytes += encoded_len_varint(length.value as u64);
     }
 

@@ -40,7 +40,7 @@ impl Reader<'_> {
             return Err(self.tokens.unexpected());
         }
         let mut seen: Vec<u32> = Vec::new();
-        let mut chosen: Vec<&str> = Vec::new();
+        let mut seen_oneofs: Vec<&str> = Vec::new();
         loop {
             let name = match self.tokens.next()? {
                 Token::ObjectClose => return Ok(()),
@@ -66,12 +66,12 @@ impl Reader<'_> {
                 continue;
             }
             if let Some(oneof) = field.oneof {
-                if chosen.contains(&oneof) {
+                if seen_oneofs.contains(&oneof) {
                     let raw = at_name.raw();
                     let text = format!("error parsing {raw}, oneof {oneof} is already set");
                     return Err(at_name.error_at(&text));
                 }
-                chosen.push(oneof);
+                seen_oneofs.push(oneof);
             }
             self.single(field, depth)?;
         }
@@ -82,9 +82,9 @@ impl Reader<'_> {
             return Err(self.tokens.unexpected());
         }
         loop {
-            let mut ahead = self.tokens.clone();
-            if ahead.next()? == Token::ListClose {
-                self.tokens = ahead;
+            let mut lookahead = self.tokens.clone();
+            if lookahead.next()? == Token::ListClose {
+                self.tokens = lookahead;
                 return Ok(());
             }
             self.single(field, depth)?;

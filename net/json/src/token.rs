@@ -112,8 +112,8 @@ impl<'a> Tokens<'a> {
     /// A number, `true`, `false` or `null`.
     fn word(&mut self) -> Token<'a> {
         let rest = self.text.get(self.at..).unwrap_or_default();
-        let belongs = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
-        let length = rest.iter().take_while(|byte| belongs(byte)).count();
+        let is_word_byte = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
+        let length = rest.iter().take_while(|byte| is_word_byte(byte)).count();
         // Consume at least one byte, so that the tokenizer always makes progress.
         let word = rest.get(..length.max(1)).unwrap_or_default();
         self.at += word.len();

@@ -27,8 +27,8 @@ impl Batch {
     }
 
     fn lines(&self) -> impl Iterator<Item = (Level, &str)> {
-        let begins = std::iter::once(0).chain(self.ends.iter().map(|(end, _)| *end));
-        let lines = begins.zip(&self.ends);
+        let starts = std::iter::once(0).chain(self.ends.iter().map(|(end, _)| *end));
+        let lines = starts.zip(&self.ends);
         lines.filter_map(|(begin, (end, level))| Some((*level, self.text.get(begin..*end)?)))
     }
 }

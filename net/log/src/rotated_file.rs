@@ -199,12 +199,12 @@ impl LogPath {
 }
 
 fn compress(path: &Path) -> io::Result<()> {
-    let with = |suffix: &str| {
+    let with_suffix = |suffix: &str| {
         let mut name = path.as_os_str().to_owned();
         name.push(suffix);
         PathBuf::from(name)
     };
-    let unfinished = with(".gz.part");
+    let unfinished = with_suffix(".gz.part");
     let options = OpenOptions::new()
         .write(true)
         .create(true)
@@ -214,7 +214,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut encoder = GzEncoder::new(options, Compression::default());
     io::copy(&mut File::open(path)?, &mut encoder)?;
     encoder.finish()?.sync_all()?;
-    std::fs::rename(&unfinished, with(COMPRESSED))?;
+    std::fs::rename(&unfinished, with_suffix(COMPRESSED))?;
     std::fs::remove_file(path)
 }
 
@@ -289,9 +289,9 @@ mod tests {
             "a.b.log",
         ];
         assert_eq!(names(directory.path()), expected);
-        let packed = File::open(directory.path().join(expected[3])).unwrap();
+        let compressed = File::open(directory.path().join(expected[3])).unwrap();
         let mut text = String::new();
-        flate2::read::GzDecoder::new(packed)
+        flate2::read::GzDecoder::new(compressed)
             .read_to_string(&mut text)
             .unwrap();
         assert_eq!(text, "8");

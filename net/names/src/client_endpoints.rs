@@ -50,11 +50,13 @@ pub fn client_endpoints(
     if let (Err(secure), Err(plain)) = (&secure, &plain) {
         return Err(format!("dns lookup errors: {secure} and {plain}"));
     }
-    let of = |is_secure, found: Result<Vec<Service>, String>| {
+    let to_endpoints = |is_secure, found: Result<Vec<Service>, String>| {
         let found = found.unwrap_or_default().into_iter();
         found.map(move |service| ClientEndpoint { is_secure, service })
     };
-    Ok(of(true, secure).chain(of(false, plain)).collect())
+    Ok(to_endpoints(true, secure)
+        .chain(to_endpoints(false, plain))
+        .collect())
 }
 
 #[cfg(test)]

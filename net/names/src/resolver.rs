@@ -11,13 +11,13 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV6, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 const PORT: u16 = 53;
-const CONFIGURATION: &str = "/etc/resolv.conf";
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The maximum size of a UDP response.
 const MAX_DATAGRAM: usize = 64 << 10;
 
 /// The maximum number of search domains that are tried.
-const MAX_SEARCHED: usize = 6;
+const MAX_SEARCH_DOMAINS: usize = 6;
 
 /// An SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,16 +57,16 @@ impl Record for Service {
 }
 
 /// The host name in a PTR record.
-struct Pointer(String);
+struct PtrRecord(String);
 
-impl Record for Pointer {
+impl Record for PtrRecord {
     const TYPE: TYPE = TYPE::PTR;
 
     fn read(data: &RData<'_>) -> Option<Self> {
         let RData::PTR(pointer) = data else {
             return None;
         };
-        Some(Pointer(pointer.0.to_string()))
+        Some(PtrRecord(pointer.0.to_string()))
     }
 }
 
@@ -74,15 +74,15 @@ impl Record for Pointer {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LookupError {
     /// The name is invalid, or there is no server to query.
-    #[error("lookup {name}: {why}")]
-    Name { name: String, why: String },
+    #[error("lookup {name}: {cause}")]
+    Name { name: String, cause: String },
     /// A name server returned an error or did not respond.
-    #[error("lookup {name} on {server}: {why}")]
+    #[error("lookup {name} on {server}: {cause}")]
     Server {
         name: String,
         server: SocketAddr,
         /// The cause, with Go's message where Go has one.
-        why: Failure,
+        cause: Failure,
     },
 }
 
@@ -120,30 +120,30 @@ pub(super) struct Resolver {
     pub(super) timeout: Duration,
     pub(super) attempts: u32,
     /// Use TCP instead of UDP.
-    pub(super) by_tcp: bool,
+    pub(super) use_tcp: bool,
 }
 
 impl Resolver {
     /// The system's settings. Without a resolv.conf, the local name server is used.
     pub(super) fn of_system() -> Self {
-        Self::configured(&std::fs::read(CONFIGURATION).unwrap_or_default())
+        Self::from_resolv_conf(&std::fs::read(RESOLV_CONF).unwrap_or_default())
     }
 
     /// Parses a resolv.conf. Invalid lines are ignored, as in the system's resolver.
-    fn configured(text: &[u8]) -> Self {
+    fn from_resolv_conf(text: &[u8]) -> Self {
         let (config, _) = resolv_conf::Config::parse_with_errors(text);
         let servers = config.get_nameservers_or_local();
         Resolver {
             servers: servers.into_iter().map(server_address).collect(),
             search: config
                 .get_last_search_or_domain()
-                .take(MAX_SEARCHED)
+                .take(MAX_SEARCH_DOMAINS)
                 .cloned()
                 .collect(),
             dots: config.ndots as usize,
             timeout: Duration::from_secs(u64::from(config.timeout.clamp(1, 30))),
             attempts: config.attempts.clamp(1, 5),
-            by_tcp: config.use_vc,
+            use_tcp: config.use_vc,
         }
     }
 
@@ -166,13 +166,13 @@ impl Resolver {
         }
         Err(first.unwrap_or_else(|| LookupError::Name {
             name: name.to_owned(),
-            why: "no such host".to_owned(),
+            cause: "no such host".to_owned(),
         }))
     }
 
     /// The host names in the PTR records of an absolute name.
     pub(super) fn pointers(&self, name: &str) -> Result<Vec<String>, LookupError> {
-        let records = self.query_all::<Pointer>(name)?;
+        let records = self.query_all::<PtrRecord>(name)?;
         Ok(records.into_iter().map(|pointer| pointer.0).collect())
     }
 
@@ -184,12 +184,12 @@ impl Resolver {
                 .iter()
                 .map(|suffix| format!("{name}.{}", suffix.trim_end_matches('.')))
                 .collect();
-            let itself = if name.matches('.').count() >= self.dots {
+            let bare_name_position = if name.matches('.').count() >= self.dots {
                 0
             } else {
                 candidates.len()
             };
-            candidates.insert(itself, name.to_owned());
+            candidates.insert(bare_name_position, name.to_owned());
             return candidates;
         };
         vec![absolute.to_owned()]
@@ -197,29 +197,33 @@ impl Resolver {
 
     /// Queries each server in turn, for the configured number of attempts.
     fn query_all<R: Record>(&self, name: &str) -> Result<Vec<R>, LookupError> {
-        let unusable = |why: simple_dns::SimpleDnsError| LookupError::Name {
+        let invalid_name = |cause: simple_dns::SimpleDnsError| LookupError::Name {
             name: name.to_owned(),
-            why: why.to_string(),
+            cause: cause.to_string(),
         };
-        let query_name = Name::new(name).map_err(unusable)?;
+        let query_name = Name::new(name).map_err(invalid_name)?;
         let mut last = None;
         for _ in 0..self.attempts {
             for &server in &self.servers {
-                let why = match self.query(server, &query_name) {
+                let cause = match self.query(server, &query_name) {
                     Ok(records) => return Ok(records),
-                    Err(why) => why,
+                    Err(cause) => cause,
                 };
-                let is_final = why == Failure::NoSuchHost;
+                let is_final = cause == Failure::NoSuchHost;
                 let name = name.to_owned();
-                last = Some(LookupError::Server { name, server, why });
+                last = Some(LookupError::Server {
+                    name,
+                    server,
+                    cause,
+                });
                 if is_final {
-                    return Err(last.unwrap_or_else(|| unreachable!("set just before")));
+                    return Err(last.unwrap_or_else(|| unreachable!("the error must be set")));
                 }
             }
         }
         Err(last.unwrap_or_else(|| LookupError::Name {
             name: name.to_owned(),
-            why: "no name server is configured".to_owned(),
+            cause: "no name server is configured".to_owned(),
         }))
     }
 
@@ -232,7 +236,7 @@ impl Resolver {
         let question = Question::new(name.clone(), kind, class, false);
         query.questions.push(question);
         let query = query.build_bytes_vec().map_err(other)?;
-        if !self.by_tcp {
+        if !self.use_tcp {
             let answer = self.exchange_by_udp::<R>(server, &query, id, name)?;
             if let Some(records) = read_answer(&answer)? {
                 return Ok(records);

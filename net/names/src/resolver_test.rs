@@ -40,7 +40,7 @@ impl NameServer {
             Arc::new(AtomicBool::new(false)),
         );
         let records = Arc::new(Mutex::new(records.to_vec()));
-        let by_udp = {
+        let udp_thread = {
             let (queries, stop) = (Arc::clone(&queries), Arc::clone(&stop));
             let records = Arc::clone(&records);
             std::thread::spawn(move || {
@@ -63,7 +63,7 @@ impl NameServer {
                 }
             })
         };
-        let by_tcp = {
+        let tcp_thread = {
             let stop = Arc::clone(&stop);
             std::thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
@@ -92,7 +92,7 @@ impl NameServer {
             address,
             queries,
             stop,
-            threads: vec![by_udp, by_tcp],
+            threads: vec![udp_thread, tcp_thread],
         }
     }
 
@@ -103,7 +103,7 @@ impl NameServer {
             dots: 1,
             timeout: Duration::from_secs(5),
             attempts: 2,
-            by_tcp: false,
+            use_tcp: false,
         }
     }
 }
@@ -199,11 +199,11 @@ fn a_truncated_response_is_retried_over_tcp() {
     };
     let server = NameServer::start(&RECORDS, truncates);
     assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
-    let by_tcp = Resolver {
-        by_tcp: true,
+    let tcp_only = Resolver {
+        use_tcp: true,
         ..server.resolver()
     };
-    assert_eq!(hosts(by_tcp.services(NAME)), ORDERED);
+    assert_eq!(hosts(tcp_only.services(NAME)), ORDERED);
     assert_eq!(server.queries.load(Ordering::Relaxed), 1);
 }
 
@@ -228,7 +228,7 @@ fn error_messages_match_go() {
     assert_eq!(
         server.queries.load(Ordering::Relaxed),
         1,
-        "NXDOMAIN is not retried"
+        "NXDOMAIN must not be retried"
     );
     let fails = Behavior {
         fails: true,
@@ -241,7 +241,7 @@ fn error_messages_match_go() {
     assert_eq!(
         broken.queries.load(Ordering::Relaxed),
         2,
-        "SERVFAIL is retried"
+        "SERVFAIL must be retried"
     );
     // After a failure, the next server is queried.
     let both = Resolver {
@@ -264,14 +264,14 @@ fn resolv_conf_settings_are_used() {
     let text =
         b"# made by hand\nnameserver 192.0.2.7\nnameserver ::1\nsearch a.example b.example\n\
                  options ndots:3 timeout:2 attempts:4 use-vc\nnonsense\n";
-    let resolver = Resolver::configured(text);
+    let resolver = Resolver::from_resolv_conf(text);
     let expected = Resolver {
         servers: vec!["192.0.2.7:53".parse().unwrap(), "[::1]:53".parse().unwrap()],
         search: vec!["a.example".to_owned(), "b.example".to_owned()],
         dots: 3,
         timeout: Duration::from_secs(2),
         attempts: 4,
-        by_tcp: true,
+        use_tcp: true,
     };
     assert_eq!(resolver, expected);
     assert_eq!(
@@ -283,7 +283,7 @@ fn resolv_conf_settings_are_used() {
         ["w.x.y.z", "w.x.y.z.a.example", "w.x.y.z.b.example"]
     );
     assert_eq!(resolver.candidates("x.y."), ["x.y"]);
-    let without = Resolver::configured(b"");
+    let without = Resolver::from_resolv_conf(b"");
     assert_eq!(without.servers[0], "127.0.0.1:53".parse().unwrap());
 }
 
@@ -291,7 +291,7 @@ fn resolv_conf_settings_are_used() {
 #[test]
 fn the_zone_of_a_name_server_is_kept() {
     let text = b"nameserver fe80::1%7\nnameserver fe80::2%lo\nnameserver fe80::3%nosuch\n";
-    let servers = Resolver::configured(text).servers;
+    let servers = Resolver::from_resolv_conf(text).servers;
     let at = |address: &str, zone| SocketAddrV6::new(address.parse().unwrap(), PORT, 0, zone);
     // On Linux, the loopback interface always has index 1.
     let expected = [at("fe80::1", 7), at("fe80::2", 1), at("fe80::3", 0)];

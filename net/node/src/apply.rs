@@ -123,7 +123,7 @@ pub(crate) struct Pipeline {
     dirty: bool,
     /// The last unpublished entry is a lease expiry that finished without a pause.
     follows_short_expiry: bool,
-    /// The member part of this process's request IDs.
+    /// The `RequestId::member` value of this process.
     nonce: u64,
     /// The limit on the bytes of key-values in the response to a write.
     pub(crate) response_limit: u64,
@@ -132,7 +132,7 @@ pub(crate) struct Pipeline {
     /// The highest command format that this member supports.
     format: u64,
     /// Planted bug: skip the entries whose index modulo 16 equals this value.
-    lost: Option<u64>,
+    skip_residue: Option<u64>,
     /// Planted bug: apply the first entry twice.
     repeats_first: bool,
 }
@@ -149,11 +149,11 @@ impl Pipeline {
     ) -> Result<Self, NodeError> {
         let (nonce, format) = (options.request_nonce, options.format);
         check_format(&members, format)?;
-        let loses = options.planted.loses_entries();
+        let skips_entries = options.planted.loses_entries();
         Ok(Pipeline {
             members,
             format,
-            lost: loses.then_some(options.member_id % 16),
+            skip_residue: skips_entries.then_some(options.member_id % 16),
             recent: RecentDigests::new(&applier.state()),
             repeats_first: options.planted.applies_twice(),
             entries: VecDeque::new(),
@@ -268,8 +268,8 @@ impl Pipeline {
         loop {
             if self.current.is_none() {
                 let has_yielded = std::mem::take(&mut self.has_yielded);
-                let is_spent = has_yielded || limits.entries == 0 || limits.budget.left() == 0;
-                if is_spent && !self.entries.is_empty() {
+                let must_yield = has_yielded || limits.entries == 0 || limits.budget.left() == 0;
+                if must_yield && !self.entries.is_empty() {
                     // Publish the finished entries and respond before the next one starts.
                     return Ok(Pause::Budget);
                 }
@@ -281,7 +281,9 @@ impl Pipeline {
                     return Ok(Pause::Idle);
                 };
                 match entry.kind {
-                    EntryKind::Command if self.lost == Some(entry.index % 16) => self.skip(&entry),
+                    EntryKind::Command if self.skip_residue == Some(entry.index % 16) => {
+                        self.skip(&entry);
+                    }
                     EntryKind::Command => {
                         let task = self.task(&entry)?;
                         // No client waits for a lease expiry, so consecutive expiries are published together.
@@ -324,8 +326,8 @@ impl Pipeline {
         if force_next || free >= limits.ample_pages {
             return None;
         }
-        let wanted = SpaceEstimate::free_before(store, &next.data);
-        (free < wanted).then_some(wanted)
+        let needed = SpaceEstimate::free_before(store, &next.data);
+        (free < needed).then_some(needed)
     }
 
     /// The next entry to apply, unless one is in progress.
@@ -370,7 +372,7 @@ impl Pipeline {
         events: &mut Events,
     ) -> Result<Option<Pause>, NodeError> {
         let Some(task) = &mut self.current else {
-            unreachable!("the caller has seen a task");
+            unreachable!("an entry must be in progress");
         };
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
             Ok(Step::Yield) => {

@@ -28,10 +28,10 @@ const EXPIRY_ELECTION_TIMEOUTS: u32 = 20;
 const MAX_RANGES: usize = 4096;
 
 /// Processes remembered per sender and term. There are several if a member restarts under the same leader.
-const PROCESSES: usize = 8;
+const MAX_PROCESSES: usize = 8;
 
 /// Number of terms that are remembered.
-const TERMS: usize = 2;
+const MAX_TERMS: usize = 2;
 
 /// Commands that are forwarded in one message.
 #[derive(Debug)]
@@ -56,10 +56,10 @@ struct SentGroup {
 pub(crate) struct Forwarding {
     waiting: Vec<Bytes>,
     /// Sent groups, oldest first.
-    open: VecDeque<SentGroup>,
+    in_flight: VecDeque<SentGroup>,
     /// Term and tick at which each of this process's unanswered requests was sent, by sequence number.
     unanswered: BTreeMap<u64, (u64, u64)>,
-    /// The member part of this process's request IDs.
+    /// The `RequestId::member` value of this process.
     nonce: u64,
     next: ProposalId,
     ticks: u64,
@@ -73,7 +73,7 @@ impl Forwarding {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Forwarding {
             waiting: Vec::new(),
-            open: VecDeque::new(),
+            in_flight: VecDeque::new(),
             unanswered: BTreeMap::new(),
             nonce,
             next: mixed & !u64::from(u32::MAX) | 1,
@@ -90,7 +90,7 @@ impl Forwarding {
     }
 
     /// Registers a single request that is sent immediately, in `term`.
-    pub(crate) fn open(&mut self, request: RequestId, term: u64) -> ProposalId {
+    pub(crate) fn register(&mut self, request: RequestId, term: u64) -> ProposalId {
         self.record(vec![request], term)
     }
 
@@ -101,7 +101,7 @@ impl Forwarding {
                 self.unanswered.insert(request.sequence, (term, tick));
             }
         }
-        self.open.push_back(SentGroup {
+        self.in_flight.push_back(SentGroup {
             id,
             term,
             tick,
@@ -145,8 +145,8 @@ impl Forwarding {
 
     /// Returns the requests of a rejected group; none if the group is unknown or has expired.
     pub(crate) fn refused(&mut self, id: ProposalId) -> Vec<RequestId> {
-        let index = self.open.binary_search_by_key(&id, |group| group.id);
-        let Some(group) = index.ok().and_then(|index| self.open.remove(index)) else {
+        let index = self.in_flight.binary_search_by_key(&id, |group| group.id);
+        let Some(group) = index.ok().and_then(|index| self.in_flight.remove(index)) else {
             return Vec::new();
         };
         for request in &group.requests {
@@ -171,15 +171,15 @@ impl Forwarding {
     /// Takes the unanswered requests of terms before `applied_term`.
     pub(crate) fn take_lost(&mut self, applied_term: u64) -> Vec<RequestId> {
         // Forget these groups, so that a late rejection does not cause their requests to be proposed a second time.
-        let ended = self
-            .open
+        let stale_groups = self
+            .in_flight
             .iter()
             .take_while(|group| group.term < applied_term);
-        let ended = ended.count();
-        if ended == 0 {
+        let stale_groups = stale_groups.count();
+        if stale_groups == 0 {
             return Vec::new();
         }
-        self.open.drain(..ended);
+        self.in_flight.drain(..stale_groups);
         let member = self.nonce;
         let lost = self
             .unanswered
@@ -192,8 +192,12 @@ impl Forwarding {
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         let oldest = self.ticks.saturating_sub(self.timeout_ticks);
-        while self.open.front().is_some_and(|group| group.tick < oldest) {
-            self.open.pop_front();
+        while self
+            .in_flight
+            .front()
+            .is_some_and(|group| group.tick < oldest)
+        {
+            self.in_flight.pop_front();
         }
         self.unanswered.retain(|_, (_, tick)| *tick >= oldest);
     }
@@ -205,7 +209,7 @@ pub(crate) struct DedupTable {
     /// The most recent terms in which groups arrived, oldest first.
     terms: VecDeque<(u64, Senders)>,
     /// The groups of this term and earlier ones have been evicted.
-    forgotten: u64,
+    evicted_term: u64,
 }
 
 /// The processes of each sender, oldest first, identified by the upper half of the proposal ID.
@@ -227,17 +231,17 @@ impl DedupTable {
         if !is_newest {
             self.terms.push_back((term, Senders::new()));
         }
-        while self.terms.len() > TERMS {
+        while self.terms.len() > MAX_TERMS {
             let oldest = self.terms.pop_front();
-            self.forgotten = oldest.map_or(self.forgotten, |(term, _)| term);
+            self.evicted_term = oldest.map_or(self.evicted_term, |(term, _)| term);
         }
         let Some((_, senders)) = self.terms.back_mut() else {
-            unreachable!("a term was just inserted")
+            unreachable!("the deduplication table must contain the current term")
         };
         let processes = senders.entry(from).or_default();
         let position = processes.iter().position(|(name, _)| *name == id >> 32);
         let position = position.unwrap_or_else(|| {
-            if processes.len() == PROCESSES {
+            if processes.len() == MAX_PROCESSES {
                 processes.pop_front();
             }
             processes.push_back((id >> 32, SeenProposals::default()));
@@ -248,7 +252,7 @@ impl DedupTable {
 
     /// Whether a group may have been accepted in a term that this member does not currently lead. If so, it must not be rejected.
     pub(crate) fn may_be_accepted(&self, term: u64, from: MemberId, id: ProposalId) -> bool {
-        if term <= self.forgotten {
+        if term <= self.evicted_term {
             return true;
         }
         let known = self.terms.iter().find(|(known, _)| *known == term);
@@ -258,7 +262,7 @@ impl DedupTable {
         let process = processes.iter().find(|(name, _)| *name == id >> 32);
         match process {
             Some((_, seen)) => seen.contains(id),
-            None => processes.len() == PROCESSES,
+            None => processes.len() == MAX_PROCESSES,
         }
     }
 }
@@ -299,19 +303,19 @@ mod tests {
         assert!(!dedup.is_new(1, 7, 5));
         assert!(
             dedup.is_new(1, 7, 4),
-            "a reordered group is not a duplicate"
+            "a reordered group must not count as a duplicate"
         );
         assert!(
             dedup.is_new(1, 8, 5),
-            "the same ID from another sender is new"
+            "the same ID from another sender must count as new"
         );
         assert!(
             dedup.is_new(1, 7, 1 << 32 | 5),
-            "the same ID from another process is new"
+            "the same ID from another process must count as new"
         );
         assert!(
             dedup.is_new(2, 7, 5),
-            "the same ID in a later term is new; Raft rejects stale terms"
+            "the same ID in a later term must count as new; Raft rejects stale terms"
         );
     }
 
@@ -335,7 +339,7 @@ mod tests {
             assert!(dedup.is_new(1, 7, 2 * id));
         }
         for id in 1..=4 {
-            assert!(!dedup.is_new(1, 7, id), "{id} is below the floor");
+            assert!(!dedup.is_new(1, 7, id), "{id} must count as a duplicate");
         }
         assert!(dedup.is_new(1, 7, 5));
     }
@@ -345,7 +349,7 @@ mod tests {
         let mut dedup = DedupTable::default();
         assert!(
             !dedup.may_be_accepted(1, 7, 1),
-            "this member was never the leader"
+            "a member that was never the leader cannot have accepted a group"
         );
         assert!(dedup.is_new(2, 7, 5));
         assert!(dedup.is_new(4, 7, 6));
@@ -356,7 +360,7 @@ mod tests {
         assert!(dedup.is_new(6, 7, 9));
         assert!(
             dedup.may_be_accepted(2, 7, 6),
-            "a group whose history was evicted may have been accepted"
+            "a group from an evicted term must count as possibly accepted"
         );
         assert!(!dedup.may_be_accepted(3, 7, 6));
     }
@@ -367,11 +371,11 @@ mod tests {
         for process in 1..1000 {
             assert!(dedup.is_new(1, 7, process << 32 | 1));
         }
-        assert_eq!(dedup.terms[0].1[&7].len(), PROCESSES);
+        assert_eq!(dedup.terms[0].1[&7].len(), MAX_PROCESSES);
         assert!(!dedup.is_new(1, 7, 999 << 32 | 1));
         assert!(
             dedup.may_be_accepted(1, 7, 1 << 32 | 1),
-            "a group whose history was evicted may have been accepted"
+            "a group from an evicted term must count as possibly accepted"
         );
     }
 
@@ -382,10 +386,10 @@ mod tests {
             sequence,
         };
         let mut forwarding = Forwarding::new(3, 3, 10);
-        forwarding.open(request(1), 4);
+        forwarding.register(request(1), 4);
         forwarding.entries_skipped();
-        let groups = [2, 3, 4].map(|sequence| forwarding.open(request(sequence), 4));
-        forwarding.open(request(5), 5);
+        let groups = [2, 3, 4].map(|sequence| forwarding.register(request(sequence), 4));
+        forwarding.register(request(5), 5);
         forwarding.answered(request(2));
         assert_eq!(forwarding.refused(groups[1]), [request(3)]);
         assert_eq!(forwarding.take_lost(4), []);
@@ -404,14 +408,14 @@ mod tests {
         let sizes: Vec<_> = groups.iter().map(|group| group.commands.len()).collect();
         assert_eq!(sizes, [2, 2, 1]);
         assert!(forwarding.take_groups(1).is_empty());
-        assert_eq!(forwarding.open.len(), 3);
+        assert_eq!(forwarding.in_flight.len(), 3);
         forwarding.refused(groups[1].id);
-        assert_eq!(forwarding.open.len(), 2);
+        assert_eq!(forwarding.in_flight.len(), 2);
         for _ in 0..200 {
             forwarding.tick();
         }
-        assert_eq!(forwarding.open.len(), 2);
+        assert_eq!(forwarding.in_flight.len(), 2);
         forwarding.tick();
-        assert_eq!(forwarding.open.len(), 0);
+        assert_eq!(forwarding.in_flight.len(), 0);
     }
 }

@@ -78,7 +78,7 @@ pub struct NodeOptions {
     pub apply_bytes: u64,
     /// Bytes at the end of the WAL that are loaded at startup. The rest is read back during the replay.
     pub recovered_bytes: u64,
-    /// The member part of this process's request IDs: the member ID mixed with a random number drawn at startup.
+    /// The `RequestId::member` value of this process: the member ID mixed with a random number drawn at startup.
     pub request_nonce: u64,
     /// Seed of the election timeouts.
     pub seed: u64,

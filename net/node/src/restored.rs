@@ -42,10 +42,10 @@ impl RestoredMembers {
         applied: (u64, u64),
     ) -> Result<Self, ConfigurationError> {
         let ids = |learner| {
-            let those = records
+            let matching = records
                 .iter()
                 .filter(move |record| record.learner == learner);
-            those.map(|record| record.id)
+            matching.map(|record| record.id)
         };
         let configuration = ConfigurationState::new(ids(false), ids(true))?;
         Ok(RestoredMembers {

@@ -15,7 +15,7 @@ impl Writes {
         if let Some((last, before)) = self.queue.back() {
             assert!(
                 number > *last && position >= *before,
-                "writes are made in order"
+                "Raft writes must be queued in order"
             );
         }
         self.queue.push_back((number, position));

@@ -204,9 +204,9 @@ impl FrameReader {
             return header.finish(content).map(Some);
         }
         let missing = header.length - self.content.len();
-        let (now, rest) = bytes.split_at(missing.min(bytes.len()));
-        self.grow(now.len(), missing);
-        self.content.extend_from_slice(now);
+        let (received, rest) = bytes.split_at(missing.min(bytes.len()));
+        self.grow(received.len(), missing);
+        self.content.extend_from_slice(received);
         *bytes = rest;
         if self.content.len() < header.length {
             self.header = Some(header);
@@ -220,8 +220,8 @@ impl FrameReader {
 
     fn take_header(&mut self, bytes: &mut &[u8]) -> Result<Option<Header>, FrameError> {
         let missing = HEADER_BYTES - self.head.len();
-        let (now, rest) = bytes.split_at(missing.min(bytes.len()));
-        self.head.extend_from_slice(now);
+        let (received, rest) = bytes.split_at(missing.min(bytes.len()));
+        self.head.extend_from_slice(received);
         *bytes = rest;
         let Some(complete) = self.head.first_chunk::<HEADER_BYTES>() else {
             return Ok(None);
@@ -234,10 +234,10 @@ impl FrameReader {
 
     /// Grows the buffer in proportion to the bytes received, so that a peer cannot force a large allocation just by announcing a
     /// large frame.
-    fn grow(&mut self, now: usize, missing: usize) {
-        if self.content.capacity() - self.content.len() < now {
-            let ahead = (self.content.len() + now).max(STEP_BYTES);
-            self.content.reserve_exact(missing.min(ahead));
+    fn grow(&mut self, received: usize, missing: usize) {
+        if self.content.capacity() - self.content.len() < received {
+            let growth = (self.content.len() + received).max(STEP_BYTES);
+            self.content.reserve_exact(missing.min(growth));
         }
     }
 

@@ -66,15 +66,15 @@ impl Output {
             self.push_large(start, head, data);
             return;
         }
-        let sum_at = self.tail.len();
+        let checksum_at = self.tail.len();
         self.tail.extend_from_slice(&[0; 8]);
         self.tail.extend_from_slice(head);
         for data in data {
             self.tail.extend_from_slice(data);
         }
-        let content = self.tail.get(sum_at + 8..).unwrap_or_default();
+        let content = self.tail.get(checksum_at + 8..).unwrap_or_default();
         let sum = checksum(start, content).to_le_bytes();
-        if let Some(slot) = self.tail.get_mut(sum_at..sum_at + 8) {
+        if let Some(slot) = self.tail.get_mut(checksum_at..checksum_at + 8) {
             slot.copy_from_slice(&sum);
         }
     }
@@ -130,7 +130,7 @@ impl Output {
         self.close_tail();
         while written > 0 {
             let Some(first) = self.pieces.front_mut() else {
-                unreachable!("the length counts all pieces");
+                unreachable!("the queue length exceeds the queued bytes");
             };
             if first.len() > written {
                 first.advance(written);

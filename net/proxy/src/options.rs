@@ -321,7 +321,7 @@ mod tests {
                 .unwrap()
                 .command
         else {
-            panic!("another command");
+            panic!("parsed as the wrong subcommand");
         };
         assert_eq!(options.members.endpoints, ["a:1", "b:2"]);
         assert_eq!(options.retry_delay.0.as_secs(), 5);

@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::message::{Body, JSON, Response, json_line};
 use crate::request::{Get, KeysRequest, Wait};
 use crate::rules::Write;
-use crate::stats::{Counted, Counters};
+use crate::stats::{Counters, RequestKind};
 use crate::store::{self, PathLocks, Waiter};
 use futures_lite::{StreamExt as _, stream};
 
@@ -42,7 +42,7 @@ impl Keys {
 
     async fn get(&self, session: &Session, get: &Get) -> Result<(u16, u64, Body), Error> {
         let result = store::get(session, get).await;
-        self.counters.count(Counted::Get, result.is_ok());
+        self.counters.count(RequestKind::Get, result.is_ok());
         let listing = result?;
         let (index, is_large) = (listing.index, listing.bytes > MAX_INLINE_LISTING_BYTES);
         let serialize = move || json_line(&listing.into_event(clock::now()));
@@ -73,7 +73,7 @@ impl Keys {
         omit_nodes: bool,
     ) -> Result<(u16, u64, Body), Error> {
         let result = store::write(session, &self.locks, write).await;
-        let kind = Counted::from(&write.operation);
+        let kind = RequestKind::from(&write.operation);
         self.counters.count(kind, result.is_ok());
         let mutation = result?;
         let mut event = mutation.to_event(clock::now());

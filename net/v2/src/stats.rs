@@ -13,7 +13,7 @@ const MAX_WAITERS: u64 = 10_000;
 
 /// The kinds of requests that are counted.
 #[derive(Clone, Copy)]
-pub(crate) enum Counted {
+pub(crate) enum RequestKind {
     Get,
     Set,
     Delete,
@@ -23,7 +23,7 @@ pub(crate) enum Counted {
     CompareAndDelete,
 }
 
-/// The names of [`Counted`], in the same order.
+/// The names of [`RequestKind`], in the same order.
 const NAMES: [&str; 7] = [
     "gets",
     "sets",
@@ -34,15 +34,15 @@ const NAMES: [&str; 7] = [
     "compareAndDelete",
 ];
 
-impl From<&Operation> for Counted {
+impl From<&Operation> for RequestKind {
     fn from(operation: &Operation) -> Self {
         match operation {
-            Operation::Set => Counted::Set,
-            Operation::Create | Operation::CreateInOrder => Counted::Create,
-            Operation::Update => Counted::Update,
-            Operation::CompareAndSwap(_) => Counted::CompareAndSwap,
-            Operation::Delete { .. } | Operation::Expire(_) => Counted::Delete,
-            Operation::CompareAndDelete(_) => Counted::CompareAndDelete,
+            Operation::Set => RequestKind::Set,
+            Operation::Create | Operation::CreateInOrder => RequestKind::Create,
+            Operation::Update => RequestKind::Update,
+            Operation::CompareAndSwap(_) => RequestKind::CompareAndSwap,
+            Operation::Delete { .. } | Operation::Expire(_) => RequestKind::Delete,
+            Operation::CompareAndDelete(_) => RequestKind::CompareAndDelete,
         }
     }
 }
@@ -66,7 +66,7 @@ impl Drop for WaiterPermit {
 }
 
 impl Counters {
-    pub(crate) fn count(&self, kind: Counted, succeeded: bool) {
+    pub(crate) fn count(&self, kind: RequestKind, succeeded: bool) {
         let counters = if succeeded {
             &self.successes
         } else {

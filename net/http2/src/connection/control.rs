@@ -5,7 +5,7 @@ use crate::{
     error::{ConnectionError, ErrorCode},
     frame::{FrameHeader, MAX_WINDOW, flag},
     settings::{self, Change},
-    streams::{Ending, StreamHandle},
+    streams::{CloseReason, StreamHandle},
 };
 
 impl Connection {
@@ -141,7 +141,7 @@ impl Connection {
                 .take(self.now)
                 .map_err(ConnectionError::enhance_your_calm)?;
         }
-        self.retire(stream, Ending::PeerReset);
+        self.retire(stream, CloseReason::PeerReset);
         let code = ErrorCode(u32::from_be_bytes([a, b, c, d]));
         events.push(Event::Reset { stream, code });
         Ok(())

@@ -6,7 +6,7 @@ use crate::{
     frame::{FrameHeader, MAX_WINDOW, flag, header, kind},
     limits::MIN_DATA_BYTES,
     settings,
-    streams::{Ending, StreamHandle},
+    streams::{CloseReason, StreamHandle},
 };
 
 /// A DATA frame that is being received. Its payload is passed on as it arrives, without buffering.
@@ -113,11 +113,11 @@ impl Connection {
             ));
         }
         match self.ended.find(id) {
-            Some(Ending::Complete) => Err(ConnectionError::new(
+            Some(CloseReason::Complete) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
                 "DATA after the end of the stream",
             )),
-            Some(Ending::PeerReset) => {
+            Some(CloseReason::PeerReset) => {
                 self.rate_limits
                     .provoked_resets
                     .take(self.now)
@@ -125,7 +125,7 @@ impl Connection {
                 self.write_rst(id, ErrorCode::STREAM_CLOSED);
                 Ok(())
             }
-            Some(Ending::OwnReset) | None => self.spend_control(),
+            Some(CloseReason::OwnReset) | None => self.spend_control(),
         }
     }
 
@@ -138,7 +138,7 @@ impl Connection {
         events: &mut Vec<Event>,
     ) -> Result<usize, ConnectionError> {
         let Some(incoming) = &mut self.incoming else {
-            unreachable!("the caller checked for an incoming frame");
+            unreachable!("a DATA frame must be in progress");
         };
         if incoming.padded {
             let padding = usize::from(input.get(at).copied().unwrap_or_default());
@@ -305,8 +305,8 @@ impl Connection {
     pub fn raise_window(&mut self, stream: StreamHandle, bytes: usize) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         // Leave headroom for a later increase of all stream windows.
-        let most = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
-        let wanted = i64::try_from(bytes).unwrap_or(most).min(most);
+        let ceiling = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
+        let wanted = i64::try_from(bytes).unwrap_or(ceiling).min(ceiling);
         let credit = (wanted - entry.receive_window).clamp(0, MAX_WINDOW);
         entry.pending_window_update = 0;
         self.grant(stream, credit as u32)
@@ -315,8 +315,8 @@ impl Connection {
     /// Immediately lets the client send `bytes` more on this stream, such as the rest of a message that is larger than the window.
     pub fn grant(&mut self, stream: StreamHandle, bytes: u32) -> Result<(), StreamClosed> {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
-        let most = MAX_WINDOW - entry.receive_window;
-        let credit = (i64::from(bytes) + i64::from(entry.pending_window_update)).min(most);
+        let ceiling = MAX_WINDOW - entry.receive_window;
+        let credit = (i64::from(bytes) + i64::from(entry.pending_window_update)).min(ceiling);
         entry.pending_window_update = 0;
         if credit > 0 && !entry.remote_ended {
             entry.receive_window += credit;

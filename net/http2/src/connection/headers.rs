@@ -8,13 +8,13 @@ use crate::{
     head::{Block, RequestHead},
     hpack::HpackError,
     limits::{MAX_CONTINUATION_FRAMES, MAX_HEADER_BLOCK_BYTES},
-    streams::{Ending, Stream, StreamHandle},
+    streams::{CloseReason, Stream, StreamHandle},
 };
 use std::{rc::Rc, time::Duration};
 
 /// The fields of a HEADERS frame other than its header block.
 #[derive(Clone, Copy, Debug)]
-struct Opening {
+struct HeadersFrame {
     id: u32,
     end_stream: bool,
     /// The stream declares a priority dependency on itself.
@@ -24,7 +24,7 @@ struct Opening {
 /// A header block that waits for CONTINUATION frames.
 #[derive(Debug)]
 pub(super) struct PendingBlock {
-    opening: Opening,
+    headers_frame: HeadersFrame,
     block: Vec<u8>,
     continuations: u32,
     /// When its HEADERS frame arrived.
@@ -33,7 +33,7 @@ pub(super) struct PendingBlock {
 
 impl PendingBlock {
     pub(super) fn id(&self) -> u32 {
-        self.opening.id
+        self.headers_frame.id
     }
 }
 
@@ -53,21 +53,21 @@ impl Connection {
             return Err(ConnectionError::protocol("HEADERS on stream 0"));
         }
         let end_stream = frame.has(flag::END_STREAM);
-        let mut opening = Opening {
+        let mut headers_frame = HeadersFrame {
             id: frame.stream,
             end_stream,
             self_dependent: false,
         };
         let mut block = payload;
         if frame.has(flag::PADDED | flag::PRIORITY) {
-            block = strip(frame, payload, &mut opening)?;
+            block = strip(frame, payload, &mut headers_frame)?;
         }
         if frame.has(flag::END_HEADERS) {
-            return self.header_block(opening, block, events);
+            return self.header_block(headers_frame, block, events);
         }
         let block = block.to_vec();
         self.pending_block = Some(PendingBlock {
-            opening,
+            headers_frame,
             block,
             continuations: 0,
             since: self.now,
@@ -97,31 +97,31 @@ impl Connection {
             return Ok(());
         }
         let Some(pending) = self.pending_block.take() else {
-            unreachable!("the entry was looked up above");
+            unreachable!("a header block must be pending");
         };
-        self.header_block(pending.opening, &pending.block, events)
+        self.header_block(pending.headers_frame, &pending.block, events)
     }
 
     /// Handles a complete header block, which is either a new request or trailers.
     #[inline]
     fn header_block(
         &mut self,
-        opening: Opening,
+        headers_frame: HeadersFrame,
         block: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
-        if opening.id > self.last_stream {
-            return self.request(opening, block, events);
+        if headers_frame.id > self.last_stream {
+            return self.request(headers_frame, block, events);
         }
-        if let Some(stream) = self.streams.find(opening.id) {
-            return self.trailers(stream, opening, block, events);
+        if let Some(stream) = self.streams.find(headers_frame.id) {
+            return self.trailers(stream, headers_frame, block, events);
         }
-        match self.ended.find(opening.id) {
-            Some(Ending::OwnReset) => {
+        match self.ended.find(headers_frame.id) {
+            Some(CloseReason::OwnReset) => {
                 self.heads.skip(block).map_err(compression)?;
                 self.spend_control()
             }
-            Some(Ending::Complete | Ending::PeerReset) => Err(ConnectionError::new(
+            Some(CloseReason::Complete | CloseReason::PeerReset) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
                 "HEADERS on a closed stream",
             )),
@@ -133,11 +133,11 @@ impl Connection {
 
     fn request(
         &mut self,
-        opening: Opening,
+        headers_frame: HeadersFrame,
         block: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
-        let Opening { id, end_stream, .. } = opening;
+        let HeadersFrame { id, end_stream, .. } = headers_frame;
         if id.is_multiple_of(2) {
             return Err(ConnectionError::protocol(
                 "a client's stream has an even number",
@@ -146,7 +146,7 @@ impl Connection {
         self.last_stream = id;
         let block = self.heads.request(block).map_err(compression)?;
         if self.shutdown.is_final() {
-            self.ended.push(id, Ending::OwnReset);
+            self.ended.push(id, CloseReason::OwnReset);
             return Ok(());
         }
         let (head, timeout, own_bytes) = match block {
@@ -161,7 +161,7 @@ impl Connection {
         };
         let lacks_declared_body =
             end_stream && head.content_length().is_some_and(|length| length > 0);
-        if opening.self_dependent || lacks_declared_body {
+        if headers_frame.self_dependent || lacks_declared_body {
             return self.reject(id, ErrorCode::PROTOCOL_ERROR);
         }
         if self.streams.len() >= self.config.max_concurrent_streams as usize
@@ -169,25 +169,25 @@ impl Connection {
         {
             self.spend_control()?;
             self.write_rst(id, ErrorCode::REFUSED_STREAM);
-            self.ended.push(id, Ending::OwnReset);
+            self.ended.push(id, CloseReason::OwnReset);
             return Ok(());
         }
-        self.open(opening, head, timeout, own_bytes, events);
+        self.open(headers_frame, head, timeout, own_bytes, events);
         Ok(())
     }
 
     fn open(
         &mut self,
-        opening: Opening,
+        headers_frame: HeadersFrame,
         head: Rc<RequestHead>,
         timeout: Option<Rc<Field>>,
         head_bytes: usize,
         events: &mut Vec<Event>,
     ) {
-        let end_stream = opening.end_stream;
+        let end_stream = headers_frame.end_stream;
         self.held_head_bytes += head_bytes;
         let stream = self.streams.open(Stream {
-            id: opening.id,
+            id: headers_frame.id,
             remote_ended: end_stream,
             headers_sent: false,
             queued: false,
@@ -215,7 +215,7 @@ impl Connection {
             .take(self.now)
             .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(id, code);
-        self.ended.push(id, Ending::OwnReset);
+        self.ended.push(id, CloseReason::OwnReset);
         Ok(())
     }
 
@@ -223,7 +223,7 @@ impl Connection {
     fn trailers(
         &mut self,
         stream: StreamHandle,
-        opening: Opening,
+        headers_frame: HeadersFrame,
         block: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
@@ -235,7 +235,7 @@ impl Connection {
         if ended {
             return self.stream_error(stream, ErrorCode::STREAM_CLOSED, events);
         }
-        if !valid || !opening.end_stream || opening.self_dependent {
+        if !valid || !headers_frame.end_stream || headers_frame.self_dependent {
             return self.stream_error(stream, ErrorCode::PROTOCOL_ERROR, events);
         }
         self.end_of_body(stream, super::Piece::EMPTY, events)
@@ -254,7 +254,7 @@ impl Connection {
             .take(self.now)
             .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(stream.id(), code);
-        self.retire(stream, Ending::OwnReset);
+        self.retire(stream, CloseReason::OwnReset);
         events.push(Event::Reset { stream, code });
         Ok(())
     }
@@ -270,7 +270,7 @@ impl Connection {
 fn strip<'a>(
     frame: &FrameHeader,
     payload: &'a [u8],
-    opening: &mut Opening,
+    headers_frame: &mut HeadersFrame,
 ) -> Result<&'a [u8], ConnectionError> {
     let mut rest = payload;
     let mut padding = 0;
@@ -285,7 +285,7 @@ fn strip<'a>(
         let (&[a, b, c, d, _weight], after) = rest
             .split_first_chunk::<5>()
             .ok_or(ConnectionError::frame_size("HEADERS without its priority"))?;
-        opening.self_dependent = u32::from_be_bytes([a & 0x7f, b, c, d]) == opening.id;
+        headers_frame.self_dependent = u32::from_be_bytes([a & 0x7f, b, c, d]) == headers_frame.id;
         rest = after;
     }
     let length = rest.len().checked_sub(padding);

@@ -6,7 +6,7 @@ use crate::{
     frame::{header, kind},
     limits::{HEADER_BLOCK_TIMEOUT, IDLE_PING_INTERVAL, MAX_PING_STRIKES},
     settings,
-    streams::{Ending, StreamHandle, Streams},
+    streams::{CloseReason, StreamHandle, Streams},
 };
 use std::time::Duration;
 
@@ -110,14 +110,14 @@ impl Connection {
 
     /// Removes a stream and releases everything that is accounted to it.
     #[inline]
-    pub(super) fn retire(&mut self, handle: StreamHandle, ending: Ending) {
+    pub(super) fn retire(&mut self, handle: StreamHandle, close_reason: CloseReason) {
         let Some(stream) = self.streams.remove(handle) else {
             return;
         };
         self.held_head_bytes -= stream.head_bytes;
         self.scheduler.leave(&stream, &self.streams);
-        self.ended.push(handle.id(), ending);
-        if ending == Ending::Complete {
+        self.ended.push(handle.id(), close_reason);
+        if close_reason == CloseReason::Complete {
             self.rate_limits.peer_resets.earn(1);
         }
     }

@@ -16,7 +16,7 @@ use crate::{
     limits::RateLimits,
     output::Output,
     settings::PeerSettings,
-    streams::{Ended, StreamHandle, Streams},
+    streams::{ClosedStreams, StreamHandle, Streams},
 };
 use data::IncomingData;
 use headers::PendingBlock;
@@ -170,7 +170,7 @@ pub struct Connection {
     held_head_bytes: usize,
 
     streams: Streams,
-    ended: Ended,
+    ended: ClosedStreams,
     /// The highest stream ID seen.
     last_stream: u32,
 
@@ -219,7 +219,7 @@ impl Connection {
             heads: HeadReader::new(),
             held_head_bytes: 0,
             streams: Streams::default(),
-            ended: Ended::default(),
+            ended: ClosedStreams::default(),
             last_stream: 0,
             receive_window: 65_535,
             pending_window_update: config.connection_window - 65_535,

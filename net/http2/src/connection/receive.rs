@@ -39,7 +39,10 @@ impl Connection {
         input: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
-        assert!(u32::try_from(input.len()).is_ok(), "input of 4 GiB");
+        assert!(
+            u32::try_from(input.len()).is_ok(),
+            "input must be under 4 GiB"
+        );
         if let Some(error) = &self.error {
             return Err(error.clone());
         }
@@ -141,7 +144,7 @@ impl Connection {
             }
         }
         let Some(frame) = FrameHeader::parse(&self.partial) else {
-            unreachable!("the header was completed above");
+            unreachable!("the frame header must be complete");
         };
         at = self.fill_partial(input, at, HEADER_BYTES + frame.length);
         if self.partial.len() < HEADER_BYTES + frame.length {

@@ -117,7 +117,7 @@ impl Connection {
         }
         assert_eq!(
             self.scheduler.reserved, 0,
-            "nothing is reserved between turns"
+            "all grants must have been reclaimed"
         );
     }
 
@@ -125,8 +125,10 @@ impl Connection {
     #[inline]
     pub(super) fn free_bytes(&self) -> usize {
         let window = usize::try_from(self.send_window).unwrap_or_default();
-        let room = OUTPUT_ROOM_BYTES.saturating_sub(self.output.len());
-        window.min(room).saturating_sub(self.scheduler.reserved)
+        let output_space = OUTPUT_ROOM_BYTES.saturating_sub(self.output.len());
+        window
+            .min(output_space)
+            .saturating_sub(self.scheduler.reserved)
     }
 
     fn distribute(&mut self, events: &mut Vec<Event>) {

@@ -7,7 +7,7 @@ use crate::{
     grpc,
     hpack::ResponseEncoder,
     limits::{CONTROL_CREDIT, CONTROL_FRAMES, LATE_FRAME_CREDIT},
-    streams::{Ending, Stream, StreamHandle},
+    streams::{CloseReason, Stream, StreamHandle},
 };
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -154,15 +154,17 @@ impl Connection {
             .get(stream)
             .is_some_and(|entry| entry.remote_ended)
         {
-            self.retire(stream, Ending::Complete);
+            self.retire(stream, CloseReason::Complete);
         } else {
             let streams = self.config.max_concurrent_streams;
-            let most = CONTROL_FRAMES
+            let ceiling = CONTROL_FRAMES
                 .burst
                 .saturating_add(streams.saturating_mul(LATE_FRAME_CREDIT));
-            self.rate_limits.control.earn_up_to(LATE_FRAME_CREDIT, most);
+            self.rate_limits
+                .control
+                .earn_up_to(LATE_FRAME_CREDIT, ceiling);
             self.write_rst(stream.id(), ErrorCode::NO_ERROR);
-            self.retire(stream, Ending::OwnReset);
+            self.retire(stream, CloseReason::OwnReset);
         }
     }
 
@@ -248,7 +250,7 @@ impl Connection {
         let length = data.iter().map(Bytes::len).sum();
         let sent = self.send_from(stream, length, end_stream, |count| {
             let Some(first) = data.front_mut() else {
-                unreachable!("no more is taken than there is");
+                unreachable!("attempted to send more bytes than the pieces hold");
             };
             if count < first.len() {
                 return first.split_to(count);
@@ -281,7 +283,7 @@ impl Connection {
             take,
         );
         let Some(entry) = self.streams.get_mut(stream) else {
-            unreachable!("the entry was looked up above");
+            unreachable!("the stream must still be open");
         };
         if accepted < length {
             self.scheduler.wait(stream, entry);
@@ -357,7 +359,7 @@ impl Connection {
     pub fn reset(&mut self, stream: StreamHandle, code: ErrorCode) -> Result<(), StreamClosed> {
         self.streams.get(stream).ok_or(StreamClosed)?;
         self.write_rst(stream.id(), code);
-        self.retire(stream, Ending::OwnReset);
+        self.retire(stream, CloseReason::OwnReset);
         Ok(())
     }
 

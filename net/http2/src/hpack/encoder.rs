@@ -14,7 +14,7 @@ const DYNAMIC: usize = static_table::ENTRIES.len() + 1;
 /// The dynamic table size that is needed to hold both fields (RFC 7541, section 4.1).
 const NEEDED_BYTES: u32 = (12 + 16 + 32) + (11 + 1 + 32);
 /// The largest table size that the encoder uses, which is also the default before any SETTINGS.
-const USED_BYTES: u32 = 4_096;
+const MAX_TABLE_BYTES: u32 = 4_096;
 
 /// The two fields that go into the client's table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,14 +38,14 @@ impl ResponseEncoder {
     pub(crate) fn new() -> Self {
         ResponseEncoder {
             table: [None; 2],
-            capacity: USED_BYTES,
+            capacity: MAX_TABLE_BYTES,
             resize: None,
         }
     }
 
     /// Applies the client's SETTINGS_HEADER_TABLE_SIZE.
     pub(crate) fn set_peer_capacity(&mut self, announced: u32) {
-        let capacity = announced.min(USED_BYTES);
+        let capacity = announced.min(MAX_TABLE_BYTES);
         self.resize = match self.resize {
             Some((lowest, _)) => Some((lowest.min(capacity), capacity)),
             None if capacity == self.capacity => None,
@@ -136,15 +136,15 @@ impl ResponseEncoder {
     fn indexed(&mut self, field: IndexedField, into: &mut Vec<u8>) {
         match self.table.iter().position(|known| *known == Some(field)) {
             Some(position) => into.push(0x80 | (DYNAMIC + position) as u8),
-            None => self.introduce(field, into),
+            None => self.write_new_field(field, into),
         }
     }
 
     /// Writes the field as a literal, with incremental indexing if the client's table can hold both fields.
     #[cold]
-    fn introduce(&mut self, field: IndexedField, into: &mut Vec<u8>) {
-        let remember = self.capacity >= NEEDED_BYTES;
-        let (prefix_bits, pattern) = if remember { (6, 0x40) } else { (4, 0) };
+    fn write_new_field(&mut self, field: IndexedField, into: &mut Vec<u8>) {
+        let add_to_table = self.capacity >= NEEDED_BYTES;
+        let (prefix_bits, pattern) = if add_to_table { (6, 0x40) } else { (4, 0) };
         match field {
             IndexedField::ContentType => {
                 integer::encode(CONTENT_TYPE, prefix_bits, pattern, into);
@@ -156,7 +156,7 @@ impl ResponseEncoder {
                 string(b"0", into);
             }
         }
-        if remember {
+        if add_to_table {
             self.table = [Some(field), self.table[0]];
         }
     }

@@ -88,7 +88,7 @@ const fn build_lengths() -> [Length; 31] {
         lengths[length].end = next;
         length += 1;
     }
-    assert!(next == 1 << 32, "the code is complete");
+    assert!(next == 1 << 32, "the Huffman code must be complete");
     lengths
 }
 

@@ -13,7 +13,7 @@ fn code_of(symbol: u16) -> (u32, u32) {
         }
         code += 1;
     }
-    unreachable!("every symbol has a code")
+    unreachable!("the symbol has no Huffman code")
 }
 
 fn encode(symbols: &[u16]) -> Vec<u8> {

@@ -76,7 +76,7 @@ impl<E: TableEntry> DynamicTable<E> {
     fn evict(&mut self, limit: usize) {
         while self.bytes > limit {
             let Some(oldest) = self.fields.pop_back() else {
-                unreachable!("an empty table has no bytes");
+                unreachable!("the table is empty but its size is not zero");
             };
             self.bytes -= oldest.entry_bytes();
         }

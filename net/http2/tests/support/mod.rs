@@ -120,7 +120,7 @@ pub struct Client {
 
 impl Client {
     /// A connection before the preface.
-    pub fn mute(config: Config) -> Client {
+    pub fn before_preface(config: Config) -> Client {
         let now = Duration::from_secs(1_000);
         Client {
             connection: Connection::new(config, now),
@@ -132,7 +132,7 @@ impl Client {
 
     /// A connection after the handshake, with its output drained.
     pub fn with(config: Config, settings: &[(u16, u32)]) -> Client {
-        let mut client = Client::mute(config);
+        let mut client = Client::before_preface(config);
         let settings: Vec<u8> = settings
             .iter()
             .flat_map(|(name, value)| setting(*name, *value))
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// Sends input that must close the connection. Returns the error code and clears the events.
-    pub fn dies(&mut self, bytes: &[u8]) -> ErrorCode {
+    pub fn expect_close(&mut self, bytes: &[u8]) -> ErrorCode {
         let error = self.send(bytes).unwrap_err();
         let frames = self.output();
         let last = frames.last().unwrap();
@@ -178,7 +178,7 @@ impl Client {
     }
 
     /// Sends input that must cause exactly one stream reset. Returns the error code.
-    pub fn resets(&mut self, bytes: &[u8]) -> ErrorCode {
+    pub fn expect_reset(&mut self, bytes: &[u8]) -> ErrorCode {
         self.send(bytes).unwrap();
         let frames: Vec<Frame> = self
             .output()

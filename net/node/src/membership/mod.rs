@@ -53,7 +53,7 @@ pub(crate) fn load(store: &Store) -> pages::Outcome<Option<Vec<u8>>> {
 ///
 /// # Errors
 /// [`NodeError`].
-pub(crate) fn found(options: &NodeOptions, wal: &mut Wal) -> Result<Vec<Entry>, NodeError> {
+pub(crate) fn bootstrap(options: &NodeOptions, wal: &mut Wal) -> Result<Vec<Entry>, NodeError> {
     let mut founders: Vec<&MemberRecord> = options.founders.iter().collect();
     founders.sort_by_key(|founder| founder.id);
     let entry = |(position, founder): (usize, &&MemberRecord)| Entry {

@@ -67,15 +67,15 @@ fn quick_demand(commands: &[Bytes]) -> Option<Demand> {
 #[derive(Debug, Default)]
 pub(super) struct Admission {
     /// Entries proposed here and not yet applied: the index and the reserved space of each.
-    open: VecDeque<(u64, Demand)>,
-    /// The sum of the reservations in `open`.
+    reservations: VecDeque<(u64, Demand)>,
+    /// The sum of `reservations`.
     reserved: Demand,
     /// The last term in which this member admitted commands as the leader.
     term: u64,
     /// Pages that a waiting command lacks. The file is grown by this much at the end of the turn.
     requested_pages: u64,
     /// A command is waiting until all earlier proposals are applied. Later commands wait too, so that it cannot starve.
-    awaits_others: bool,
+    awaits_earlier_proposals: bool,
     /// An admitted command relies on specific runs of contiguous free pages. Nothing else may allocate them until the command is
     /// applied.
     has_reserved_runs: bool,
@@ -87,7 +87,7 @@ pub(super) struct Admission {
     /// sender has more space than this member.
     transfer_target: Option<MemberId>,
     /// A warning about a rejected command, to be logged in the next turn.
-    refused: Option<String>,
+    pending_warning: Option<String>,
     silent_until_ms: u64,
     /// The entry being applied is waiting for space.
     pub(super) lacks_space: bool,
@@ -101,13 +101,13 @@ impl Admission {
     /// Reserves space for the entry proposed at `index`.
     pub(super) fn reserve(&mut self, index: u64, demand: Demand) {
         // Reservations at or above this index belong to entries of an earlier term that were overwritten.
-        while let Some(&(last, lost)) = self.open.back()
+        while let Some(&(last, lost)) = self.reservations.back()
             && last >= index
         {
-            self.open.pop_back();
+            self.reservations.pop_back();
             self.release(lost);
         }
-        self.open.push_back((index, demand));
+        self.reservations.push_back((index, demand));
         self.reserved.bytes += demand.bytes;
         self.reserved.adjacent += demand.adjacent;
     }
@@ -119,10 +119,10 @@ impl Admission {
 
     /// Releases the reservations up to `index`.
     fn applied(&mut self, index: u64) {
-        while let Some(&(first, demand)) = self.open.front()
+        while let Some(&(first, demand)) = self.reservations.front()
             && first <= index
         {
-            self.open.pop_front();
+            self.reservations.pop_front();
             self.release(demand);
         }
     }
@@ -162,13 +162,13 @@ impl<D: Disk> Node<D> {
     ) -> Result<Demand, ProposalRefusal> {
         self.check_wal_space(commands, origin)?;
         let demand = self.admit_pages(commands)?;
-        self.wal_space.take(commands, origin);
+        self.wal_space.reserve(commands, origin);
         Ok(demand)
     }
 
     fn admit_pages(&mut self, commands: &[Bytes]) -> Result<Demand, ProposalRefusal> {
         self.await_entries_of_earlier_terms();
-        if self.admission.awaits_others {
+        if self.admission.awaits_earlier_proposals {
             // If applying is stalled, the wait may be long. Reject the command so that another member can take over.
             return Err(if self.waits_for_room() {
                 ProposalRefusal::NoSpace
@@ -202,14 +202,14 @@ impl<D: Disk> Node<D> {
                 // While the disk has space, admission does not wait for page faults. Corruption is reported when the page is used.
                 Err(_) => return Ok(fallback_demand),
             };
-        let left = match estimate.purpose {
+        let min_free = match estimate.purpose {
             SpacePurpose::Growth => must_stay_free,
             SpacePurpose::Deletion => reserve / 4,
             SpacePurpose::Upkeep => return Ok(fallback_demand),
         };
         let demand = Demand::from(&estimate);
-        let left = left.max(demand.copies(&self.store));
-        let shortfall = self.shortfall(demand, left);
+        let min_free = min_free.max(demand.copies(&self.store));
+        let shortfall = self.shortfall(demand, min_free);
         if shortfall == 0 {
             return Ok(demand);
         }
@@ -217,7 +217,7 @@ impl<D: Disk> Node<D> {
             self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
             return Err(ProposalRefusal::AwaitsRoom);
         }
-        self.admit_from_reserve(&estimate, left)
+        self.admit_from_reserve(&estimate, min_free)
     }
 
     /// On a new leader, holds back all commands until the entries of earlier terms are applied.
@@ -230,7 +230,7 @@ impl<D: Disk> Node<D> {
         // The last entry is the leader's own empty entry, which needs no space.
         if last > self.pipeline.applier().state().applied_index + 1 {
             self.admission.reserve(last, Demand::default());
-            self.admission.awaits_others = true;
+            self.admission.awaits_earlier_proposals = true;
         }
     }
 
@@ -300,35 +300,35 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// The number of free pages needed for `bytes` and all earlier reservations, if `left` pages must remain free.
-    fn wanted(&self, bytes: u64, left: u64) -> u64 {
-        (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + left
+    /// The number of free pages needed for `bytes` and all earlier reservations, if `min_free` pages must remain free.
+    fn pages_needed(&self, bytes: u64, min_free: u64) -> u64 {
+        (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + min_free
     }
 
     /// Pages by which the file must grow to fit `demand`.
-    fn shortfall(&self, demand: Demand, left: u64) -> u64 {
-        let shortfall = self.wanted(demand.bytes, left);
+    fn shortfall(&self, demand: Demand, min_free: u64) -> u64 {
+        let shortfall = self.pages_needed(demand.bytes, min_free);
         let shortfall = shortfall.saturating_sub(self.store.free_pages());
         if demand.adjacent == 0 {
             return shortfall;
         }
         // Doubled, because an operation that hits a page fault is redone while its first copy is still allocated.
-        let at_end = self.admission.reserved.adjacent + 2 * demand.adjacent;
-        shortfall.max(at_end.saturating_sub(self.store.free_pages_at_end()))
+        let needed_at_end = self.admission.reserved.adjacent + 2 * demand.adjacent;
+        shortfall.max(needed_at_end.saturating_sub(self.store.free_pages_at_end()))
     }
 
     /// Admits commands from the free pages of a file that cannot grow.
     fn admit_from_reserve(
         &mut self,
         estimate: &SpaceEstimate,
-        left: u64,
+        min_free: u64,
     ) -> Result<Demand, ProposalRefusal> {
         let demand = Demand::from(estimate);
-        let wanted = self.wanted(demand.bytes, left);
-        if wanted <= self.store.free_pages() {
+        let needed = self.pages_needed(demand.bytes, min_free);
+        if needed <= self.store.free_pages() {
             // Contiguous free pages can be guaranteed only if no earlier proposal can still allocate them.
-            if !self.admission.open.is_empty() {
-                self.admission.awaits_others = true;
+            if !self.admission.reservations.is_empty() {
+                self.admission.awaits_earlier_proposals = true;
                 return Err(ProposalRefusal::AwaitsRoom);
             }
             // Doubled for the same reason as in `shortfall`.
@@ -346,16 +346,16 @@ impl<D: Disk> Node<D> {
         }
         let used = self.store.used_bytes();
         let unused = self.store.file_bytes().saturating_sub(used) / PAGE;
-        if wanted <= unused && self.can_regain_pages() {
+        if needed <= unused && self.can_regain_pages() {
             self.admission.awaits_checkpoint = true;
             return Err(ProposalRefusal::AwaitsRoom);
         }
         let megabytes = |pages: u64| (pages * PAGE).div_ceil(1 << 20);
         let (upper_bound, free) = (
             megabytes(estimate.pages),
-            megabytes(self.store.free_pages().saturating_sub(left)),
+            megabytes(self.store.free_pages().saturating_sub(min_free)),
         );
-        self.admission.refused = Some(match estimate.deleted {
+        self.admission.pending_warning = Some(match estimate.deleted {
             0 => format!(
                 "{DISK_FULL}: a write needs up to {upper_bound} MiB, but only {free} MiB are free; run a compaction"
             ),
@@ -422,11 +422,11 @@ impl<D: Disk> Node<D> {
             false => u64::MAX,
         };
         self.admission.applied(applied);
-        if !self.admission.open.is_empty() {
+        if !self.admission.reservations.is_empty() {
             return;
         }
         self.admission.has_reserved_runs = false;
-        if std::mem::take(&mut self.admission.awaits_others) {
+        if std::mem::take(&mut self.admission.awaits_earlier_proposals) {
             turn.room_settled = true;
             turn.work_left |= !self.admission.held.is_empty();
         }
@@ -434,11 +434,11 @@ impl<D: Disk> Node<D> {
 
     /// Logs rejected commands and stalled applying.
     pub(super) fn report_space(&mut self, now_ms: u64, turn: &mut Turn) {
-        if let Some(refused) = self.admission.refused.take()
+        if let Some(pending_warning) = self.admission.pending_warning.take()
             && now_ms >= self.admission.silent_until_ms
         {
             self.admission.silent_until_ms = now_ms + WARNING_INTERVAL_MS;
-            turn.notices.push(refused);
+            turn.notices.push(pending_warning);
         }
         if !self.admission.lacks_space {
             self.admission.stalled_since = None;

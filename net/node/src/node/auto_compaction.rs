@@ -42,7 +42,7 @@ pub(crate) struct CompactionSchedule {
 
 /// The current and the compacted revision.
 #[derive(Clone, Copy, Debug)]
-struct History {
+struct Revisions {
     revision: i64,
     compacted: i64,
 }
@@ -75,7 +75,7 @@ impl CompactionSchedule {
     }
 
     /// Takes a sample if one is due, and returns the revision to compact now, if any.
-    fn sample(&mut self, now_ms: u64, history: History, leads: bool) -> Option<i64> {
+    fn sample(&mut self, now_ms: u64, revisions: Revisions, leads: bool) -> Option<i64> {
         let (interval_ms, sample_interval) = self.intervals();
         match self.next_sample_ms {
             Some(due) if now_ms < due => return None,
@@ -84,7 +84,7 @@ impl CompactionSchedule {
         }
         let is_first = self.next_sample_ms.is_none();
         self.next_sample_ms = Some(now_ms.saturating_add(sample_interval));
-        let wanted = match self.mode {
+        let target = match self.mode {
             _ if is_first => None,
             AutoCompaction::Periodic(age) => {
                 // The first compaction waits for the full retention period. After that, compaction runs at least hourly.
@@ -93,29 +93,29 @@ impl CompactionSchedule {
                 } else {
                     milliseconds(age)
                 };
-                let is_time = now_ms.saturating_sub(self.last.1) >= wait;
-                self.samples.front().copied().filter(|_| is_time)
+                let is_due = now_ms.saturating_sub(self.last.1) >= wait;
+                self.samples.front().copied().filter(|_| is_due)
             }
             AutoCompaction::Revision(kept) => {
                 let kept = i64::try_from(kept).unwrap_or(i64::MAX);
-                Some(history.revision.saturating_sub(kept))
+                Some(revisions.revision.saturating_sub(kept))
             }
         };
         if let AutoCompaction::Periodic(age) = self.mode {
-            self.samples.push_back(history.revision);
+            self.samples.push_back(revisions.revision);
             let max_samples = milliseconds(age) / sample_interval + 1;
             if self.samples.len() as u64 > max_samples {
                 self.samples.pop_front();
             }
         }
-        let wanted =
-            wanted.filter(|revision| leads && *revision > 0 && *revision != self.last.0)?;
-        if wanted <= history.compacted {
+        let target =
+            target.filter(|revision| leads && *revision > 0 && *revision != self.last.0)?;
+        if target <= revisions.compacted {
             // A client or an earlier leader has already compacted this revision.
-            self.done(wanted, now_ms);
+            self.done(target, now_ms);
             return None;
         }
-        Some(wanted)
+        Some(target)
     }
 
     fn done(&mut self, revision: i64, now_ms: u64) {
@@ -132,7 +132,7 @@ impl<D: Disk> Node<D> {
             return;
         };
         let state = self.pipeline.applier().state();
-        let history = History {
+        let revisions = Revisions {
             revision: state.revision,
             compacted: state.compacted,
         };
@@ -141,7 +141,7 @@ impl<D: Disk> Node<D> {
             AutoCompaction::Revision(_) => "revision",
         };
         if let Some((revision, begun_ms)) = schedule.proposed
-            && revision <= history.compacted
+            && revision <= revisions.compacted
         {
             schedule.done(revision, now_ms);
             let took = now_ms.saturating_sub(begun_ms);
@@ -153,7 +153,7 @@ impl<D: Disk> Node<D> {
         if !leads {
             schedule.proposed = None;
         }
-        let Some(revision) = schedule.sample(now_ms, history, leads) else {
+        let Some(revision) = schedule.sample(now_ms, revisions, leads) else {
             return;
         };
         if let Some((revision, _)) = schedule.proposed.take() {
@@ -169,7 +169,7 @@ impl<D: Disk> Node<D> {
             physical: false,
         });
         let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-            unreachable!("a compaction is not nested");
+            unreachable!("failed to encode the compaction command");
         };
         // A rejected proposal is retried at the next sample.
         let _ = self.raft.propose(command);
@@ -189,11 +189,11 @@ mod tests {
             (CompactionSchedule::new(mode), -1, Vec::new());
         for second in 0..=minutes * 60 {
             let (minute, now_ms) = (second / 60, 7 + second * 1000);
-            let history = History {
+            let revisions = Revisions {
                 revision: 1 + minute as i64,
                 compacted,
             };
-            if let Some(revision) = schedule.sample(now_ms, history, leads(minute)) {
+            if let Some(revision) = schedule.sample(now_ms, revisions, leads(minute)) {
                 compacted = revision;
                 schedule.done(revision, now_ms);
                 all.push((minute, revision));
@@ -245,11 +245,11 @@ mod tests {
     fn a_compacted_revision_is_not_compacted_again() {
         let mut schedule = CompactionSchedule::new(AutoCompaction::Revision(0));
         let mut at = |minute: u64, revision, compacted| {
-            let history = History {
+            let revisions = Revisions {
                 revision,
                 compacted,
             };
-            schedule.sample(minute * MINUTE, history, true)
+            schedule.sample(minute * MINUTE, revisions, true)
         };
         assert_eq!(at(0, 9, -1), None);
         assert_eq!(at(5, 9, 9), None);

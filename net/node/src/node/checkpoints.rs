@@ -23,11 +23,11 @@ use reeve_engine::pages::{CheckpointJob, Progress, SpaceRequest, WritePlan};
 use reeve_engine::wal::{Record, SnapshotPoint, Space, Statistics, Wal};
 
 /// The top byte of the I/O tokens for the page file. The WAL uses 1.
-const OWNER: u64 = 2;
+const TOKEN_TAG: u64 = 2;
 /// Writes and fsyncs of a write-out.
-const TOKEN_JOB: u64 = OWNER << 56 | 1;
+const TOKEN_JOB: u64 = TOKEN_TAG << 56 | 1;
 /// Allocation and truncation of the file.
-const TOKEN_RESIZE: u64 = OWNER << 56 | 2;
+const TOKEN_RESIZE: u64 = TOKEN_TAG << 56 | 2;
 
 /// The number of written pages whose memory the store releases per turn after a write-out has finished.
 const IMAGES_PER_TURN: usize = 1024;
@@ -81,9 +81,9 @@ pub(crate) struct Checkpoints {
     /// A resize has finished, so commands that wait for space may be retried.
     has_resize_finished: bool,
     /// When the WAL next retries allocating a segment.
-    log_retry_ms: u64,
+    wal_retry_ms: u64,
     /// The most recently started checkpoint is identical to its predecessor, so a further checkpoint would free no pages.
-    is_repeated: bool,
+    matches_previous: bool,
     /// The WAL's statistics when the last checkpoint started.
     wal_at_last: Statistics,
     /// Bytes replayed at startup; reset when a checkpoint that contains them starts. They count as WAL growth, because otherwise a
@@ -95,7 +95,7 @@ pub(crate) struct Checkpoints {
     quiet_since: (u64, u64),
     /// Whether the member was idle at the last check.
     was_quiet: bool,
-    /// The applied index at the last time that a write-out started while applying was waiting for pages.
+    /// The applied index when a write-out last interrupted an entry's page loads.
     interrupted_index: Option<u64>,
 }
 
@@ -109,8 +109,8 @@ impl Checkpoints {
             file_space: FileSpace::Sufficient,
             denied_growth: None,
             has_resize_finished: false,
-            log_retry_ms: 0,
-            is_repeated: false,
+            wal_retry_ms: 0,
+            matches_previous: false,
             wal_at_last: Statistics::default(),
             replayed_bytes,
             ahead_since_ms: None,
@@ -122,10 +122,10 @@ impl Checkpoints {
 
     /// Switches to another file and returns the old one, which must have no I/O in flight.
     pub(crate) fn replace_file(&mut self, file: FileHandle) -> FileHandle {
-        assert!(self.is_idle(), "no I/O is in flight on the old file");
+        assert!(self.is_idle(), "the old file still has I/O in flight");
         let old = std::mem::replace(&mut self.file, file);
         self.file_space = FileSpace::Sufficient;
-        self.is_repeated = false;
+        self.matches_previous = false;
         old
     }
 
@@ -155,15 +155,15 @@ impl Checkpoints {
         !self.is_changing_length() && !matches!(self.file_space, FileSpace::ShrinkPending(..))
     }
 
-    /// Schedules the truncation of the file from `present` to `length` bytes.
-    pub(crate) fn cut(&mut self, present: u64, length: u64) {
-        assert!(self.is_length_settled(), "one change at a time");
-        self.file_space = FileSpace::ShrinkPending(present, length);
+    /// Schedules the truncation of the file from `current` to `length` bytes.
+    pub(crate) fn schedule_truncation(&mut self, current: u64, length: u64) {
+        assert!(self.is_length_settled(), "a resize is already in progress");
+        self.file_space = FileSpace::ShrinkPending(current, length);
     }
 
     /// Whether an I/O token belongs to the page file.
     pub(crate) fn owns(token: u64) -> bool {
-        token >> 56 == OWNER
+        token >> 56 == TOKEN_TAG
     }
 
     /// Whether the disk is too full for the page file to grow or be written.
@@ -208,7 +208,7 @@ impl Checkpoints {
     ) -> Result<(), NodeError> {
         if completion.token == TOKEN_JOB {
             let Some(job) = &mut self.job else {
-                unreachable!("a job is kept until all its I/O has completed")
+                unreachable!("I/O completion without a running write-out")
             };
             job.on_completion(completion);
             self.waits_for_disk = false;
@@ -243,7 +243,7 @@ impl Checkpoints {
                 FileSpace::Sufficient
             }
             (_, Err(error)) => return Err(error.into()),
-            _ => unreachable!("no resize was requested"),
+            _ => unreachable!("resize completion without a pending resize"),
         };
         self.has_resize_finished |= !self.is_changing_length();
         Ok(())
@@ -251,8 +251,8 @@ impl Checkpoints {
 
     /// Makes the WAL retry its segment allocation on a full disk.
     fn retry_wal_allocation(&mut self, wal: &mut Wal, now_ms: u64) {
-        if wal.space() == Space::Full && now_ms >= self.log_retry_ms {
-            self.log_retry_ms = now_ms + RETRY_MS;
+        if wal.space() == Space::Full && now_ms >= self.wal_retry_ms {
+            self.wal_retry_ms = now_ms + RETRY_MS;
             wal.retry_space();
         }
     }
@@ -277,24 +277,24 @@ impl Checkpoints {
         let needed = store.space_wanted();
         let is_on_demand = needed.is_none() && self.may_grow_by(requested_pages);
         let wanted = needed.or_else(|| store.space_for(requested_pages).filter(|_| is_on_demand));
-        if let FileSpace::ShrinkPending(present, end) = self.file_space
+        if let FileSpace::ShrinkPending(current, end) = self.file_space
             && wanted.is_none()
         {
             if !may_shrink {
                 return;
             }
-            let length = present.saturating_sub(SHRINK_STEP_BYTES).max(end);
+            let length = current.saturating_sub(SHRINK_STEP_BYTES).max(end);
             self.file_space = FileSpace::Shrinking(length, end);
             let file = self.file;
             return disk.submit(TOKEN_RESIZE, Operation::Truncate { file, length });
         }
-        if let (FileSpace::ShrinkPending(present, end), Some(request)) = (self.file_space, wanted)
-            && request.offset + request.length <= present
+        if let (FileSpace::ShrinkPending(current, end), Some(request)) = (self.file_space, wanted)
+            && request.offset + request.length <= current
         {
             // The requested range has not been truncated yet, so it needs no allocation.
             store.space_granted(request);
             self.file_space =
-                FileSpace::ShrinkPending(present, end.max(request.offset + request.length));
+                FileSpace::ShrinkPending(current, end.max(request.offset + request.length));
             self.has_resize_finished = true;
             return;
         }
@@ -361,7 +361,7 @@ impl<D: Disk> Node<D> {
 
     /// Whether another checkpoint may free space, by recording new changes or by replacing the older checkpoint.
     fn would_checkpoint_help(&self) -> bool {
-        self.has_changed_since_checkpoint() || !self.checkpoints.is_repeated
+        self.has_changed_since_checkpoint() || !self.checkpoints.matches_previous
     }
 
     /// Whether a checkpoint can be written and may free pages.
@@ -500,7 +500,7 @@ impl<D: Disk> Node<D> {
             && (state.applied_index <= self.wal.durable_index()
                 || self.options.planted.checkpoints_ahead());
         let applied = (state.applied_index, state.applied_term);
-        let is_repeated = !self.has_changed_since_checkpoint();
+        let matches_previous = !self.has_changed_since_checkpoint();
         let job = if is_consistent {
             self.store.begin_checkpoint(applied, plan)
         } else if self.store.dirty_bytes() >= options.dirty_limit {
@@ -511,7 +511,7 @@ impl<D: Disk> Node<D> {
         if is_consistent && job.is_some() {
             self.checkpoints.wal_at_last = self.wal.statistics();
             self.checkpoints.replayed_bytes -= self.replayed_bytes();
-            self.checkpoints.is_repeated = is_repeated;
+            self.checkpoints.matches_previous = matches_previous;
             self.defragmentation.checkpoint_begun();
             self.housekeeping.checkpoint_begun();
         }
@@ -572,7 +572,7 @@ impl<D: Disk> Node<D> {
 
     fn end_write_out(&mut self) -> Result<(), NodeError> {
         let Some(job) = self.checkpoints.job.take() else {
-            unreachable!("the caller has seen the job end")
+            unreachable!("there is no write-out to finish")
         };
         let written = self.store.finish_write_out(job)?;
         if written.checkpoint.is_none() {
@@ -580,11 +580,11 @@ impl<D: Disk> Node<D> {
         }
         self.defragmentation.checkpoint_ended();
         // Keep the WAL from the older checkpoint on, in case the newer one is unreadable.
-        let kept = self.store.oldest_checkpoint();
-        if kept.applied_index > self.wal.snapshot_point().index {
+        let oldest = self.store.oldest_checkpoint();
+        if oldest.applied_index > self.wal.snapshot_point().index {
             self.wal.append(Record::SnapshotPoint(SnapshotPoint {
-                index: kept.applied_index,
-                term: kept.applied_term,
+                index: oldest.applied_index,
+                term: oldest.applied_term,
                 data: bytes::Bytes::new(),
             }))?;
             self.truncate_log();
@@ -595,8 +595,8 @@ impl<D: Disk> Node<D> {
     /// The index up to which the Raft log may be truncated, given a checkpoint's index. Lagging members may need earlier entries.
     pub(crate) fn log_floor(&self, checkpoint: u64) -> u64 {
         let options = &self.options.checkpoints;
-        let is_short = self.is_disk_full || self.wal.file_bytes() > options.keep_bytes;
-        let floor = if self.is_alone() || is_short {
+        let must_save_space = self.is_disk_full || self.wal.file_bytes() > options.keep_bytes;
+        let floor = if self.is_alone() || must_save_space {
             checkpoint
         } else {
             checkpoint.saturating_sub(options.keep_entries)

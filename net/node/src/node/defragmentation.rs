@@ -13,11 +13,11 @@ use reeve_engine::disk::Disk;
 use reeve_engine::pages::Stop;
 
 /// Approximate number of pages visited per turn.
-const SLICE: u32 = 64;
+const PAGES_PER_TURN: u32 = 64;
 /// Maximum number of passes. Under constant writes, the file never becomes fully dense.
-const PASSES: u32 = 4;
+const MAX_PASSES: u32 = 4;
 /// Checkpoints needed before truncation, because the file may be opened at either of its two checkpoints.
-const CHECKPOINTS: u32 = 2;
+const CHECKPOINTS_BEFORE_TRUNCATION: u32 = 2;
 
 #[derive(Debug, Default)]
 enum Stage {
@@ -27,9 +27,9 @@ enum Stage {
     Waiting(AwaitedSweep),
     Moving(DefragmentTask),
     /// The pass has ended and waits for `left` more checkpoints.
-    Settling {
+    AwaitingCheckpoints {
         left: u32,
-        is_begun: bool,
+        checkpoint_started: bool,
         has_moved: bool,
     },
     /// The final truncation is in progress.
@@ -41,7 +41,7 @@ pub(crate) struct Defragmentation {
     stage: Stage,
     passes_left: u32,
     /// The number of pages in multi-page allocations (runs) that the last pass found.
-    in_runs: u64,
+    run_pages: u64,
     /// Bytes of pages moved since the last checkpoint started.
     unwritten: u64,
 }
@@ -49,7 +49,7 @@ pub(crate) struct Defragmentation {
 impl Defragmentation {
     /// Whether a finished pass is waiting for checkpoints.
     pub(crate) fn wants_checkpoint(&self) -> bool {
-        matches!(self.stage, Stage::Settling { left: 1.., .. })
+        matches!(self.stage, Stage::AwaitingCheckpoints { left: 1.., .. })
     }
 
     /// Bytes that the running pass has moved since the last checkpoint started; 0 if no pass is running.
@@ -63,15 +63,22 @@ impl Defragmentation {
     /// Records the start of a checkpoint.
     pub(crate) fn checkpoint_begun(&mut self) {
         self.unwritten = 0;
-        if let Stage::Settling { is_begun, .. } = &mut self.stage {
-            *is_begun = true;
+        if let Stage::AwaitingCheckpoints {
+            checkpoint_started, ..
+        } = &mut self.stage
+        {
+            *checkpoint_started = true;
         }
     }
 
     /// Records the end of a checkpoint. It counts only if it started after the pass ended.
     pub(crate) fn checkpoint_ended(&mut self) {
-        if let Stage::Settling { left, is_begun, .. } = &mut self.stage
-            && std::mem::take(is_begun)
+        if let Stage::AwaitingCheckpoints {
+            left,
+            checkpoint_started,
+            ..
+        } = &mut self.stage
+            && std::mem::take(checkpoint_started)
         {
             *left = left.saturating_sub(1);
         }
@@ -82,8 +89,8 @@ impl<D: Disk> Node<D> {
     /// Starts a defragmentation, which returns unused space in the page file to the file system. Does nothing if one is running.
     pub fn defragment(&mut self) {
         if !self.is_defragmenting() {
-            self.defragmentation.passes_left = PASSES;
-            self.defragmentation.in_runs = 0;
+            self.defragmentation.passes_left = MAX_PASSES;
+            self.defragmentation.run_pages = 0;
             self.begin_pass();
         }
     }
@@ -110,17 +117,17 @@ impl<D: Disk> Node<D> {
             Stage::Waiting(sweep)
                 if self.can_run_background_work() && !self.housekeeping.is_under_way(sweep) =>
             {
-                let in_runs = self.defragmentation.in_runs;
-                let task = match in_runs {
+                let run_pages = self.defragmentation.run_pages;
+                let task = match run_pages {
                     0 => DefragmentTask::new(&self.store),
-                    _ => DefragmentTask::after(&mut self.store, in_runs),
+                    _ => DefragmentTask::after(&mut self.store, run_pages),
                 };
                 self.defragmentation.stage = Stage::Moving(task);
                 turn.work_left = true;
                 Ok(())
             }
             Stage::Moving(_) if self.can_run_background_work() => {
-                match self.pages_to_move(SLICE, now_ms) {
+                match self.pages_to_move(PAGES_PER_TURN, now_ms) {
                     Some(pages) => self.move_pages(pages, turn),
                     None => {
                         turn.work_later = true;
@@ -128,21 +135,21 @@ impl<D: Disk> Node<D> {
                     }
                 }
             }
-            Stage::Settling {
+            Stage::AwaitingCheckpoints {
                 left: 0, has_moved, ..
             } if self.checkpoints.is_length_settled() && !self.incoming.is_installing() => {
                 if self.store.collect() {
                     turn.work_left = true;
                     return Ok(());
                 }
-                let present = self.store.file_bytes();
+                let current_length = self.store.file_bytes();
                 if let Some(length) = self.store.cut_file() {
-                    self.checkpoints.cut(present, length);
+                    self.checkpoints.schedule_truncation(current_length, length);
                 }
                 // Always try a second pass, even if the first moved nothing: the pages that blocked it may be free now.
-                let is_first = self.defragmentation.passes_left == PASSES - 1;
-                let is_worth_it = (has_moved || is_first) && self.store.is_scattered();
-                if is_worth_it && self.defragmentation.passes_left > 0 {
+                let is_first = self.defragmentation.passes_left == MAX_PASSES - 1;
+                let needs_another_pass = (has_moved || is_first) && self.store.is_scattered();
+                if needs_another_pass && self.defragmentation.passes_left > 0 {
                     self.begin_pass();
                     turn.work_left = true;
                 } else {
@@ -163,9 +170,9 @@ impl<D: Disk> Node<D> {
         let Stage::Moving(task) = &mut self.defragmentation.stage else {
             return Ok(());
         };
-        let settling = |has_moved| Stage::Settling {
-            left: CHECKPOINTS,
-            is_begun: false,
+        let await_checkpoints = |has_moved| Stage::AwaitingCheckpoints {
+            left: CHECKPOINTS_BEFORE_TRUNCATION,
+            checkpoint_started: false,
             has_moved,
         };
         turn.work_left = true;
@@ -175,12 +182,12 @@ impl<D: Disk> Node<D> {
         match step {
             Ok(None) => {}
             Ok(Some(moved)) => {
-                self.defragmentation.in_runs = task.in_runs();
-                self.defragmentation.stage = settling(moved > 0);
+                self.defragmentation.run_pages = task.in_runs();
+                self.defragmentation.stage = await_checkpoints(moved > 0);
             }
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
             // End the pass and keep what it has moved.
-            Err(Stop::NoSpace(_)) => self.defragmentation.stage = settling(false),
+            Err(Stop::NoSpace(_)) => self.defragmentation.stage = await_checkpoints(false),
             Err(stop) => return Err(NodeError::from_stop(stop)),
         }
         self.store.publish();

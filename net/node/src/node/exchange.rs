@@ -35,7 +35,7 @@ impl<D: Disk> Node<D> {
                 turn.refused.extend(self.forwarding.refused(id));
             }
             for peer in self.output.snapshots_needed.drain(..) {
-                self.outgoing.need(peer);
+                self.outgoing.enqueue(peer);
             }
             if let Some(leadership) = self.output.leadership {
                 self.follow_leadership(leadership, now_ms);
@@ -130,7 +130,7 @@ impl<D: Disk> Node<D> {
             position = Some(self.wal.append(Record::Entry(record))?);
         }
         let Some(position) = position else {
-            unreachable!("a write of the core holds a hard state, a snapshot or entries");
+            unreachable!("a Raft write must hold a hard state, a snapshot or entries");
         };
         self.writes.push(number, position);
         self.wal.pump(&mut self.disk)?;

@@ -156,8 +156,8 @@ impl<D: Disk> Node<D> {
     /// Runs one bounded step of the sweep, if background work may run.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
-        let is_wanted = self.housekeeping.is_awaited || self.housekeeping.saves_space;
-        let thoroughness = if is_wanted || self.is_quiet() || self.is_disk_full {
+        let wants_thorough = self.housekeeping.is_awaited || self.housekeeping.saves_space;
+        let thoroughness = if wants_thorough || self.is_quiet() || self.is_disk_full {
             Thoroughness::Everything
         } else {
             Thoroughness::Worthwhile
@@ -199,7 +199,7 @@ impl<D: Disk> Node<D> {
                 self.housekeeping.finish(target, has_dead_rows);
                 turn.work_left |= target < compacted || self.housekeeping.is_awaited;
             }
-            Ok(Step::Refused(_)) => unreachable!("a sweep is never rejected"),
+            Ok(Step::Refused(_)) => unreachable!("the store rejected a compaction sweep"),
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
             // The sweep resumes once there is space.
             Err(Stop::NoSpace(_)) => self.housekeeping.lacks_space = true,

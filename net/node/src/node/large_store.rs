@@ -8,7 +8,7 @@ use reeve_engine::mvcc::{Budget, LayoutMigrationTask, Step};
 use reeve_engine::pages::Stop;
 
 /// Keys migrated per turn.
-const SLICE: u32 = 64;
+const KEYS_PER_TURN: u32 = 64;
 
 /// Interval between checks of the number of keys.
 const CHECK_INTERVAL_MS: u64 = 1000;
@@ -33,7 +33,7 @@ impl<D: Disk> Node<D> {
         }
         let (store, housekeeping) = (&mut self.store, &mut self.housekeeping);
         let outcome = match &mut housekeeping.migration {
-            Some(task) => task.step(store, &mut Budget::new(SLICE)),
+            Some(task) => task.step(store, &mut Budget::new(KEYS_PER_TURN)),
             None => match LayoutMigrationTask::is_due(store, key_threshold) {
                 Ok(false) => Ok(Step::Done(())),
                 Ok(true) => {

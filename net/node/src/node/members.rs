@@ -36,7 +36,7 @@ impl<D: Disk> Node<D> {
     /// Applies the next entry, which is a membership change. Returns what it has to wait for, if anything.
     pub(crate) fn change_members(&mut self, turn: &mut Turn) -> Result<Option<Pause>, NodeError> {
         let Some(entry) = self.pipeline.next_entry() else {
-            unreachable!("the pipeline has paused before a configuration entry");
+            unreachable!("the next entry must be a membership change");
         };
         let index = entry.index;
         let change = ConfigurationChange::from_bytes(&entry.data)

@@ -67,7 +67,7 @@ use wal_space::{Origin, WalSpace};
 /// Records that one turn applies before it yields.
 const APPLY_BUDGET: u32 = 4096;
 
-/// The number of pages that applying one record copies, an upper bound in nearly all cases. The replay at startup budgets this much
+/// Pages copied per applied record; rarely exceeded. The replay at startup budgets this much
 /// memory per record.
 const PAGES_PER_RECORD: u64 = 3;
 

@@ -48,7 +48,7 @@ pub(super) struct WritePace {
     /// When defragmentation last moved pages.
     moved_ms: u64,
     /// The counters of `deadlines` when the last write-out started.
-    begun_at: [u64; 3],
+    counters_at_start: [u64; 3],
     /// The WAL's record bytes at that time.
     wal_bytes_at_start: u64,
 }
@@ -72,15 +72,15 @@ impl WritePace {
         }
     }
 
-    fn is_written_to(&self, now_ms: u64) -> bool {
+    fn has_active_writers(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.last_append.1) < ACTIVE_WINDOW_MS
     }
 
     /// Adds the credit earned since the last call, and returns the bytes that may be written.
     fn credit(&mut self, bytes_per_ms: u64, now_ms: u64) -> u64 {
-        let passed = now_ms.saturating_sub(self.updated_ms);
+        let elapsed_ms = now_ms.saturating_sub(self.updated_ms);
         self.updated_ms = now_ms;
-        let earned = i64::try_from(passed.saturating_mul(bytes_per_ms)).unwrap_or(i64::MAX);
+        let earned = i64::try_from(elapsed_ms.saturating_mul(bytes_per_ms)).unwrap_or(i64::MAX);
         self.credit = self.credit.saturating_add(earned).min(CREDIT_LIMIT);
         u64::try_from(self.credit).unwrap_or(0)
     }
@@ -96,7 +96,7 @@ impl<D: Disk> Node<D> {
     /// Whether clients are writing and nothing waits for a checkpoint to free space.
     pub(super) fn should_throttle(&self, now_ms: u64) -> bool {
         self.options.checkpoints.pace > 0
-            && self.pace.is_written_to(now_ms)
+            && self.pace.has_active_writers(now_ms)
             && !self.awaits_written_pages()
     }
 
@@ -168,10 +168,10 @@ impl<D: Disk> Node<D> {
     /// The counters that end throttling when they reach their limits, as (value, limit): WAL bytes without exempt padding, WAL
     /// bytes with all padding, and dirty bytes.
     fn deadlines(&self) -> [(u64, u64); 3] {
-        let (counted, late) = self.wal_deadline();
-        let padded = late.saturating_add(self.options.checkpoints.padding_bytes);
+        let (counted, deadline) = self.wal_deadline();
+        let padded = deadline.saturating_add(self.options.checkpoints.padding_bytes);
         [
-            (counted, late),
+            (counted, deadline),
             (self.written_wal_bytes(), padded),
             (self.store.dirty_bytes(), self.max_throttled_dirty_bytes()),
         ]
@@ -187,7 +187,7 @@ impl<D: Disk> Node<D> {
     /// Records the start of a write-out.
     pub(super) fn begin_pace(&mut self) {
         self.pace.wal_bytes_at_start = self.wal_record_bytes();
-        self.pace.begun_at = self.deadlines().map(|(amount, _)| amount);
+        self.pace.counters_at_start = self.deadlines().map(|(amount, _)| amount);
     }
 
     /// Whether the lowest rate applies: few clients write, nothing waits for the write-out, and the write-out is ahead of all its
@@ -204,7 +204,7 @@ impl<D: Disk> Node<D> {
             && self.housekeeping.is_idle()
             && !self.is_defragmenting()
             && !self.incoming.is_installing()
-            && zip(self.deadlines(), self.pace.begun_at).all(is_ahead_of)
+            && zip(self.deadlines(), self.pace.counters_at_start).all(is_ahead_of)
     }
 
     /// The number of pages that defragmentation may visit now: `max_pages` if no client is writing. It is throttled because moved
@@ -281,8 +281,8 @@ mod tests {
         let mut pace = WritePace::default();
         pace.observe_last_index(7, 1000);
         pace.observe_last_index(7, 1150);
-        assert!(pace.is_written_to(1199) && !pace.is_written_to(1200));
+        assert!(pace.has_active_writers(1199) && !pace.has_active_writers(1200));
         pace.observe_last_index(8, 1300);
-        assert!(pace.is_written_to(1400));
+        assert!(pace.has_active_writers(1400));
     }
 }

@@ -66,7 +66,7 @@ impl<D: Disk> Node<D> {
         let mut recovered = recover_log(&mut wal, &mut disk, &state, configuration, kept_bytes)?;
         if log.created {
             // The WAL is written in order, so these entries become durable before any others.
-            recovered.entries = membership::found(&options, &mut wal)?;
+            recovered.entries = membership::bootstrap(&options, &mut wal)?;
             recovered.hard_state.commit = recovered.entries.len() as u64;
         } else if options.force_new_cluster {
             let own = options.member_id;
@@ -146,7 +146,7 @@ fn load_leases(options: &NodeOptions, store: &Store) -> Result<Lessor, NodeError
     });
     match loaded.map_err(NodeError::from_stop)? {
         Ok(_) => Ok(lessor),
-        Err(refusal) => unreachable!("loading leases is refused: {refusal}"),
+        Err(refusal) => unreachable!("failed to load leases: {refusal}"),
     }
 }
 
@@ -209,7 +209,7 @@ fn recover_log(
     }
     let start = log_start(wal, state);
     // Load at least one entry, because `Raft::new` rejects a `Recovered` that has `terms` but no `entries`.
-    let end = read_end(wal, disk, start.index, needed.min(last), kept_bytes)?;
+    let end = read_tail(wal, disk, start.index, needed.min(last), kept_bytes)?;
     let hard_state = wal.hard_state();
     Ok(Recovered {
         hard_state: HardState {
@@ -231,7 +231,7 @@ fn recover_log(
 
 /// The tail of the Raft log, as loaded at startup.
 #[derive(Debug, Default)]
-struct LogEnd {
+struct LogTail {
     /// The first index of each term before `entries`.
     terms: Vec<LogPoint>,
     entries: Vec<Entry>,
@@ -240,20 +240,20 @@ struct LogEnd {
     proven_commit: u64,
 }
 
-fn read_end(
+fn read_tail(
     wal: &mut Wal,
     disk: &mut dyn Disk,
     start: u64,
     from: u64,
     kept_bytes: u64,
-) -> Result<LogEnd, NodeError> {
+) -> Result<LogTail, NodeError> {
     let from = from.max(start + 1);
     let mut terms: Vec<LogPoint> = wal
         .term_runs()
         .filter(|_| from <= wal.last_index())
         .map(|(index, term)| LogPoint { index, term })
         .collect();
-    begin_after(&mut terms, start);
+    trim_terms(&mut terms, start);
     terms.retain(|run| run.index < from);
     let mut entries = VecDeque::new();
     let (mut bytes, mut proven_commit, mut last_change) = (0, 0, 0);
@@ -261,7 +261,7 @@ fn read_end(
     loop {
         let batch = replay.next_batch(wal, disk)?;
         if batch.is_empty() {
-            return Ok(LogEnd {
+            return Ok(LogTail {
                 terms,
                 entries: entries.into(),
                 proven_commit,
@@ -287,7 +287,7 @@ fn read_end(
 }
 
 /// Trims `terms`, the first point of each term, so that it describes only the entries after `start`.
-fn begin_after(terms: &mut Vec<LogPoint>, start: u64) {
+fn trim_terms(terms: &mut Vec<LogPoint>, start: u64) {
     let before = terms.partition_point(|run| run.index <= start + 1);
     let Some(last) = before.checked_sub(1) else {
         return;

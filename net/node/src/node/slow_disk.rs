@@ -28,11 +28,11 @@ const TRANSFER_INTERVAL_MS: u64 = 5000;
 #[derive(Debug, Default)]
 pub(crate) struct SlowDisk {
     /// When the running fsync was first observed, and the number of completed fsyncs at that time.
-    begun: Option<(u64, u64)>,
+    running_fsync: Option<(u64, u64)>,
     /// When the current series of slow fsyncs began.
     slow_since: Option<u64>,
     /// When the last fsync ended.
-    ended: u64,
+    last_fsync_end_ms: u64,
     peers: FastPeers,
     /// The earliest time of the next transfer attempt.
     next_attempt: u64,
@@ -42,10 +42,10 @@ impl SlowDisk {
     /// Takes the WAL's fsync count and whether an fsync is running or pending. Returns for how many milliseconds all fsyncs have
     /// been slow.
     fn observe(&mut self, now_ms: u64, flushes: u64, is_flushing: bool) -> u64 {
-        if let Some((since, done)) = self.begun {
+        if let Some((since, done)) = self.running_fsync {
             if flushes > done || !is_flushing {
-                self.begun = None;
-                self.ended = now_ms;
+                self.running_fsync = None;
+                self.last_fsync_end_ms = now_ms;
                 if now_ms.saturating_sub(since) <= SLOW_FSYNC_MS {
                     self.slow_since = None;
                 }
@@ -54,10 +54,11 @@ impl SlowDisk {
                 self.slow_since.get_or_insert(since);
             }
         }
-        if is_flushing && self.begun.is_none() {
-            self.begun = Some((now_ms, flushes));
+        if is_flushing && self.running_fsync.is_none() {
+            self.running_fsync = Some((now_ms, flushes));
         }
-        let is_idle = self.begun.is_none() && now_ms.saturating_sub(self.ended) > IDLE_RESET_MS;
+        let is_idle = self.running_fsync.is_none()
+            && now_ms.saturating_sub(self.last_fsync_end_ms) > IDLE_RESET_MS;
         if is_idle {
             self.slow_since = None;
         }
@@ -135,9 +136,9 @@ impl<D: Disk> Node<D> {
         }
         let transfer_target = self.admission.take_transfer_target();
         let is_due = slow_ms >= TRANSFER_AFTER_MS || transfer_target.is_some();
-        let is_early = now_ms < self.slow_disk.next_attempt;
+        let in_cooldown = now_ms < self.slow_disk.next_attempt;
         let leads = self.raft.is_leader() && self.raft.transferring_to().is_none();
-        if !is_due || is_early || !leads {
+        if !is_due || in_cooldown || !leads {
             return Ok(());
         }
         let Some(next) = transfer_target.or_else(|| self.fast_voter()) else {
@@ -211,7 +212,7 @@ mod tests {
         peers.record_match_index(2, 12, 1600);
         assert!(!peers.is_fast(2));
         peers.observe(1700, 13);
-        assert!(peers.is_fast(1), "peer 1 was fast for the previous entry");
+        assert!(peers.is_fast(1), "peer 1 must still count as fast");
         peers.record_match_index(2, 13, 1800);
         peers.observe(2400, 15);
         assert!(!peers.is_fast(1) && peers.is_fast(2));

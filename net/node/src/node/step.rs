@@ -210,7 +210,7 @@ impl<D: Disk> Node<D> {
             self.raft.propose_configuration(&entry)?;
             return Ok(());
         }
-        let id = self.forwarding.open(change.request, self.raft.term());
+        let id = self.forwarding.register(change.request, self.raft.term());
         self.raft
             .forward(id, EntryKind::Configuration, vec![bytes])?;
         Ok(())

@@ -21,7 +21,7 @@ pub(crate) struct VersionProposals {
 
 /// The format that a leader should propose, if any, given that the leader itself supports formats up to `own`: the highest format
 /// that all members support. A member that has never started is assumed to run the oldest release.
-fn wanted(table: &MemberTable, own: u64) -> Option<u64> {
+fn format_to_propose(table: &MemberTable, own: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
     let all = formats.min().unwrap_or(FIRST_FORMAT);
     let wanted = all.max(FIRST_FORMAT).min(own);
@@ -42,12 +42,12 @@ impl<D: Disk> Node<D> {
         if !self.raft.is_leader() {
             return;
         }
-        let Some(format) = wanted(self.pipeline.members(), self.options.format) else {
+        let Some(format) = format_to_propose(self.pipeline.members(), self.options.format) else {
             return;
         };
         let term = self.raft.term();
-        let done = &self.version_proposals;
-        if done.term == term && done.format >= format {
+        let last_proposal = &self.version_proposals;
+        if last_proposal.term == term && last_proposal.format >= format {
             return;
         }
         let body = Body::ClusterVersion(ClusterVersion {
@@ -55,7 +55,7 @@ impl<D: Disk> Node<D> {
             format,
         });
         let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-            unreachable!("a cluster version is not nested");
+            unreachable!("failed to encode the cluster version command");
         };
         // A rejected proposal is retried in the next turn.
         if self.raft.propose(command).is_ok() {
@@ -91,13 +91,13 @@ mod tests {
 
     #[test]
     fn the_highest_format_that_all_members_support_is_proposed() {
-        assert_eq!(wanted(&table(&[], 0), 1), Some(1));
-        assert_eq!(wanted(&table(&[0, 0, 0], 0), 2), Some(1));
-        assert_eq!(wanted(&table(&[2, 2, 0], 1), 2), None);
-        assert_eq!(wanted(&table(&[2, 2, 1], 1), 2), None);
-        assert_eq!(wanted(&table(&[2, 2, 2], 1), 2), Some(2));
-        assert_eq!(wanted(&table(&[3, 3, 3], 1), 2), Some(2));
-        assert_eq!(wanted(&table(&[2, 2, 2], 2), 2), None);
-        assert_eq!(wanted(&table(&[1, 2, 2], 2), 2), None);
+        assert_eq!(format_to_propose(&table(&[], 0), 1), Some(1));
+        assert_eq!(format_to_propose(&table(&[0, 0, 0], 0), 2), Some(1));
+        assert_eq!(format_to_propose(&table(&[2, 2, 0], 1), 2), None);
+        assert_eq!(format_to_propose(&table(&[2, 2, 1], 1), 2), None);
+        assert_eq!(format_to_propose(&table(&[2, 2, 2], 1), 2), Some(2));
+        assert_eq!(format_to_propose(&table(&[3, 3, 3], 1), 2), Some(2));
+        assert_eq!(format_to_propose(&table(&[2, 2, 2], 2), 2), None);
+        assert_eq!(format_to_propose(&table(&[1, 2, 2], 2), 2), None);
     }
 }

@@ -38,17 +38,17 @@ pub(super) struct WalSpace {
     /// Batches appended but not yet durable, each with its last index.
     appended: VecDeque<(u64, BytesByOrigin)>,
     /// The sum of `proposed` and `appended`.
-    open: BytesByOrigin,
+    unsynced: BytesByOrigin,
     /// `Some` if a command is waiting for WAL space; `Some(true)` once the WAL has made progress since.
-    awaited: Option<bool>,
+    wakeup: Option<bool>,
 }
 
 impl WalSpace {
     /// Counts commands that are being proposed.
-    pub(super) fn take(&mut self, commands: &[Bytes], origin: Origin) {
-        let bytes = log_bytes(commands);
+    pub(super) fn reserve(&mut self, commands: &[Bytes], origin: Origin) {
+        let bytes = wal_bytes(commands);
         self.proposed[origin as usize] += bytes;
-        self.open[origin as usize] += bytes;
+        self.unsynced[origin as usize] += bytes;
     }
 
     /// Records that all proposals were appended to the WAL.
@@ -62,7 +62,7 @@ impl WalSpace {
 
     /// Records that the WAL completed an fsync or a segment allocation.
     pub(super) fn note_progress(&mut self, wal: &Wal) {
-        self.awaited = self.awaited.map(|_| true);
+        self.wakeup = self.wakeup.map(|_| true);
         self.release(wal);
     }
 
@@ -72,26 +72,28 @@ impl WalSpace {
             && (index <= wal.durable_index() || !wal.is_pending())
         {
             self.appended.pop_front();
-            for (open, share) in self.open.iter_mut().zip(shares) {
-                *open -= share;
+            for (unsynced, share) in self.unsynced.iter_mut().zip(shares) {
+                *unsynced -= share;
             }
         }
     }
 
     /// Whether a pending command may need the whole next segment. Small commands never add up to this threshold.
-    fn awaits_large(&self) -> bool {
-        self.open.iter().any(|open| *open > 2 * BURST_BYTES)
+    fn has_large_pending(&self) -> bool {
+        self.unsynced
+            .iter()
+            .any(|unsynced| *unsynced > 2 * BURST_BYTES)
     }
 
     /// Whether waiting commands should be retried now.
     pub(super) fn take_wakeup(&mut self) -> bool {
-        self.awaited
+        self.wakeup
             .take_if(|has_progressed| *has_progressed)
             .is_some()
     }
 }
 
-fn log_bytes(commands: &[Bytes]) -> u64 {
+fn wal_bytes(commands: &[Bytes]) -> u64 {
     let lengths = commands.iter().map(|command| command.len() as u64);
     let bytes: u64 = lengths.map(|length| length + ENTRY_OVERHEAD).sum();
     // Allow for the block headers.
@@ -106,7 +108,7 @@ impl<D: Disk> Node<D> {
         origin: Origin,
     ) -> Result<(), ProposalRefusal> {
         let (bytes, before) = (
-            log_bytes(commands),
+            wal_bytes(commands),
             self.wal_space.proposed.iter().sum::<u64>(),
         );
         let segment_space = self.wal.segment_space();
@@ -116,7 +118,7 @@ impl<D: Disk> Node<D> {
             space => space,
         };
         let fits = match space {
-            _ if self.wal_space.open[origin as usize] > BURST_BYTES => false,
+            _ if self.wal_space.unsynced[origin as usize] > BURST_BYTES => false,
             _ if before + bytes + reserved_log_bytes(segment_space.segment)
                 <= segment_space.left =>
             {
@@ -125,17 +127,17 @@ impl<D: Disk> Node<D> {
             Space::Full if self.grows_the_store(commands) => return Err(ProposalRefusal::NoSpace),
             // The allocation of the next segment may still fail.
             Space::Preparing => false,
-            _ if bytes <= BURST_BYTES => !self.wal_space.awaits_large(),
+            _ if bytes <= BURST_BYTES => !self.wal_space.has_large_pending(),
             // A large command may need the whole next segment.
             Space::Ready => {
-                before < segment_space.left || self.wal_space.open == BytesByOrigin::default()
+                before < segment_space.left || self.wal_space.unsynced == BytesByOrigin::default()
             }
             Space::Full => false,
         };
         if fits {
             return Ok(());
         }
-        self.wal_space.awaited.get_or_insert(false);
+        self.wal_space.wakeup.get_or_insert(false);
         Err(ProposalRefusal::AwaitsRoom)
     }
 

@@ -65,13 +65,13 @@ fn the_next_leader_keeps_compacting_and_a_partitioned_leader_stops() {
     let (mut cluster, leader) = cluster();
     write(&mut cluster, 12);
     let before = compacted(&cluster)[0];
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     cluster.wait_until(|cluster| cluster.leader().is_some());
     write(&mut cluster, 15);
     let next = cluster.leader().unwrap();
     assert_eq!(cluster.node(leader).state().compacted, before);
     assert!(cluster.node(next).state().compacted > before);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_until(|cluster| {
         let all = compacted(cluster);
         all.iter().all(|revision| *revision == all[0])

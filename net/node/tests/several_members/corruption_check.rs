@@ -37,9 +37,9 @@ fn members_that_agree_raise_no_alarm() {
     );
     cluster.settle();
     // One member has to catch up from a snapshot, and another restarts from its own disk.
-    cluster.cut.insert(follower);
+    cluster.partitioned.insert(follower);
     write_until_log_is_truncated(&mut cluster, leader);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.restart(4);
     for _ in 0..100 {
         cluster.tick();
@@ -186,7 +186,7 @@ fn the_next_leader_raises_the_alarm_for_a_reported_member() {
             .unwrap();
     }
     // Partition both the leader that found the divergence and the diverged member.
-    cluster.cut.extend([leader, named]);
+    cluster.partitioned.extend([leader, named]);
     cluster.wait_until(|cluster| {
         recipients.iter().all(|id| {
             let alarms = cluster.members[id].node.alarms().iter();
@@ -294,7 +294,7 @@ mod planted {
             cluster.settle();
         }
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
-        cluster.cut.insert(defective);
+        cluster.partitioned.insert(defective);
         cluster.wait_until(|cluster| cluster.leader().is_some());
         let next = cluster.leader().unwrap();
         assert!(others.contains(&next));
@@ -314,8 +314,8 @@ mod planted {
         let request = cluster.propose(id, body);
         cluster.settle();
         let answers = cluster.members.get_mut(&id).unwrap().turn.answers.drain(..);
-        let mut mine = answers.filter(|result| result.request == request);
-        mine.next().map(|result| result.outcome)
+        let mut matching = answers.filter(|result| result.request == request);
+        matching.next().map(|result| result.outcome)
     }
 
     fn raised_alarms(cluster: &Cluster, id: MemberId) -> Vec<(u64, AlarmCause)> {
@@ -367,13 +367,13 @@ mod planted {
             .iter()
             .find(|id| ![leader, defective].contains(id))
             .unwrap();
-        cluster.cut.insert(third);
+        cluster.partitioned.insert(third);
         for _ in 0..50 {
             cluster.tick();
         }
         assert!(!cluster.dead.contains(&defective));
         assert!(!differing_from(&cluster));
-        cluster.cut.clear();
+        cluster.partitioned.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         assert!(differing_from(&cluster));
     }
@@ -384,7 +384,7 @@ mod planted {
         cluster.may_fail = Some(defective);
         write(&mut cluster);
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
-        cluster.cut.insert(defective);
+        cluster.partitioned.insert(defective);
         let healthy: Vec<MemberId> = cluster
             .voters
             .iter()
@@ -425,7 +425,7 @@ mod planted {
             .iter()
             .find(|id| ![leader, defective].contains(id))
             .unwrap();
-        cluster.cut.insert(third);
+        cluster.partitioned.insert(third);
         write(&mut cluster);
         let unknown = (0, AlarmCause::Comparison);
         cluster.wait_until(|cluster| raised_alarms(cluster, leader) == [unknown]);
@@ -433,7 +433,7 @@ mod planted {
         assert_eq!(refused, Some(Err(Refusal::Corrupt)));
         // The third member breaks the tie: the alarm with ID 0 is disarmed, and the diverged member is reported.
         cluster.may_fail = Some(defective);
-        cluster.cut.clear();
+        cluster.partitioned.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         let named = (defective, AlarmCause::Comparison);
         for id in [leader, third] {
@@ -461,7 +461,7 @@ mod planted {
             cluster.restart(third);
             cluster.wait_until(|cluster| cluster.leader().is_some());
         }
-        cluster.cut.insert(third);
+        cluster.partitioned.insert(third);
         write(&mut cluster);
         // Force an election, because a new leader runs a check immediately.
         let leader = cluster.leader().unwrap();
@@ -479,7 +479,7 @@ mod planted {
     fn an_inconclusive_check_is_repeated_soon() {
         let (mut cluster, defective, _) = cluster_without_majority(1 << 40);
         cluster.may_fail = Some(defective);
-        cluster.cut.clear();
+        cluster.partitioned.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
         cluster.wait_until(|cluster| {
             let leader = cluster.leader();
@@ -513,14 +513,14 @@ mod planted {
     fn a_lost_report_is_resent_without_new_writes() {
         let (mut cluster, defective) = cluster(3, Cluster::follower);
         let leader = cluster.leader().unwrap();
-        cluster.losing = BTreeSet::from([(leader, LEGACY_REPORT)]);
+        cluster.drop_filters = BTreeSet::from([(leader, LEGACY_REPORT)]);
         write(&mut cluster);
         for _ in 0..100 {
             cluster.tick();
         }
         assert_eq!(differing_members(cluster.node(leader)), [defective]);
         cluster.may_fail = Some(defective);
-        cluster.losing.clear();
+        cluster.drop_filters.clear();
         cluster.wait_until(|cluster| cluster.dead.contains(&defective));
     }
 
@@ -534,7 +534,7 @@ mod planted {
         cluster.restart(4);
         cluster.wait_until(|cluster| cluster.leader().is_some());
         let silent = cluster.voters.iter().filter(|id| **id != leader);
-        cluster.losing = silent.map(|id| (*id, DIGEST_RESPONSE)).collect();
+        cluster.drop_filters = silent.map(|id| (*id, DIGEST_RESPONSE)).collect();
         write(&mut cluster);
         for _ in 0..100 {
             cluster.tick();

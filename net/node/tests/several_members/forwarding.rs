@@ -10,7 +10,7 @@ fn a_rejection_by_the_leader_is_reported() {
     // During a transfer to an unreachable member, the leader rejects proposals for an election timeout.
     let mut voters = cluster.voters.iter().copied();
     let other = voters.find(|id| ![leader, follower].contains(id)).unwrap();
-    cluster.cut.insert(other);
+    cluster.partitioned.insert(other);
     cluster.put(leader, b"a", b"1");
     cluster.node(leader).transfer_leadership(other).unwrap();
     let put = Body::Put(Put {
@@ -100,7 +100,7 @@ fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     cluster.settle();
     assert_eq!(cluster.value(leader, b"a"), Some(b"1".to_vec()));
     // The partitioned leader steps down without changing its term.
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     cluster.wait_until(|cluster| !cluster.members[&leader].node.consensus().is_leader());
     for term in [term, term] {
         cluster.deliver_message(follower, leader, term, accepted.clone());
@@ -108,7 +108,7 @@ fn a_duplicate_of_an_accepted_group_is_not_rejected() {
     }
     assert_eq!(cluster.refusals(leader), [2, 2]);
     // The former leader then follows the new one.
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_until(|cluster| cluster.leader().is_some_and(|next| next != leader));
     cluster.wait_until(|cluster| cluster.members[&leader].node.consensus().term() > term);
     cluster.deliver_message(follower, leader, term, accepted);
@@ -128,7 +128,7 @@ fn members_with_a_tiny_entry_cache_apply_all_entries() {
         }
         cluster.wait_until(|cluster| cluster.leader().is_some());
         let follower = cluster.follower();
-        cluster.cut.insert(follower);
+        cluster.partitioned.insert(follower);
         let leader = cluster.leader().unwrap();
         for number in 0..100_u32 {
             let key = format!("{round} {number}");
@@ -140,7 +140,7 @@ fn members_with_a_tiny_entry_cache_apply_all_entries() {
             cluster.propose(leader, &put);
         }
         cluster.tick();
-        cluster.cut.clear();
+        cluster.partitioned.clear();
         cluster.wait_for_agreement(&[1, 2, 3]);
         assert_eq!(
             cluster.value(follower, format!("{round} 99").as_bytes()),

@@ -93,8 +93,8 @@ fn a_member_with_a_full_disk_keeps_truncating_its_wal() {
         }
         assert!(is_full(&cluster), "{round}");
         let node = cluster.node(follower);
-        let (applied, begins) = (node.state().applied_index, node.consensus().start_point());
-        assert_eq!(begins.index, applied, "{round}");
+        let (applied, log_start) = (node.state().applied_index, node.consensus().start_point());
+        assert_eq!(log_start.index, applied, "{round}");
     }
 }
 

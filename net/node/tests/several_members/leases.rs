@@ -63,7 +63,7 @@ fn a_pending_request_is_answered_by_the_next_leader() {
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 50 }));
     cluster.settle();
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     // The old leader does not know yet that it was deposed, and must not report the lease as alive.
     for id in [leader, follower] {
         assert_eq!(
@@ -76,7 +76,7 @@ fn a_pending_request_is_answered_by_the_next_leader() {
     };
     cluster.wait_until(|cluster| alive(cluster, follower));
     assert!(cluster.lease_answers(leader).is_empty());
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_until(|cluster| alive(cluster, leader));
 }
 

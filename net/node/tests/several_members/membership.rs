@@ -27,8 +27,8 @@ impl Cluster {
         self.node(by).change_member(&change).unwrap();
         self.settle();
         let answers = &mut self.members.get_mut(&by).unwrap().turn.answers;
-        let mut mine = answers.drain(..).filter(|answer| answer.request == request);
-        mine.next().unwrap().outcome
+        let mut matching = answers.drain(..).filter(|answer| answer.request == request);
+        matching.next().unwrap().outcome
     }
 
     pub(super) fn publish(&mut self, id: MemberId, format: u64) {
@@ -190,7 +190,7 @@ fn a_new_command_format_waits_for_all_members() {
     assert_eq!(
         cluster.node(1).agreed_format(),
         1,
-        "member 3 supports only format 1"
+        "the format must not be raised while member 3 supports only format 1"
     );
     cluster.formats.insert(3, 2);
     cluster.restart(3);

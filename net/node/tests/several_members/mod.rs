@@ -40,7 +40,7 @@ struct Member {
     node: Node<SimulatedDisk>,
     space: Arc<PageSpace>,
     turn: Turn,
-    /// The member part of its request IDs.
+    /// The `RequestId::member` value of this process.
     nonce: u64,
 }
 
@@ -48,7 +48,7 @@ struct Cluster {
     devices: BTreeMap<MemberId, SimulatedDevice>,
     members: BTreeMap<MemberId, Member>,
     voters: Vec<MemberId>,
-    cut: BTreeSet<MemberId>,
+    partitioned: BTreeSet<MemberId>,
     dead: BTreeSet<MemberId>,
     keep_entries: u64,
     /// Entries after which an idle member starts a checkpoint.
@@ -63,7 +63,7 @@ struct Cluster {
     /// One in this many node messages (peer messages outside Raft) is lost, and as many are duplicated; 0 for none.
     lose_one_in: u64,
     /// Pairs of sender and node message kind for which every node message is lost.
-    losing: BTreeSet<(MemberId, u8)>,
+    drop_filters: BTreeSet<(MemberId, u8)>,
     node_messages: u64,
     /// Whether node messages are corrupted in transit.
     corrupts_node_messages: bool,
@@ -190,7 +190,7 @@ impl Cluster {
             devices: all.clone().map(|id| (id, SimulatedDevice::new())).collect(),
             members: BTreeMap::new(),
             voters: (1..=voters).collect(),
-            cut: BTreeSet::new(),
+            partitioned: BTreeSet::new(),
             dead: BTreeSet::new(),
             keep_entries,
             checkpoint_entries: 1,
@@ -201,7 +201,7 @@ impl Cluster {
             notices: Vec::new(),
             reports: Vec::new(),
             lose_one_in: 0,
-            losing: BTreeSet::new(),
+            drop_filters: BTreeSet::new(),
             node_messages: 0,
             corrupts_node_messages: false,
             corrupted_node_messages: 0,
@@ -238,7 +238,10 @@ impl Cluster {
 
     /// The leader among the members that can be reached.
     fn leader(&self) -> Option<MemberId> {
-        let reachable = self.members.iter().filter(|(id, _)| !self.cut.contains(id));
+        let reachable = self
+            .members
+            .iter()
+            .filter(|(id, _)| !self.partitioned.contains(id));
         let mut leaders = reachable.filter(|(_, member)| member.node.consensus().is_leader());
         leaders.next().map(|(id, _)| *id)
     }
@@ -295,8 +298,8 @@ impl Cluster {
                 );
                 busy |= member.turn.work_left;
                 // Do not wait for delayed disk operations.
-                let is_later = device.next_due().is_some_and(|due| due > device.now());
-                busy |= member.node.disk().outstanding() > 0 && !is_later;
+                let is_delayed = device.next_due().is_some_and(|due| due > device.now());
+                busy |= member.node.disk().outstanding() > 0 && !is_delayed;
                 messages.append(&mut member.turn.messages);
                 self.notices.append(&mut member.turn.notices);
                 self.reports.append(&mut member.turn.reports);
@@ -304,15 +307,16 @@ impl Cluster {
             }
             busy |= !messages.is_empty() || !node_messages.is_empty();
             for message in messages {
-                let reachable =
-                    !self.cut.contains(&message.from) && !self.cut.contains(&message.to);
+                let reachable = !self.partitioned.contains(&message.from)
+                    && !self.partitioned.contains(&message.to);
                 let alive = reachable && !self.dead.contains(&message.to);
                 if alive && let Some(member) = self.members.get_mut(&message.to) {
                     member.node.step(message.from, message).unwrap();
                 }
             }
             for (from, node_message) in node_messages {
-                let reachable = !self.cut.contains(&from) && !self.cut.contains(&node_message.to);
+                let reachable = !self.partitioned.contains(&from)
+                    && !self.partitioned.contains(&node_message.to);
                 if reachable && !self.dead.contains(&node_message.to) {
                     self.deliver_node_message(from, &node_message);
                 }
@@ -328,7 +332,7 @@ impl Cluster {
         // A cheap pseudorandom sequence (Steele et al., "Fast splittable pseudorandom number generators", 2014).
         let mixed = self.node_messages.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
         let is_chosen = |what| self.lose_one_in > 0 && mixed % self.lose_one_in == what;
-        let is_filtered = self.losing.contains(&(from, node_message.bytes[1]));
+        let is_filtered = self.drop_filters.contains(&(from, node_message.bytes[1]));
         let (is_lost, is_repeated) = (is_chosen(0) || is_filtered, is_chosen(1));
         let Some(member) = self.members.get_mut(&node_message.to) else {
             return;
@@ -392,8 +396,8 @@ impl Cluster {
 
     fn take_result(&mut self, id: MemberId, request: RequestId) -> Option<Applied> {
         let answers = self.members.get_mut(&id).unwrap().turn.answers.drain(..);
-        let mut mine = answers.filter(|result| result.request == request);
-        mine.next().map(|result| result.outcome.unwrap())
+        let mut matching = answers.filter(|result| result.request == request);
+        matching.next().map(|result| result.outcome.unwrap())
     }
 
     fn put(&mut self, id: MemberId, key: &[u8], value: &[u8]) -> i64 {
@@ -464,7 +468,7 @@ fn a_follower_responds_to_a_forwarded_write_after_applying_it() {
 fn a_follower_read_waits_for_a_leader_and_sees_earlier_writes() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    cluster.cut.insert(follower);
+    cluster.partitioned.insert(follower);
     cluster.put(leader, b"a", b"1");
     cluster.node(follower).read(7).unwrap();
     for _ in 0..30 {
@@ -475,7 +479,7 @@ fn a_follower_read_waits_for_a_leader_and_sees_earlier_writes() {
         "the read completed although no leader was reachable"
     );
     assert_eq!(cluster.value(follower, b"a"), None);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_until(|cluster| cluster.members[&follower].turn.reads == [7]);
     assert_eq!(cluster.value(follower, b"a"), Some(b"1".to_vec()));
 }
@@ -523,10 +527,10 @@ fn write_until_log_is_truncated(cluster: &mut Cluster, leader: MemberId) {
 fn a_follower_that_lagged_catches_up_from_the_log_even_after_the_leader_was_restarted() {
     let mut cluster = Cluster::new(3, 0, 1 << 20);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    cluster.cut.insert(follower);
+    cluster.partitioned.insert(follower);
     write_until_log_is_truncated(&mut cluster, leader);
     cluster.restart(leader);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     let revision = 201;
     cluster.wait_until(|cluster| cluster.members[&follower].node.state().revision == revision);
     assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
@@ -545,7 +549,7 @@ fn a_lease_survives_its_leader_and_expires_under_the_next() {
     });
     cluster.propose(leader, &put);
     cluster.settle();
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     cluster.wait_until(|cluster| cluster.leader().is_some());
     let next = cluster.leader().unwrap();
     let elected = cluster.now_ms;
@@ -559,7 +563,7 @@ fn a_lease_survives_its_leader_and_expires_under_the_next() {
         cluster.value(leader, b"held").is_some(),
         "a former leader must not revoke leases"
     );
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_until(|cluster| cluster.value(leader, b"held").is_none());
 }
 

@@ -61,7 +61,7 @@ fn with_a_follower_left_behind(puts: u32) -> (Cluster, MemberId, MemberId) {
     let mut cluster = Cluster::new(3, 0, 0);
     #[expect(
         clippy::disallowed_methods,
-        reason = "what is measured is not looked at"
+        reason = "the test ignores the measured durations"
     )]
     for member in cluster.members.values_mut() {
         member.turn.measured.clock = Some(Instant::now);
@@ -69,7 +69,7 @@ fn with_a_follower_left_behind(puts: u32) -> (Cluster, MemberId, MemberId) {
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.put(leader, b"before", b"1");
     cluster.tick();
-    cluster.cut.insert(follower);
+    cluster.partitioned.insert(follower);
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 500 }));
     cluster.put(leader, b"large", &[3; 25_000]);
     for number in 0..puts {
@@ -93,7 +93,7 @@ fn with_a_follower_left_behind(puts: u32) -> (Cluster, MemberId, MemberId) {
 #[test]
 fn a_follower_behind_the_retained_log_gets_a_snapshot() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(200);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_for_agreement(&[1, 2, 3]);
     assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
     assert!(
@@ -117,11 +117,11 @@ fn a_follower_behind_the_retained_log_gets_a_snapshot() {
     cluster.put(follower, b"more", b"3");
     cluster.restart(follower);
     cluster.wait_until(|cluster| cluster.leader().is_some());
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     cluster.wait_until(|cluster| cluster.leader().is_some());
     let next = cluster.leader().unwrap();
     cluster.put(next, b"still more", b"4");
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_for_agreement(&[1, 2, 3]);
 }
 
@@ -129,10 +129,10 @@ fn a_follower_behind_the_retained_log_gets_a_snapshot() {
 fn a_new_member_gets_a_snapshot() {
     let mut cluster = Cluster::new(1, 1, 0);
     let leader = cluster.leader().unwrap();
-    cluster.cut.insert(2);
+    cluster.partitioned.insert(2);
     write_until_log_is_truncated(&mut cluster, leader);
     cluster.change(ChangeKind::AddLearner, 2);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_for_agreement(&[1, 2]);
     assert_eq!(cluster.members[&2].node.members().learners(), [2]);
     cluster.restart(2);
@@ -145,7 +145,7 @@ fn a_full_disk_is_reported_and_the_snapshot_is_retried() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
     let used = cluster.devices[&follower].used();
     cluster.devices[&follower].set_capacity(used + (1 << 20));
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     (0..100).for_each(|_| cluster.tick());
     assert!(
         cluster
@@ -169,7 +169,7 @@ fn retries_back_off_while_the_disk_stays_full() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(50);
     let used = cluster.devices[&follower].used();
     cluster.devices[&follower].set_capacity(used + (1 << 20));
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     let attempts = |cluster: &Cluster| {
         let refused = |line: &&String| line.contains("cannot be stored");
         cluster.notices.iter().filter(refused).count()
@@ -225,7 +225,7 @@ fn an_unreadable_part_aborts_the_snapshot() {
 #[test]
 fn a_corrupt_part_is_rejected() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(5);
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.corrupts_node_messages = true;
     (0..30).for_each(|_| cluster.tick());
     assert!(cluster.corrupted_node_messages > 0);
@@ -240,7 +240,7 @@ fn lost_and_duplicated_parts_do_not_change_the_result() {
     for lose in [2, 3, 5] {
         let (mut cluster, _, follower) = with_a_follower_left_behind(40);
         cluster.lose_one_in = lose;
-        cluster.cut.clear();
+        cluster.partitioned.clear();
         cluster.wait_for_agreement(&[1, 2, 3]);
         assert_eq!(cluster.value(follower, b"after"), Some(b"2".to_vec()));
     }
@@ -251,9 +251,9 @@ fn a_new_leader_restarts_the_transfer() {
     let (mut cluster, leader, follower) = with_a_follower_left_behind(40);
     // Nothing but the first part arrives.
     cluster.lose_one_in = 1;
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     (0..5).for_each(|_| cluster.tick());
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     cluster.lose_one_in = 0;
     cluster.wait_until(|cluster| cluster.leader().is_some());
     let others: Vec<MemberId> = (1..=3).filter(|id| *id != leader).collect();
@@ -279,7 +279,7 @@ fn an_installation_survives_a_power_loss_at_any_disk_operation() {
             }
         });
         cluster.may_fail = Some(follower);
-        cluster.cut.clear();
+        cluster.partitioned.clear();
         for _ in 0..60 {
             cluster.tick();
         }
@@ -305,7 +305,7 @@ fn an_installation_survives_a_power_loss_at_any_disk_operation() {
 fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
     let mut cluster = Cluster::new(3, 0, 60);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    cluster.cut.insert(follower);
+    cluster.partitioned.insert(follower);
     for number in 0..40 {
         cluster.put(leader, format!("early {number}").as_bytes(), &[7; 1000]);
     }
@@ -319,7 +319,7 @@ fn the_wal_may_be_truncated_while_entries_are_read_for_a_follower() {
             IoOutcome::IMMEDIATE_SUCCESS
         }
     });
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     for number in 0..200 {
         cluster.put(leader, format!("late {number}").as_bytes(), &[7; 1000]);
         if number % 20 == 0 {

@@ -284,8 +284,8 @@ fn a_burst_of_large_values_grows_the_file_without_a_checkpoint() {
     member.settle();
     assert_eq!(member.all().len(), 201);
     drop(member);
-    let again = Member::start_with(&device, eager_checkpoint_options());
-    assert!(again.replayed > 200, "the burst triggered a checkpoint");
+    let restarted = Member::start_with(&device, eager_checkpoint_options());
+    assert!(restarted.replayed > 200, "the burst triggered a checkpoint");
 }
 
 /// Some file systems keep the partial allocation of a failed request. A smaller request may still succeed.
@@ -353,23 +353,23 @@ fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     drop(member);
     leave_free_pages(&device, 0);
     for _ in 0..2 {
-        let mut again = Member::start_with(&device, eager_checkpoint_options());
-        again.settle();
-        idle_for_seconds(&mut again, 5);
-        assert_eq!(again.all().len(), KEYS as usize);
-        let status = again.node.status();
+        let mut restarted = Member::start_with(&device, eager_checkpoint_options());
+        restarted.settle();
+        idle_for_seconds(&mut restarted, 5);
+        assert_eq!(restarted.all().len(), KEYS as usize);
+        let status = restarted.node.status();
         assert!(status.waits_for_room && status.no_space);
-        let notices = again.turn.notices.join("\n");
+        let notices = restarted.turn.notices.join("\n");
         assert!(notices.contains("serializable reads continue"), "{notices}");
     }
-    let mut again = Member::start_with(&device, eager_checkpoint_options());
-    again.settle();
-    idle_for_seconds(&mut again, 5);
+    let mut restarted = Member::start_with(&device, eager_checkpoint_options());
+    restarted.settle();
+    idle_for_seconds(&mut restarted, 5);
     device.set_capacity(u64::MAX);
-    idle_for_seconds(&mut again, 5);
-    assert_eq!(again.all(), []);
-    assert!(!again.node.status().waits_for_room);
-    again.put(b"after", b"1");
+    idle_for_seconds(&mut restarted, 5);
+    assert_eq!(restarted.all(), []);
+    assert!(!restarted.node.status().waits_for_room);
+    restarted.put(b"after", b"1");
 }
 
 /// After the restart, the member has not yet tried to allocate space, and the pages that the delete touches are not in memory.

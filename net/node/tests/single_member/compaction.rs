@@ -37,8 +37,8 @@ fn compact(member: &mut Member, physical: bool) {
 /// Whether dead rows remain.
 fn has_dead_rows(member: &Member) -> bool {
     let reader = member.node.reader();
-    let look = || CompactTask::has_dead_rows(&reader.view());
-    member.space.with_pages(look).unwrap()
+    let query = || CompactTask::has_dead_rows(&reader.view());
+    member.space.with_pages(query).unwrap()
 }
 
 /// A member whose last compaction has left dead rows.

@@ -109,9 +109,9 @@ fn the_file_shrinks_to_its_contents() {
     let all = member.all();
     drop(member);
     device.lose_power_randomly(3);
-    let mut again = Member::start(&device);
-    again.settle();
-    assert_eq!(again.all(), all);
+    let mut restarted = Member::start(&device);
+    restarted.settle();
+    assert_eq!(restarted.all(), all);
 }
 
 /// Operators often delete, compact and defragment in quick succession, while both checkpoints still hold the deleted data.
@@ -191,9 +191,9 @@ fn turns(member: &mut Member, number: u32) {
 fn moving_pages_on_a_slow_disk_does_not_block_clients() {
     let device = new_device();
     drop(mostly_free(&device));
-    let mut roomy = options();
-    roomy.checkpoints.dirty_limit = 2560 << 10;
-    let mut member = Member::start_with(&device, roomy);
+    let mut high_dirty_limit = options();
+    high_dirty_limit.checkpoints.dirty_limit = 2560 << 10;
+    let mut member = Member::start_with(&device, high_dirty_limit);
     member.settle();
     device.set_fault_injector(|request: &Request<'_>| IoOutcome {
         delay: if request.action == Action::Write && request.path == Path::new(PAGES) {
@@ -344,8 +344,8 @@ fn writes_continue_and_survive_a_power_loss() {
         let pairs = member.all();
         drop(member);
         device.lose_power_randomly(seed);
-        let mut again = Member::start(&device);
-        again.settle();
-        assert_eq!(again.all(), pairs, "seed {seed}");
+        let mut restarted = Member::start(&device);
+        restarted.settle();
+        assert_eq!(restarted.all(), pairs, "seed {seed}");
     }
 }

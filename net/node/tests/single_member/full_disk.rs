@@ -44,13 +44,13 @@ fn a_member_works_on_a_disk_that_is_full_from_the_start() {
             idle_for_seconds(&mut member, 1);
         }
         drop(member);
-        let mut again = Member::start_with(&device, eager_checkpoint_options());
+        let mut restarted = Member::start_with(&device, eager_checkpoint_options());
         assert_eq!(
-            again.replayed, 0,
+            restarted.replayed, 0,
             "checkpoints must succeed on the full disk"
         );
-        again.settle();
-        assert_eq!(again.all().len(), 10 + usize::from(entries));
+        restarted.settle();
+        assert_eq!(restarted.all().len(), 10 + usize::from(entries));
     }
 }
 
@@ -100,10 +100,10 @@ fn a_checkpoint_is_retried_after_enospc() {
         );
         drop(member);
         device.lose_power_randomly(1);
-        let mut again = Member::start_with(&device, eager_checkpoint_options());
-        assert_eq!(again.replayed, 0, "the checkpoint was not retried");
-        again.settle();
-        assert_eq!(again.all().len(), 101);
+        let mut restarted = Member::start_with(&device, eager_checkpoint_options());
+        assert_eq!(restarted.replayed, 0, "the checkpoint was not retried");
+        restarted.settle();
+        assert_eq!(restarted.all().len(), 101);
     }
 }
 
@@ -121,9 +121,9 @@ fn a_member_shuts_down_cleanly_although_no_checkpoint_can_be_written() {
     member.node.seal(now_ms, &mut member.turn).unwrap();
     drop(member);
     is_full.set(false);
-    let mut again = Member::start_with(&device, eager_checkpoint_options());
-    again.settle();
-    assert_eq!(again.all().len(), 100);
+    let mut restarted = Member::start_with(&device, eager_checkpoint_options());
+    restarted.settle();
+    assert_eq!(restarted.all().len(), 100);
 }
 
 /// Puts until the member reports that it is out of space.
@@ -144,7 +144,7 @@ fn fill(member: &mut Member) -> usize {
 fn deletes_continue_while_no_checkpoint_can_be_written() {
     let is_full = Rc::new(Cell::new(false));
     let device = device_failing_when_full(&is_full, Action::Write);
-    let mut member = Member::start_in(&device, eager_checkpoint_options(), 24 << 20);
+    let mut member = Member::start_with_max_size(&device, eager_checkpoint_options(), 24 << 20);
     member.settle();
     let mut pairs = fill(&mut member) as u32;
     idle_for_seconds(&mut member, 2);
@@ -178,7 +178,8 @@ fn deletes_continue_while_no_checkpoint_can_be_written() {
 /// The file cannot outgrow its mapped address range. Reaching that limit is reported and handled like a full disk.
 #[test]
 fn a_page_file_at_its_maximum_size_is_reported_and_recovers() {
-    let mut member = Member::start_in(&new_device(), eager_checkpoint_options(), 24 << 20);
+    let mut member =
+        Member::start_with_max_size(&new_device(), eager_checkpoint_options(), 24 << 20);
     member.settle();
     let pairs = fill(&mut member);
     assert_eq!(member.all().len(), pairs);

@@ -8,8 +8,8 @@ const KEYS: u32 = 100;
 
 fn is_due(member: &Member) -> bool {
     let reader = member.node.reader();
-    let look = || LayoutMigrationTask::is_due(&reader.view(), 20);
-    member.space.with_pages(look).unwrap()
+    let query = || LayoutMigrationTask::is_due(&reader.view(), 20);
+    member.space.with_pages(query).unwrap()
 }
 
 #[test]

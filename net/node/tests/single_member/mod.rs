@@ -78,7 +78,7 @@ fn options() -> NodeOptions {
 const PAGES: &str = "/pages";
 
 /// The maximum size of the page file.
-const RANGE_BYTES: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// The page cache size, small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
@@ -95,7 +95,7 @@ struct Member {
     /// How often applying has waited for pages.
     faults: u64,
     /// The number of pages and multi-page values that applying has waited for.
-    missing: u64,
+    faulted_pages: u64,
     /// How often compaction has waited for pages.
     background_faults: u64,
     /// Whether prefetch requests are served, as in the server.
@@ -112,11 +112,15 @@ impl Member {
     }
 
     fn start_with(device: &SimulatedDevice, options: NodeOptions) -> Member {
-        Member::start_in(device, options, RANGE_BYTES)
+        Member::start_with_max_size(device, options, MAX_FILE_BYTES)
     }
 
     /// Starts a member whose page file can grow to `range_bytes`.
-    fn start_in(device: &SimulatedDevice, options: NodeOptions, range_bytes: u64) -> Member {
+    fn start_with_max_size(
+        device: &SimulatedDevice,
+        options: NodeOptions,
+        range_bytes: u64,
+    ) -> Member {
         let mut disk = device.attach();
         let identity = Identity {
             cluster_id: 1,
@@ -143,7 +147,7 @@ impl Member {
             replayed: started.entries_to_apply,
             commands: started.commands_to_apply,
             faults: 0,
-            missing: 0,
+            faulted_pages: 0,
             background_faults: 0,
             prefetches: false,
             turn,
@@ -175,7 +179,7 @@ impl Member {
         let faults = std::mem::take(&mut self.turn.faults);
         if !faults.is_empty() {
             self.faults += 1;
-            self.missing += faults.len() as u64;
+            self.faulted_pages += faults.len() as u64;
             self.space.load_pages(&faults).unwrap();
             self.node.pages_arrived();
             return true;
@@ -429,13 +433,13 @@ fn acknowledged_writes_survive_a_power_loss_at_any_point() {
         member.node.turn(0, &mut member.turn).unwrap();
         drop(member);
         device.lose_power_randomly(seed);
-        let mut again = Member::start(&device);
-        again.settle();
+        let mut restarted = Member::start(&device);
+        restarted.settle();
         // Discard the results of replayed commands, which have the same request IDs as new ones in this test. A real startup draws
         // a new nonce.
-        again.turn.answers.clear();
-        assert_eq!(again.all(), expected, "seed {seed}");
-        assert_eq!(again.put(b"next", b""), seed as i64 + 3);
+        restarted.turn.answers.clear();
+        assert_eq!(restarted.all(), expected, "seed {seed}");
+        assert_eq!(restarted.put(b"next", b""), seed as i64 + 3);
     }
 }
 

@@ -12,7 +12,7 @@ use std::rc::Rc;
 const PACE: u64 = 64 << 10;
 
 /// Approximate bytes that the checkpoint has to write.
-const CHANGED: u64 = 8 << 20;
+const CHECKPOINT_BYTES: u64 = 8 << 20;
 
 /// The disk operations of one checkpoint.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ fn observe_checkpoint(value_bytes: usize, checkpoints: CheckpointOptions) -> Dis
         IoOutcome::IMMEDIATE_SUCCESS
     });
     // Each of these values takes a page.
-    for number in 0..CHANGED / 8192 {
+    for number in 0..CHECKPOINT_BYTES / 8192 {
         member.propose(&Body::Put(Put {
             key: &number.to_be_bytes(),
             value: &[7; 5000],
@@ -89,14 +89,14 @@ fn with_a_single_client_a_checkpoint_writes_slowly_in_small_batches() {
         seen.flushes.iter().all(|bytes| *bytes <= 128 << 10),
         "{seen:?}"
     );
-    assert!(seen.milliseconds > 3 * CHANGED / PACE, "{seen:?}");
+    assert!(seen.milliseconds > 3 * CHECKPOINT_BYTES / PACE, "{seen:?}");
 }
 
 #[test]
 fn early_write_back_uses_small_writes_too() {
     let with_write_back = CheckpointOptions {
         // This threshold is reached after a quarter of the WAL interval.
-        settled_bytes: CHANGED + (256 << 10),
+        settled_bytes: CHECKPOINT_BYTES + (256 << 10),
         ..options_with_wal_interval(32 << 20, 0)
     };
     let seen = observe_checkpoint(300, with_write_back);
@@ -123,7 +123,7 @@ fn a_throttled_checkpoint_speeds_up_to_meet_its_deadline() {
 
 #[test]
 fn a_checkpoint_ends_before_the_dirty_page_limit() {
-    let dirty_bytes = CHANGED + (256 << 10);
+    let dirty_bytes = CHECKPOINT_BYTES + (256 << 10);
     let by_pages = CheckpointOptions {
         dirty_bytes,
         ..options_with_wal_interval(32 << 20, 0)

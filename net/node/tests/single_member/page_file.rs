@@ -60,10 +60,10 @@ fn a_checkpoint_shortens_the_replay() {
     assert!(member.faults > 0, "expected at least one page fault");
     drop(member);
     device.lose_power_randomly(1);
-    let mut again = Member::start(&device);
-    assert!(again.replayed < 4000, "the whole WAL was replayed");
-    again.settle();
-    assert_eq!(again.all(), as_pairs(&expected));
+    let mut restarted = Member::start(&device);
+    assert!(restarted.replayed < 4000, "the whole WAL was replayed");
+    restarted.settle();
+    assert_eq!(restarted.all(), as_pairs(&expected));
 }
 
 #[test]
@@ -77,11 +77,11 @@ fn a_clean_shutdown_leaves_nothing_to_replay() {
     member.node.seal(now_ms, &mut member.turn).unwrap();
     drop(member);
     let applied = newest_applied(&mut device.attach(), Path::new(PAGES)).unwrap();
-    let mut again = Member::start(&device);
-    assert_eq!(again.replayed, 0);
-    assert_eq!(again.node.state().applied_index, applied);
-    again.settle();
-    assert_eq!(again.all(), as_pairs(&expected));
+    let mut restarted = Member::start(&device);
+    assert_eq!(restarted.replayed, 0);
+    assert_eq!(restarted.node.state().applied_index, applied);
+    restarted.settle();
+    assert_eq!(restarted.all(), as_pairs(&expected));
 }
 
 #[test]
@@ -163,10 +163,10 @@ fn a_delete_larger_than_memory_spills_to_the_page_file() {
     assert!(member.all().is_empty());
     drop(member);
     device.lose_power_randomly(5);
-    let mut again = Member::start(&device);
-    again.settle();
-    assert!(again.all().is_empty());
-    assert_eq!(again.node.state().revision, revision + 1);
+    let mut restarted = Member::start(&device);
+    restarted.settle();
+    assert!(restarted.all().is_empty());
+    assert_eq!(restarted.node.state().revision, revision + 1);
 }
 
 fn overwrite_until_full(member: &mut Member, device: &SimulatedDevice) {
@@ -174,7 +174,7 @@ fn overwrite_until_full(member: &mut Member, device: &SimulatedDevice) {
     let mut number = 0;
     while !member.node.status().no_space {
         number += 1;
-        assert!(number < 100_000, "the disk never fills up");
+        assert!(number < 100_000, "the disk never filled up");
         member.put(format!("grows {number}").as_bytes(), &[7; 500]);
         member.now_ms += 10;
     }
@@ -211,7 +211,7 @@ fn key_metadata_rows(member: &Member) -> u64 {
 /// The layout migration needs space, and the reserve of a full disk is for deletes and compaction.
 #[test]
 fn the_layout_migration_waits_while_the_disk_is_full() {
-    let mut member = Member::start_in(&new_device(), options(), 4 << 20);
+    let mut member = Member::start_with_max_size(&new_device(), options(), 4 << 20);
     member.settle();
     // Write all keys before the next check of the store's size.
     for number in 0..40 {
@@ -221,7 +221,7 @@ fn the_layout_migration_waits_while_the_disk_is_full() {
     let (mut number, mut refused) = (0, 0);
     while refused < 60 {
         number += 1;
-        assert!(number < 10_000, "the file never fills up");
+        assert!(number < 10_000, "the file never filled up");
         let taken = member.propose_once(&Body::Put(Put {
             key: format!("large {number}").as_bytes(),
             value: &[7; 1500],

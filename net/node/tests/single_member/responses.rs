@@ -8,7 +8,7 @@ use reeve_engine::command::{
 
 const EVERYTHING: (&[u8], &[u8]) = (b"\0", b"\0");
 
-/// Applies a local or remote client's command. Returns the result and the number of missing pages.
+/// Applies a local or remote client's command. Returns the result and the number of page faults.
 fn apply(member: &mut Member, nonce: u64, body: &Body<'_>) -> (Option<Applied>, u64) {
     member.sequence += 1;
     let request = RequestId {
@@ -20,12 +20,12 @@ fn apply(member: &mut Member, nonce: u64, body: &Body<'_>) -> (Option<Applied>, 
         ..Header::default()
     };
     let command = member.encoder.encode(&header, body).unwrap();
-    let before = member.missing;
+    let before = member.faulted_pages;
     member.node.propose(command).unwrap();
     member.settle();
     let result = member.turn.answers.drain(..).next();
     let outcome = result.map(|result| result.outcome.unwrap());
-    (outcome, member.missing - before)
+    (outcome, member.faulted_pages - before)
 }
 
 /// A member with many more pages than its memory holds.

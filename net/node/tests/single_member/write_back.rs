@@ -52,7 +52,7 @@ fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
             }
             outcome.is_ok()
         });
-        assert!(is_accepted, "put {number} is never accepted");
+        assert!(is_accepted, "put {number} was never accepted");
     }
     let bytes = applied(&member) * VALUE_BYTES;
     assert!(bytes < 5 * SETTLED_BYTES, "{bytes} bytes were applied");
@@ -94,6 +94,6 @@ fn a_put_that_triggers_a_write_back_and_then_misses_a_page_finishes() {
     let faults = member.faults;
     let sequence = member.propose(&put(&value, 0));
     let has_finished = (0..1000).any(|_| !member.take_turn());
-    assert!(member.faults > faults, "the put missed no page");
+    assert!(member.faults > faults, "the put caused no page fault");
     assert!(has_finished && member.result_of(sequence).is_some());
 }

@@ -62,7 +62,7 @@ impl Endpoint {
 pub(super) struct Endpoints {
     all: Vec<Endpoint>,
     /// The round-robin counter.
-    turn: AtomicUsize,
+    round_robin: AtomicUsize,
     retry_delay: Duration,
 }
 
@@ -70,7 +70,7 @@ impl Endpoints {
     pub(super) fn new(all: Vec<Endpoint>, retry_delay: Duration) -> Self {
         Endpoints {
             all,
-            turn: AtomicUsize::new(0),
+            round_robin: AtomicUsize::new(0),
             retry_delay,
         }
     }
@@ -105,11 +105,11 @@ impl Endpoints {
     /// Orders members by priority, then randomly by weight, then round-robin (RFC 2782).
     fn order(&self) -> Vec<&Endpoint> {
         let count = self.all.len();
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed) % count;
-        let (behind, ahead) = self.all.split_at(turn);
+        let round_robin = self.round_robin.fetch_add(1, Ordering::Relaxed) % count;
+        let (behind, ahead) = self.all.split_at(round_robin);
         let mut order: Vec<&Endpoint> = ahead.iter().chain(behind).collect();
         // Weighted random sampling: the sort key is a random number to the power of 1/weight.
-        let drawn = |endpoint: &Endpoint| match endpoint.service.weight {
+        let weighted_random_key = |endpoint: &Endpoint| match endpoint.service.weight {
             0 => 0.0,
             weight => fastrand::f64().powf(1.0 / f64::from(weight)),
         };
@@ -119,7 +119,7 @@ impl Endpoints {
                 (
                     endpoint.failed.load(Ordering::Relaxed),
                     endpoint.service.priority,
-                    -drawn(endpoint),
+                    -weighted_random_key(endpoint),
                     endpoint,
                 )
             })

@@ -128,7 +128,7 @@ impl Cache {
         &mut self,
         cache_key: CacheKey,
         interval: Interval,
-        is_past: bool,
+        is_historical: bool,
         (revision, response): (i64, Bytes),
         now: Instant,
     ) {
@@ -139,7 +139,7 @@ impl Cache {
             response,
             since: now,
         };
-        if entry.bytes() > MAX_ENTRY_BYTES || !is_past && self.is_outdated(&entry) {
+        if entry.bytes() > MAX_ENTRY_BYTES || !is_historical && self.is_outdated(&entry) {
             return;
         }
         entry.interval = entry.interval.deep_copy();
@@ -151,7 +151,7 @@ impl Cache {
         self.next += 1;
         self.bytes += entry.bytes();
         self.by_key.insert(entry.cache_key.clone(), number);
-        match (is_past, entry.interval.is_point()) {
+        match (is_historical, entry.interval.is_point()) {
             (true, _) => {}
             (false, true) => {
                 let key = entry.interval.0.clone();
@@ -207,8 +207,12 @@ impl Cache {
                 .collect()
         } else {
             let points = self.points.iter();
-            let touched = points.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
-            touched.flat_map(|(_, numbers)| numbers).copied().collect()
+            let overlapping =
+                points.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
+            overlapping
+                .flat_map(|(_, numbers)| numbers)
+                .copied()
+                .collect()
         };
         numbers.extend(self.spans.iter().filter(|number| {
             let entry = self.entries.get(*number);

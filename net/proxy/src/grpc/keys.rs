@@ -88,7 +88,7 @@ impl Proxy {
             self.metrics.cache_misses.add(1);
         }
         let interval = Interval(request.key.clone(), request.range_end.clone());
-        let is_past = request.revision > 0;
+        let is_historical = request.revision > 0;
         request.serializable = is_serializable;
         self.namespace
             .add_to_request(&mut request.key, &mut request.range_end)?;
@@ -117,7 +117,7 @@ impl Proxy {
         let cached = (revision, response.clone());
         self.with_cache(|cache| {
             if cache.epoch() == epoch {
-                cache.add(cache_key, interval, is_past, cached, Instant::now());
+                cache.add(cache_key, interval, is_historical, cached, Instant::now());
             }
         });
         Ok(response)

@@ -83,10 +83,13 @@ impl Renewals {
     /// Renews the proxy's own lease. Returns its TTL in seconds, or 0 if it has expired.
     pub(super) async fn renew_once(self: &Arc<Self>, lease: i64) -> Result<i64, Status> {
         let (responses, mut receiver) = mpsc::channel(1);
-        let gone = || Status::unavailable("the proxy is shutting down");
-        let slot = responses.reserve_owned().await.map_err(|_| gone())?;
+        let shutting_down = || Status::unavailable("the proxy is shutting down");
+        let slot = responses
+            .reserve_owned()
+            .await
+            .map_err(|_| shutting_down())?;
         self.renew(&MetadataMap::new(), lease, slot).await;
-        let response = receiver.recv().await.ok_or_else(gone)??;
+        let response = receiver.recv().await.ok_or_else(shutting_down)??;
         let response = LeaseKeepAliveResponse::decode(response.into_bytes());
         response
             .map(|response| response.ttl)

@@ -164,7 +164,7 @@ async fn server_stream(
     };
     let chunks = proxy.cluster.server_stream(&call, message).await?;
     let proxy = Arc::clone(proxy);
-    let passed = tokio_stream::StreamExt::map(chunks, move |chunk| {
+    let forwarded = tokio_stream::StreamExt::map(chunks, move |chunk| {
         let chunk = chunk.map_err(|status| client_status(&status))?;
         if is_namespaced {
             Ok(proxy.strip_range_stream(chunk.into_bytes())?.into())
@@ -172,7 +172,7 @@ async fn server_stream(
             Ok(chunk)
         }
     });
-    Ok(Box::pin(passed))
+    Ok(Box::pin(forwarded))
 }
 
 /// Records the metrics of one request. The request is counted as handled when this value is dropped.

@@ -162,17 +162,17 @@ mod tests {
     /// The certificate that a client sees.
     async fn presented(server_tls: &ServerTls) -> Vec<u8> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let near = TcpStream::connect(listener.local_addr().unwrap())
+        let client_socket = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
-        let (far, _) = listener.accept().await.unwrap();
+        let (server_socket, _) = listener.accept().await.unwrap();
         let client = ClientOptions {
             skip_verification: true,
             ..ClientOptions::default()
         };
         let connector = TlsConnector::from(Arc::new(client.config(&[]).unwrap()));
-        let connected = connector.connect("localhost".try_into().unwrap(), near);
-        let (connected, accepted) = tokio::join!(connected, server_tls.accept(far));
+        let connected = connector.connect("localhost".try_into().unwrap(), client_socket);
+        let (connected, accepted) = tokio::join!(connected, server_tls.accept(server_socket));
         accepted.unwrap();
         connected.unwrap().get_ref().1.peer_certificates().unwrap()[0].to_vec()
     }

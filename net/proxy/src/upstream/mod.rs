@@ -117,15 +117,15 @@ pub(crate) struct Member {
 pub(crate) struct Cluster {
     nodes: RwLock<Arc<Vec<Node>>>,
     current: AtomicUsize,
-    dialling: Arc<DialOptions>,
+    dial_options: Arc<DialOptions>,
 }
 
 impl Cluster {
     /// Connections to members are established on first use.
-    pub(crate) fn new(endpoints: &[String], dialling: DialOptions) -> Result<Self, String> {
-        let dialling = Arc::new(dialling);
+    pub(crate) fn new(endpoints: &[String], dial_options: DialOptions) -> Result<Self, String> {
+        let dial_options = Arc::new(dial_options);
         let nodes = endpoints.iter().filter(|text| !text.is_empty());
-        let nodes = nodes.map(|text| Node::new(text, &dialling));
+        let nodes = nodes.map(|text| Node::new(text, &dial_options));
         let nodes = nodes.collect::<Result<Vec<_>, String>>()?;
         if nodes.is_empty() {
             return Err("no endpoints found".to_owned());
@@ -133,7 +133,7 @@ impl Cluster {
         Ok(Cluster {
             current: AtomicUsize::new(fastrand::usize(..nodes.len())),
             nodes: RwLock::new(Arc::new(nodes)),
-            dialling,
+            dial_options,
         })
     }
 
@@ -146,7 +146,10 @@ impl Cluster {
         let old = self.nodes();
         let new = endpoints.iter().map(|text| {
             let kept = old.iter().find(|node| node.endpoint == *text);
-            kept.map_or_else(|| Node::new(text, &self.dialling), |node| Ok(node.clone()))
+            kept.map_or_else(
+                || Node::new(text, &self.dial_options),
+                |node| Ok(node.clone()),
+            )
         });
         match new.collect::<Result<Vec<_>, String>>() {
             Ok(new) if new.is_empty() => {}
@@ -187,7 +190,7 @@ impl Cluster {
     ) -> Result<Streaming<Message>, Status> {
         self.check_size(&message)?;
         self.send_with_failover(call, |node| {
-            let mut grpc = self.grpc(node.new_channel(&self.dialling));
+            let mut grpc = self.grpc(node.new_channel(&self.dial_options));
             let request = call.request(message.clone().into());
             async move {
                 ready(&mut grpc).await?;
@@ -207,7 +210,7 @@ impl Cluster {
     ) -> Result<(Member, Streaming<Message>), Status> {
         let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
         let node = nodes.get(at % nodes.len()).ok_or_else(no_member)?;
-        let (channel, _slot) = node.channel_for_stream(&self.dialling);
+        let (channel, _slot) = node.channel_for_stream(&self.dial_options);
         let member = Member { at, _slot };
         let (mut grpc, request) = (self.grpc(channel), call.request(requests));
         let path = PathAndQuery::from_static(call.path);
@@ -312,17 +315,17 @@ impl Cluster {
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, String> {
         let (index, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
         let node = nodes.get(index % nodes.len()).ok_or("no member is known")?;
-        node.get(path, &self.dialling).await
+        node.get(path, &self.dial_options).await
     }
 
     fn grpc(&self, channel: Channel) -> tonic::client::Grpc<Channel> {
         tonic::client::Grpc::new(channel)
-            .max_decoding_message_size(self.dialling.max_response_bytes)
+            .max_decoding_message_size(self.dial_options.max_response_bytes)
             .max_encoding_message_size(usize::MAX)
     }
 
     fn check_size(&self, message: &Bytes) -> Result<(), Status> {
-        let (length, limit) = (message.len(), self.dialling.max_request_bytes);
+        let (length, limit) = (message.len(), self.dial_options.max_request_bytes);
         if length <= limit {
             return Ok(());
         }

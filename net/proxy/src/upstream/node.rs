@@ -63,7 +63,7 @@ impl DialOptions {
         let args = ["reeve", "grpc-proxy", "start"].map(str::to_owned);
         let Command::GrpcProxy(GrpcProxyCommand::Start(options)) = read(&args).unwrap().command
         else {
-            panic!("another command");
+            panic!("parsed as the wrong subcommand");
         };
         DialOptions {
             tls: ClientTls::new(&options).unwrap(),

@@ -23,7 +23,7 @@ pub(super) struct Client {
     queue: Mutex<Queue>,
     state: Mutex<State>,
     /// Notified when the queue has drained or the client has disconnected.
-    pub(super) emptied: Notify,
+    pub(super) queue_drained: Notify,
 }
 
 /// Responses that wait to be sent.
@@ -164,7 +164,7 @@ impl Client {
         self.state().unsynced.push(watcher);
         // The queue may have drained in the meantime.
         if self.queue().messages.is_empty() {
-            self.emptied.notify_one();
+            self.queue_drained.notify_one();
         }
     }
 
@@ -232,7 +232,7 @@ impl tokio_stream::Stream for Responses {
         };
         queue.bytes -= message.as_ref().map_or(0, Message::len);
         if queue.messages.is_empty() {
-            self.0.emptied.notify_one();
+            self.0.queue_drained.notify_one();
         }
         Poll::Ready(Some(message))
     }
@@ -245,6 +245,6 @@ impl Drop for Responses {
         queue.messages.clear();
         queue.bytes = 0;
         drop(queue);
-        self.0.emptied.notify_one();
+        self.0.queue_drained.notify_one();
     }
 }

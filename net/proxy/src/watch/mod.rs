@@ -120,7 +120,7 @@ impl Watches {
                         break;
                     }
                 },
-                () = client.emptied.notified() => {
+                () = client.queue_drained.notified() => {
                     for watcher in client.take_unsynced() {
                         if let Some(group) = client.group(watcher.id) {
                             self.open(&group.topic, watcher);
@@ -355,10 +355,10 @@ impl Watches {
                     self.namespace.strip_from_kvs(&mut event.prev_kv);
                 }
             }
-            let (then, coalesced) = group.deliver(number, response);
+            let (next_step, coalesced) = group.deliver(number, response);
             self.coalesced
                 .fetch_add(coalesced as u64, Ordering::Relaxed);
-            match then {
+            match next_step {
                 NextStep::Continue => {}
                 NextStep::Reopen => return EndReason::Reopen,
                 NextStep::End => return EndReason::Unneeded,

@@ -208,9 +208,9 @@ fn txn(random: &mut Rng, revision: i64, depth: u8) -> TxnRequest {
     }
 }
 
-/// Sends random requests of all kinds. If `nests` is set, transactions may be nested and all reads are linearizable, because writes
-/// in nested transactions do not invalidate the cache of etcd's proxy.
-async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nests: bool) {
+/// Sends random requests of all kinds. If `nested_txns` is set, transactions may be nested and all reads are linearizable, because
+/// writes in nested transactions do not invalidate the cache of etcd's proxy.
+async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nested_txns: bool) {
     for _ in 0..count {
         let revision_request = RangeRequest {
             key: "a".into(),
@@ -224,7 +224,7 @@ async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nes
         match random.u8(..20) {
             0..8 => {
                 let mut request = range(random, revision);
-                request.serializable &= !nests;
+                request.serializable &= !nested_txns;
                 both.call::<RangeResponse>(kv_methods::RANGE, &request, !request.serializable)
                     .await;
             }
@@ -239,7 +239,7 @@ async fn random_requests(both: &BothClients, random: &mut Rng, count: usize, nes
             16..19 => {
                 both.call::<TxnResponse>(
                     kv_methods::TXN,
-                    &txn(random, revision, u8::from(nests)),
+                    &txn(random, revision, u8::from(nested_txns)),
                     true,
                 )
                 .await

@@ -46,19 +46,19 @@ fn clients_are_unaffected_by_a_dead_member() {
         counting_server()
     );
     let ready = directory.path().join("ready");
-    let manager = UnixDatagram::bind(&ready).unwrap();
-    let listens = format!("--listen-addr={address}");
+    let notify_socket = UnixDatagram::bind(&ready).unwrap();
+    let listen_flag = format!("--listen-addr={address}");
     let mut command = proxy(&[
         "gateway",
         "start",
-        &listens,
+        &listen_flag,
         &endpoints,
         "--retry-delay=50ms",
     ]);
     command.env("NOTIFY_SOCKET", &ready);
     let mut gateway = Process::start(command, directory.path());
     let mut output = [0; 16];
-    let length = manager.recv(&mut output).unwrap();
+    let length = notify_socket.recv(&mut output).unwrap();
     assert_eq!(&output[..length], b"READY=1");
     // The response arrives although the client has closed its sending side.
     for length in [0, 1, 100_000, 3_000_000] {
@@ -96,11 +96,11 @@ fn clients_are_unaffected_by_a_dead_member() {
 fn discovers_members_through_srv_records() {
     let directory = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", port());
-    let listens = format!("--listen-addr={address}");
+    let listen_flag = format!("--listen-addr={address}");
     let args = [
         "gateway",
         "start",
-        &listens,
+        &listen_flag,
         "--discovery-srv=example.org",
         "--insecure-discovery",
     ];
@@ -116,22 +116,22 @@ fn startup_errors_name_the_cause() {
     let address = format!("127.0.0.1:{}", port());
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = format!("--listen-addr={}", taken.local_addr().unwrap());
-    let (listens, itself) = (
+    let (listen_flag, itself) = (
         format!("--listen-addr={address}"),
         format!("--endpoints={address}"),
     );
     for (flags, text) in [
         (
-            &[&*listens, "--endpoints=nonsense"][..],
+            &[&*listen_flag, "--endpoints=nonsense"][..],
             "error parsing endpoint \"nonsense\"",
         ),
         (
-            &[&listens, &itself],
+            &[&listen_flag, &itself],
             "should not resolve to the gateway listen addr",
         ),
-        (&[&listens, "--endpoints="], "no endpoints found"),
+        (&[&listen_flag, "--endpoints="], "no endpoints found"),
         (
-            &[&listens, "--discovery-srv=nowhere.example"],
+            &[&listen_flag, "--discovery-srv=nowhere.example"],
             "dns lookup errors",
         ),
         (

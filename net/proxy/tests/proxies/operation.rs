@@ -1,6 +1,6 @@
 //! Tests of `reeve grpc-proxy`: authentication, TLS, registration, leases, HTTP endpoints and failover.
 
-use super::support::{Client, Etcd, etcd, grpc_proxy, page, port, proxy, run, wait_for};
+use super::support::{Client, Etcd, etcd, fetch_page, grpc_proxy, port, proxy, run, wait_for};
 use reeve_api::etcdserverpb::{
     AuthEnableRequest, AuthRoleAddRequest, AuthUserAddRequest, AuthUserGrantRoleRequest,
     AuthenticateRequest, AuthenticateResponse, LeaseGrantRequest, LeaseGrantResponse,
@@ -122,7 +122,7 @@ fn the_cache_respects_permissions() {
             );
         }
     });
-    let (_, metrics) = page(&address, "/proxy/metrics");
+    let (_, metrics) = fetch_page(&address, "/proxy/metrics");
     assert!(
         metrics.contains("\netcd_grpc_proxy_cache_hits_total 1\n"),
         "{metrics}"
@@ -220,23 +220,23 @@ fn etcds_client_works_through_the_proxy() {
         &["snapshot", "save", file.to_str().unwrap()],
     ));
     assert!(file.metadata().unwrap().len() > 10_000);
-    let (status, body) = page(&address, "/health");
+    let (status, body) = fetch_page(&address, "/health");
     assert!(
         status.ends_with("200 OK") && body == r#"{"health":"true","reason":""}"#,
         "{status} {body}"
     );
-    let (status, body) = page(&address, "/proxy/health");
+    let (status, body) = fetch_page(&address, "/proxy/health");
     assert!(
         status.ends_with("200 OK") && body.contains("true"),
         "{status} {body}"
     );
-    let (status, _) = page(&address, "/nothing");
+    let (status, _) = fetch_page(&address, "/nothing");
     assert!(status.contains("404"), "{status}");
-    let (_, metrics) = page(&address, "/proxy/metrics");
+    let (_, metrics) = fetch_page(&address, "/proxy/metrics");
     let puts = r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1"#;
     assert!(metrics.contains(puts), "{metrics}");
     drop(etcd);
-    let (status, body) = page(&address, "/health");
+    let (status, body) = fetch_page(&address, "/health");
     assert!(
         status.contains("503") && body.contains("GET ERROR:"),
         "{status} {body}"
@@ -315,8 +315,8 @@ fn mutual_tls_works_towards_clients_and_the_cluster() {
         flag("cert", "somebodycert.pem"),
         flag("key", "somebodykey.pem"),
     ];
-    let listens = format!("--listen-addr=127.0.0.1:{}", port());
-    let refused = proxy(&["grpc-proxy", "start", &listens, &named[0], &named[1]])
+    let listen_flag = format!("--listen-addr=127.0.0.1:{}", port());
+    let refused = proxy(&["grpc-proxy", "start", &listen_flag, &named[0], &named[1]])
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&refused.stderr);

@@ -28,13 +28,13 @@ pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
 
 /// Returns a free port that no other test receives.
 pub fn port() -> u16 {
-    static GIVEN: Mutex<Vec<u16>> = Mutex::new(Vec::new());
-    let mut given = GIVEN.lock().unwrap();
+    static ALLOCATED: Mutex<Vec<u16>> = Mutex::new(Vec::new());
+    let mut allocated = ALLOCATED.lock().unwrap();
     loop {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
-        if !given.contains(&port) {
-            given.push(port);
+        if !allocated.contains(&port) {
+            allocated.push(port);
             return port;
         }
     }
@@ -112,9 +112,13 @@ pub fn proxy(args: &[&str]) -> Command {
 /// Starts `reeve grpc-proxy start` and waits until it is ready. Returns the process and its address.
 pub fn grpc_proxy(directory: &Path, flags: &[&str]) -> (Process, String) {
     let address = format!("127.0.0.1:{}", port());
-    let listens = format!("--listen-addr={address}");
-    let advertises = format!("--advertise-client-url={address}");
-    let args = [&["grpc-proxy", "start", &listens, &advertises][..], flags].concat();
+    let listen_flag = format!("--listen-addr={address}");
+    let advertise_flag = format!("--advertise-client-url={address}");
+    let args = [
+        &["grpc-proxy", "start", &listen_flag, &advertise_flag][..],
+        flags,
+    ]
+    .concat();
     let mut process = Process::start(proxy(&args), directory);
     process.wait_for_log("started gRPC proxy");
     (process, address)
@@ -286,7 +290,7 @@ pub fn run<T>(clients: impl Future<Output = T>) -> T {
 }
 
 /// Sends an HTTP GET request and returns the body and the status line.
-pub fn page(address: &str, path: &str) -> (String, String) {
+pub fn fetch_page(address: &str, path: &str) -> (String, String) {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");

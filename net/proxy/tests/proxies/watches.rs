@@ -1,6 +1,6 @@
 //! Watches through `reeve grpc-proxy`: identical watches are coalesced, and no event is lost.
 
-use super::support::{Client, Etcd, grpc_proxy, page, run};
+use super::support::{Client, Etcd, fetch_page, grpc_proxy, run};
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
@@ -49,9 +49,9 @@ impl WatchStream {
     async fn next(&mut self) -> WatchResponse {
         let message = timeout(Duration::from_secs(60), self.responses.message()).await;
         let message = message
-            .expect("a response")
+            .expect("timed out waiting for a watch response")
             .unwrap()
-            .expect("the stream is open");
+            .expect("the watch stream must stay open");
         WatchResponse::decode(message).unwrap()
     }
 
@@ -100,8 +100,8 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 /// Reads the value of a metric.
-fn metric(address: &str, page_of: &str, name: &str) -> u64 {
-    let (_, body) = page(address, page_of);
+fn metric(address: &str, metrics_path: &str, name: &str) -> u64 {
+    let (_, body) = fetch_page(address, metrics_path);
     let line = body
         .lines()
         .find_map(|line| line.strip_prefix(&format!("{name} ")));
@@ -192,7 +192,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
+#[allow(clippy::too_many_lines, reason = "one scenario")]
 fn rejections_cancellations_and_progress_match_the_server() {
     let directory = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {

@@ -1,7 +1,7 @@
 //! The name constraints of a CA (RFC 5280, section 4.2.1.10).
 
 use super::Rejection;
-use super::names::{AltNames, children_of, elements, is_disguised, is_domain};
+use super::names::{AltNames, children_of, elements, has_ambiguous_type, is_domain};
 use std::net::IpAddr;
 use x509_parser::asn1_rs::{Any, FromDer as _, Tag};
 use x509_parser::prelude::{self as parser, GeneralName, GeneralSubtree};
@@ -119,7 +119,7 @@ impl NameConstraints {
 fn has_unambiguous_name_types(der: &[u8]) -> Option<bool> {
     for list in children_of(der)? {
         for subtree in elements(list.data)? {
-            if is_disguised(elements(subtree.data)?.first()?) {
+            if has_ambiguous_type(elements(subtree.data)?.first()?) {
                 return Some(false);
             }
         }

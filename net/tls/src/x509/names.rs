@@ -49,7 +49,7 @@ pub(super) fn children_of(der: &[u8]) -> Option<Vec<Any<'_>>> {
 }
 
 /// Whether `x509-parser` would interpret this element as an email address, DNS name, URI or IP address although Go does not.
-pub(super) fn is_disguised(name: &Any<'_>) -> bool {
+pub(super) fn has_ambiguous_type(name: &Any<'_>) -> bool {
     matches!(name.tag(), Tag(1 | 2 | 6 | 7))
         && (name.header.is_constructed() || name.class() != Class::ContextSpecific)
 }
@@ -97,7 +97,7 @@ impl AltNames {
     /// Collects the SANs in `all`, which were parsed from the extension value `der`.
     pub(super) fn parse(all: &[GeneralName<'_>], der: &[u8]) -> Result<Self, Rejection> {
         const INVALID: Rejection = Malformed("invalid subject alternative name");
-        if children_of(der).is_none_or(|names| names.iter().any(is_disguised)) {
+        if children_of(der).is_none_or(|names| names.iter().any(has_ambiguous_type)) {
             return Err(INVALID);
         }
         let ascii = |text: &str| text.is_ascii().then(|| text.to_owned()).ok_or(INVALID);

@@ -76,10 +76,10 @@ impl PublicKey {
         message: &[u8],
         signature: &[u8],
     ) -> bool {
-        let fitting = algorithms
+        let matching = algorithms
             .into_iter()
             .find(|algorithm| Ok(algorithm.public_key_alg_id()) == self.kind);
-        fitting.is_some_and(|algorithm| {
+        matching.is_some_and(|algorithm| {
             algorithm
                 .verify_signature(&self.bits, message, signature)
                 .is_ok()

@@ -54,7 +54,7 @@ fn check_server(matrix: &Matrix, server: &Program) -> Vec<String> {
     if proxy.starts(|| is_listening(proxy_port)) {
         roles.push(("proxy", proxy_port));
     } else {
-        failures.push(format!("the proxy does not start: {}", proxy.output()));
+        failures.push(format!("the proxy failed to start: {}", proxy.output()));
     }
     for (role, port) in roles {
         for (case, version) in matrix

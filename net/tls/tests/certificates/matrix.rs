@@ -400,25 +400,39 @@ impl Table {
         let (ca, hidden) = (intermediate, || intermediate().located(Location::Omitted));
         self.add(
             "renewed root",
-            &[root().expired(), root().twin_of(0).issued_by(1), leaf()],
+            &[
+                root().expired(),
+                root().with_subject_and_key_of(0).issued_by(1),
+                leaf(),
+            ],
             Accept,
         );
         self.add(
             "rekeyed root",
-            &[root(), root().namesake_of(0).issued_by(1), leaf()],
+            &[root(), root().with_subject_of(0).issued_by(1), leaf()],
             Accept,
         );
         self.add(
             "impostor root",
-            &[root(), ca().namesake_of(0).issued_by(1), leaf()],
+            &[root(), ca().with_subject_of(0).issued_by(1), leaf()],
             UNKNOWN,
         );
         self.add(
             "cross-signed",
-            &[hidden(), ca(), root().issued_by(2), ca().twin_of(1), leaf()],
+            &[
+                hidden(),
+                ca(),
+                root().issued_by(2),
+                ca().with_subject_and_key_of(1),
+                leaf(),
+            ],
             Accept,
         );
-        self.add("cycle", &[hidden(), ca(), ca().twin_of(0), leaf()], UNKNOWN);
+        self.add(
+            "cycle",
+            &[hidden(), ca(), ca().with_subject_and_key_of(0), leaf()],
+            UNKNOWN,
+        );
         // Only servers are given a CRL, so a revoked server certificate is accepted.
         self.by_role(
             "revoked leaf",

@@ -15,9 +15,9 @@ pub(crate) struct Cert {
     /// The position of the issuer in the chain; by default the preceding certificate.
     issuer: Option<usize>,
     /// The position in the chain of a certificate whose subject and key this one reuses.
-    twin: Option<usize>,
+    subject_and_key_from: Option<usize>,
     /// The position in the chain of a certificate whose subject, but not key, this one reuses.
-    namesake: Option<usize>,
+    subject_from: Option<usize>,
     location: Location,
     is_revoked: bool,
 }
@@ -36,8 +36,8 @@ pub(crate) fn leaf() -> Cert {
         extensions: vec!["subjectAltName=IP:127.0.0.1".to_owned()],
         options: "",
         issuer: None,
-        twin: None,
-        namesake: None,
+        subject_and_key_from: None,
+        subject_from: None,
         location: Location::Presented,
         is_revoked: false,
     }
@@ -90,16 +90,16 @@ impl Cert {
         }
     }
 
-    pub(crate) fn twin_of(self, position: usize) -> Self {
+    pub(crate) fn with_subject_and_key_of(self, position: usize) -> Self {
         Cert {
-            twin: Some(position),
+            subject_and_key_from: Some(position),
             ..self
         }
     }
 
-    pub(crate) fn namesake_of(self, position: usize) -> Self {
+    pub(crate) fn with_subject_of(self, position: usize) -> Self {
         Cert {
-            namesake: Some(position),
+            subject_from: Some(position),
             ..self
         }
     }
@@ -215,8 +215,11 @@ impl Pki {
         for (position, cert) in chain.iter().enumerate() {
             self.serial += 1;
             let (serial, file) = (self.serial, format!("{}.pem", self.serial));
-            let (key, public) = self.key(cert.key, cert.twin.unwrap_or(position));
-            let name = cert.twin.or(cert.namesake).unwrap_or(position);
+            let (key, public) = self.key(cert.key, cert.subject_and_key_from.unwrap_or(position));
+            let name = cert
+                .subject_and_key_from
+                .or(cert.subject_from)
+                .unwrap_or(position);
             let mut command = format!("x509 -new -subj /CN=cert-{first}-{name} -days 3");
             command += &match cert
                 .issuer

@@ -44,8 +44,8 @@ impl Scan {
         let page = response.kvs;
         if let Some(last) = page.last().filter(|_| response.more) {
             let sizes = page.iter().map(|pair| pair.key.len() + pair.value.len());
-            let fitting = PAGE_BYTES * page.len() / sizes.sum::<usize>().max(1);
-            let limit = fitting.min(2 * page.len());
+            let keys_per_page = PAGE_BYTES * page.len() / sizes.sum::<usize>().max(1);
+            let limit = keys_per_page.min(2 * page.len());
             request.limit = limit.clamp(MIN_PAGE_KEYS, MAX_PAGE_KEYS) as i64;
             request.key = Bytes::from([&last.key[..], b"\0"].concat());
             self.request = Some(request);

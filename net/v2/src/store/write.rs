@@ -27,9 +27,9 @@ pub(crate) async fn write(
     let deadline = Instant::now() + CONFLICT_TIMEOUT;
     let ticket = locks.ticket(&write.path);
     let _guard = ticket.lock.lock().await;
-    let mut known = None;
+    let mut cached_lookup = None;
     while Instant::now() < deadline {
-        let lookup = match known.take() {
+        let lookup = match cached_lookup.take() {
             Some(lookup) => lookup,
             None => {
                 let counts = write.needs_children();
@@ -61,7 +61,8 @@ pub(crate) async fn write(
         }
         // The failure branch has returned the current state. Reusing it saves a round trip, so that writes through followers do not
         // keep losing to writes through the leader.
-        known = Some(lookup.query.interpret(response)).filter(|lookup| !lookup.is_partial());
+        cached_lookup =
+            Some(lookup.query.interpret(response)).filter(|lookup| !lookup.is_partial());
     }
     Err(Code::Internal.error("etcdserver: request timed out"))
 }

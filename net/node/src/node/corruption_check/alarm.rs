@@ -36,7 +36,8 @@ impl<D: Disk> Node<D> {
                 && self.corruption_checks.result == CheckResult::Undecided
             {
                 self.corruption_checks.result = CheckResult::Unknown;
-                self.corruption_checks.accepted = std::mem::take(&mut self.corruption_checks.split);
+                self.corruption_checks.disarmed_split =
+                    std::mem::take(&mut self.corruption_checks.split);
             }
         }
     }
@@ -61,7 +62,7 @@ impl<D: Disk> Node<D> {
         for change in changes {
             let body = Body::Alarm(change);
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-                unreachable!("an alarm is not nested");
+                unreachable!("failed to encode the alarm command");
             };
             // If the proposal is rejected, the alarm is still missing later and is proposed again.
             if self.raft.propose(command).is_ok() {

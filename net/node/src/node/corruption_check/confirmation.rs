@@ -87,11 +87,12 @@ impl<D: Disk> Node<D> {
             confirmation.due = tick + RETRY_TICKS;
             let index = confirmation.index;
             let request = DigestRequest { index }.encode();
-            let silent = voters
+            let unresponsive = voters
                 .iter()
                 .filter(|voter| !confirmation.digests.contains_key(*voter));
-            turn.parcels
-                .extend(silent.map(|voter| node_message(*voter, KIND_DIGEST_REQUEST, &request)));
+            turn.parcels.extend(
+                unresponsive.map(|voter| node_message(*voter, KIND_DIGEST_REQUEST, &request)),
+            );
         }
         self.corruption_checks.confirmation = Some(confirmation);
     }

@@ -63,10 +63,10 @@ pub(crate) struct CorruptionChecks {
     check: Option<Check>,
     /// The result of the last check.
     result: CheckResult,
-    /// The voters whose digests differed from each other in a check in which no digest had a majority.
+    /// The voters that disagreed in a check without a majority digest.
     split: BTreeSet<MemberId>,
     /// Voters of an earlier `split` whose alarm an operator has disarmed.
-    accepted: BTreeSet<MemberId>,
+    disarmed_split: BTreeSet<MemberId>,
     /// The index at which each requesting member wants this member's digest.
     pending_requests: BTreeMap<MemberId, u64>,
     /// The digests that this member has sent.
@@ -99,15 +99,16 @@ struct Check {
     due: u64,
     digests: BTreeMap<MemberId, Digest>,
     /// The members reported so far in this check.
-    named: BTreeSet<MemberId>,
+    listed: BTreeSet<MemberId>,
 }
 
 /// The digest of a majority of voters, if there is one.
 fn majority(digests: &BTreeMap<MemberId, Digest>, voters: &[MemberId]) -> Option<Digest> {
-    let of_voters = || voters.iter().filter_map(|voter| digests.get(voter));
-    let has_majority =
-        |digest: &&Digest| of_voters().filter(|other| other == digest).count() > voters.len() / 2;
-    of_voters().find(has_majority).copied()
+    let voter_digests = || voters.iter().filter_map(|voter| digests.get(voter));
+    let has_majority = |digest: &&Digest| {
+        voter_digests().filter(|other| other == digest).count() > voters.len() / 2
+    };
+    voter_digests().find(has_majority).copied()
 }
 
 /// Whether two digests are comparable and unequal.
@@ -133,13 +134,16 @@ impl Check {
     }
 
     /// The members that have this digest, and those that have a different one.
-    fn sides(&self, digest: Digest) -> (Vec<MemberId>, Vec<MemberId>) {
-        let which = |wanted: fn(Digest, Digest) -> bool| {
+    fn partition_by_digest(&self, digest: Digest) -> (Vec<MemberId>, Vec<MemberId>) {
+        let members_where = |wanted: fn(Digest, Digest) -> bool| {
             let members = self.digests.iter();
             let members = members.filter(|(_, other)| wanted(**other, digest));
             members.map(|(member, _)| *member).collect()
         };
-        (which(|one, other| one == other), which(differ))
+        (
+            members_where(|one, other| one == other),
+            members_where(differ),
+        )
     }
 }
 
@@ -163,8 +167,8 @@ impl<D: Disk> Node<D> {
     pub fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
         let is_undecided = self.corruption_checks.result == CheckResult::Undecided;
         let unknown = is_undecided.then_some(UNKNOWN_MEMBER);
-        let named = self.corruption_checks.differing.iter().copied();
-        unknown.into_iter().chain(named)
+        let listed = self.corruption_checks.differing.iter().copied();
+        unknown.into_iter().chain(listed)
     }
 
     /// Fails if this member is fenced.
@@ -194,7 +198,7 @@ impl<D: Disk> Node<D> {
         if !self.raft.is_leader() {
             corruption_checks.check = None;
             corruption_checks.result = CheckResult::Unknown;
-            corruption_checks.accepted.clear();
+            corruption_checks.disarmed_split.clear();
             self.advance_confirmation(turn);
             return;
         }
@@ -263,7 +267,7 @@ impl<D: Disk> Node<D> {
             start_tick: self.corruption_checks.tick,
             due: self.corruption_checks.tick + RETRY_TICKS,
             digests: BTreeMap::from([(own, digest)]),
-            named: BTreeSet::new(),
+            listed: BTreeSet::new(),
         });
     }
 
@@ -288,7 +292,7 @@ impl<D: Disk> Node<D> {
         match majority(&check.digests, voters) {
             Some(digest) => {
                 self.corruption_checks.result = CheckResult::Majority;
-                self.corruption_checks.accepted.clear();
+                self.corruption_checks.disarmed_split.clear();
                 self.report_differing(&mut check, digest, turn);
             }
             None if is_over => {
@@ -299,11 +303,11 @@ impl<D: Disk> Node<D> {
         }
         if is_over {
             let is_conclusive =
-                self.corruption_checks.result != CheckResult::Undecided && check.named.is_empty();
+                self.corruption_checks.result != CheckResult::Undecided && check.listed.is_empty();
             if !is_conclusive {
                 // Check again soon: an unresponsive member may come back, and a report may have been lost.
-                let soon = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
-                self.corruption_checks.due = self.corruption_checks.due.min(soon);
+                let recheck_tick = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
+                self.corruption_checks.due = self.corruption_checks.due.min(recheck_tick);
             }
             return;
         }
@@ -311,11 +315,12 @@ impl<D: Disk> Node<D> {
             check.due = self.corruption_checks.tick + RETRY_TICKS;
             let index = check.index;
             let request = DigestRequest { index }.encode();
-            let silent = self
+            let unresponsive = self
                 .other_members()
                 .filter(|member| !check.digests.contains_key(member));
-            turn.parcels
-                .extend(silent.map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)));
+            turn.parcels.extend(
+                unresponsive.map(|member| node_message(member, KIND_DIGEST_REQUEST, &request)),
+            );
         }
         self.corruption_checks.check = Some(check);
     }
@@ -323,13 +328,13 @@ impl<D: Disk> Node<D> {
     /// Records voters that differ without a majority.
     fn note_split(&mut self, check: &Check, split: BTreeSet<MemberId>, turn: &mut Turn) {
         let corruption_checks = &mut self.corruption_checks;
-        if split.is_subset(&corruption_checks.accepted) {
+        if split.is_subset(&corruption_checks.disarmed_split) {
             return;
         }
         corruption_checks.split = split;
-        let was = std::mem::replace(&mut corruption_checks.result, CheckResult::Undecided);
+        let previous = std::mem::replace(&mut corruption_checks.result, CheckResult::Undecided);
         // Log the disagreement only once, although every check finds it again.
-        if was != CheckResult::Undecided {
+        if previous != CheckResult::Undecided {
             turn.notices.push(format!(
                 "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
                  unknown: {}",
@@ -341,13 +346,13 @@ impl<D: Disk> Node<D> {
 
     /// Reports the members whose digest differs from the majority's.
     fn report_differing(&mut self, check: &mut Check, digest: Digest, turn: &mut Turn) {
-        let (agreeing, differing) = check.sides(digest);
+        let (agreeing, differing) = check.partition_by_digest(digest);
         // Report again in every check, because a report may not reach the diverged member.
-        let is_reported = differing.iter().all(|member| check.named.contains(member));
+        let is_reported = differing.iter().all(|member| check.listed.contains(member));
         if is_reported {
             return;
         }
-        check.named.extend(differing.iter().copied());
+        check.listed.extend(differing.iter().copied());
         let report = Report {
             index: check.index,
             digest,
@@ -424,14 +429,14 @@ impl<D: Disk> Node<D> {
         };
         let own = self.options.member_id;
         let voters = self.raft.configuration().voters();
-        let named = voters.iter().filter(|voter| agreeing.contains(voter));
+        let listed = voters.iter().filter(|voter| agreeing.contains(voter));
         let contradicts = agreeing
             .iter()
             .any(|member| report.differing.contains(member));
         let known = self.own_digest(report.index);
         let misstates_own_digest =
             agreeing.contains(&own) && known.is_some_and(|known| known != report.digest);
-        named.count() > voters.len() / 2 && !contradicts && !misstates_own_digest
+        listed.count() > voters.len() / 2 && !contradicts && !misstates_own_digest
     }
 
     /// Records and logs other members that a report lists as diverged.

@@ -67,14 +67,14 @@ impl<D: Disk> Node<D> {
                 expired_in_term,
             });
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {
-                unreachable!("a revoke is not nested");
+                unreachable!("failed to encode the revoke command");
             };
             let demand = match self.admit(std::slice::from_ref(&command), Origin::Expiry) {
                 Ok(demand) => demand,
                 Err(refusal) => {
                     self.lessor.retry_later(id, now_ms);
-                    let is_brief = refusal == ProposalRefusal::AwaitsRoom && !self.is_disk_full;
-                    delay_ms = if is_brief {
+                    let is_transient = refusal == ProposalRefusal::AwaitsRoom && !self.is_disk_full;
+                    delay_ms = if is_transient {
                         RETRY_MS
                     } else {
                         CHECK_INTERVAL_MS

@@ -93,7 +93,7 @@ struct LeaderRequest {
 
 #[derive(Debug)]
 pub(crate) struct LeaseRequests {
-    open: BTreeMap<u64, PendingRequest>,
+    outstanding: BTreeMap<u64, PendingRequest>,
     /// Pending requests that wait to be sent to the leader.
     due: Vec<u64>,
     next_number: u64,
@@ -118,7 +118,7 @@ impl LeaseRequests {
     pub(crate) fn new(incarnation: u64, election_ticks: u32) -> Self {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         LeaseRequests {
-            open: BTreeMap::new(),
+            outstanding: BTreeMap::new(),
             due: Vec::new(),
             next_number: mixed & !u64::from(u32::MAX) | 1,
             ticks: 0,
@@ -136,14 +136,15 @@ impl LeaseRequests {
     pub(crate) fn tick(&mut self, leads: bool) {
         self.ticks += 1;
         let oldest = self.ticks.saturating_sub(self.timeout_ticks);
-        self.open.retain(|_, open| open.since >= oldest);
+        self.outstanding
+            .retain(|_, outstanding| outstanding.since >= oldest);
         if leads {
             return;
         }
-        for (number, open) in &mut self.open {
+        for (number, outstanding) in &mut self.outstanding {
             let is_late = |sent_at| self.ticks.saturating_sub(sent_at) >= RETRY_TICKS;
-            if open.sent_at_tick.is_some_and(is_late) {
-                open.sent_at_tick = None;
+            if outstanding.sent_at_tick.is_some_and(is_late) {
+                outstanding.sent_at_tick = None;
                 self.due.push(*number);
             }
         }
@@ -169,10 +170,10 @@ impl LeaseRequests {
         self.arrived.clear();
         self.rounds.clear();
         self.expiring.clear();
-        for open in self.open.values_mut() {
-            open.sent_at_tick = None;
+        for outstanding in self.outstanding.values_mut() {
+            outstanding.sent_at_tick = None;
         }
-        self.due = self.open.keys().copied().collect();
+        self.due = self.outstanding.keys().copied().collect();
     }
 
     /// The number of one peer's requests that this leader holds.
@@ -190,13 +191,13 @@ impl LeaseRequests {
     fn add(&mut self, name: u64, request: LeaseRequest) {
         let number = self.next_number;
         self.next_number += 1;
-        let open = PendingRequest {
+        let outstanding = PendingRequest {
             name,
             request,
             since: self.ticks,
             sent_at_tick: None,
         };
-        self.open.insert(number, open);
+        self.outstanding.insert(number, outstanding);
         self.due.push(number);
     }
 
@@ -205,9 +206,9 @@ impl LeaseRequests {
         let mut taken = Vec::new();
         for number in std::mem::take(&mut self.due) {
             // The request may have been answered or have expired.
-            if let Some(open) = self.open.get_mut(&number) {
-                open.sent_at_tick = Some(self.ticks);
-                taken.push((number, open.request));
+            if let Some(outstanding) = self.outstanding.get_mut(&number) {
+                outstanding.sent_at_tick = Some(self.ticks);
+                taken.push((number, outstanding.request));
             }
         }
         taken
@@ -237,7 +238,7 @@ impl<D: Disk> Node<D> {
         request: LeaseRequest,
     ) -> Result<(), TooManyLeaseRequests> {
         let requests = &mut self.lease_requests;
-        if requests.open.len() >= MAX_WAITING {
+        if requests.outstanding.len() >= MAX_WAITING {
             return Err(TooManyLeaseRequests);
         }
         requests.add(name, request);
@@ -375,15 +376,15 @@ impl<D: Disk> Node<D> {
             },
             LeaseRequest::TimeToLive(_) => {
                 let granted = self.lessor.granted_ttl(id);
-                let times = granted.zip(self.lessor.remaining_ttl(id, now_ms));
-                Some(LeaseResponse::TimeToLive(times))
+                let ttls = granted.zip(self.lessor.remaining_ttl(id, now_ms));
+                Some(LeaseResponse::TimeToLive(ttls))
             }
         }
     }
 
     fn complete_lease_request(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
-        if let Some(open) = self.lease_requests.open.remove(&number) {
-            turn.lease_answers.push((open.name, response));
+        if let Some(outstanding) = self.lease_requests.outstanding.remove(&number) {
+            turn.lease_answers.push((outstanding.name, response));
         }
     }
 
@@ -451,11 +452,14 @@ mod tests {
         for _ in 0..RETRY_TICKS {
             requests.tick(true);
         }
-        assert_eq!(requests.take_due().len(), 0, "a leader does not resend");
+        assert_eq!(requests.take_due().len(), 0, "a leader must not resend");
         for _ in 0..200 {
             requests.tick(false);
         }
-        assert!(requests.open.is_empty(), "the request has expired");
+        assert!(
+            requests.outstanding.is_empty(),
+            "the request must have expired"
+        );
         assert!(requests.take_due().is_empty());
     }
 }

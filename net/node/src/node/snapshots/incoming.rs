@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 /// Leases loaded per turn.
 const LEASES_PER_TURN: u32 = 1024;
 
-/// The overhead in bytes that each buffered part adds to its data when it is counted against the buffer limit.
+/// Per-part overhead in bytes, counted against the buffer limit.
 const PART_OVERHEAD: usize = 64;
 
 #[derive(Debug, Default)]
@@ -92,7 +92,7 @@ impl IncomingSnapshot {
     }
 
     /// Buffers a part. A part that would exceed `window` bytes is dropped, and the sender resends it.
-    fn take(&mut self, sequence: u64, content: Content, window: usize) {
+    fn buffer_part(&mut self, sequence: u64, content: Content, window: usize) {
         self.needs_ack = true;
         let bytes = buffered_size(&content);
         let fits = self.buffered_bytes + bytes <= window || sequence == self.next;
@@ -134,9 +134,9 @@ impl Incoming {
     }
 
     /// Handles a completed disk operation of the builder.
-    pub(crate) fn built(&mut self, completion: Completion) {
+    pub(crate) fn on_builder_completion(&mut self, completion: Completion) {
         let Some(receiving) = &mut self.receiving else {
-            unreachable!("a builder is kept until all its I/O has completed")
+            unreachable!("I/O completion without an incoming snapshot")
         };
         receiving.builder.on_completion(completion);
     }
@@ -148,7 +148,7 @@ impl Incoming {
         matches!(stage, Some(Stage::Installing(..)))
     }
 
-    pub(super) fn note(&mut self, peer: MemberId, step: TransferStep) {
+    pub(super) fn record_transfer(&mut self, peer: MemberId, step: TransferStep) {
         self.transfers.push(Transfer {
             peer,
             is_sent: false,
@@ -167,8 +167,12 @@ impl Incoming {
     /// Records the final status of a transfer and sends it to the sender.
     pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, status: AckStatus) {
         self.last = Some((from, id, status));
-        let taken = 0;
-        let ack = Ack { id, taken, status };
+        let accepted_parts = 0;
+        let ack = Ack {
+            id,
+            accepted_parts,
+            status,
+        };
         self.send_ack(from, ack);
     }
 
@@ -180,7 +184,7 @@ impl Incoming {
         {
             let ack = Ack {
                 id: receiving.id,
-                taken: receiving.next,
+                accepted_parts: receiving.next,
                 status: AckStatus::Receiving,
             };
             let to = receiving.from;
@@ -205,7 +209,7 @@ impl<D: Disk> Node<D> {
         {
             receiving.last_part_tick = self.incoming.tick;
             let window = self.options.snapshots.window_bytes;
-            return receiving.take(sequence, content, window.saturating_mul(2));
+            return receiving.buffer_part(sequence, content, window.saturating_mul(2));
         }
         if let Some((last_sender, last, status)) = self.incoming.last
             && (last_sender, last) == (from, id)
@@ -217,8 +221,12 @@ impl<D: Disk> Node<D> {
             // The sender sends later parts only after the first was acknowledged. A later part of an unknown transfer therefore
             // means that this member has lost the transfer's state.
             Content::Middle(_) | Content::Last(_) => {
-                let (taken, status) = (0, AckStatus::Unknown);
-                let ack = Ack { id, taken, status };
+                let (accepted_parts, status) = (0, AckStatus::Unknown);
+                let ack = Ack {
+                    id,
+                    accepted_parts,
+                    status,
+                };
                 self.incoming.send_ack(from, ack);
             }
         }
@@ -283,7 +291,7 @@ impl<D: Disk> Node<D> {
             needs_ack: true,
             last_part_tick: self.incoming.tick,
         });
-        self.incoming.note(from, TransferStep::Begun);
+        self.incoming.record_transfer(from, TransferStep::Begun);
     }
 
     /// Advances the incoming snapshot.
@@ -318,10 +326,10 @@ impl<D: Disk> Node<D> {
         if !matches!(receiving.stage, Stage::Building | Stage::Leases(_)) {
             return;
         }
-        let silent = self.incoming.tick - receiving.last_part_tick;
+        let idle_ticks = self.incoming.tick - receiving.last_part_tick;
         let is_building = matches!(receiving.stage, Stage::Building);
         if receiving.term != self.raft.term()
-            || is_building && silent > self.options.snapshots.patience_ticks
+            || is_building && idle_ticks > self.options.snapshots.patience_ticks
         {
             receiving.abort();
         }
@@ -356,7 +364,7 @@ impl<D: Disk> Node<D> {
             Ok(Building::Gone) => {
                 let from = receiving.from;
                 self.incoming.receiving = None;
-                self.incoming.note(from, TransferStep::Failed);
+                self.incoming.record_transfer(from, TransferStep::Failed);
                 turn.work_left = true;
             }
             Err(error) => self.receiving_failed(&error, turn),
@@ -395,7 +403,7 @@ impl<D: Disk> Node<D> {
             return Ok(());
         };
         let (Stage::Leases(leases), Some(store)) = (&mut *stage, builder.store()) else {
-            unreachable!("the caller has seen the stage, and a file that is durable has a store")
+            unreachable!("the snapshot must be in the lease loading stage and have a store")
         };
         let (lessor, load) = &mut **leases;
         turn.work_left = true;
@@ -489,13 +497,13 @@ mod tests {
     fn empty_parts_count_towards_the_buffer_limit() {
         let mut receiving = receiving();
         for sequence in 2..100_000 {
-            receiving.take(sequence, Content::Middle(Bytes::new()), 1 << 16);
+            receiving.buffer_part(sequence, Content::Middle(Bytes::new()), 1 << 16);
         }
         assert_eq!(receiving.buffered.len(), (1 << 16) / PART_OVERHEAD);
-        receiving.take(1, Content::Middle(Bytes::new()), 1 << 16);
+        receiving.buffer_part(1, Content::Middle(Bytes::new()), 1 << 16);
         assert!(
             receiving.buffered.contains_key(&1),
-            "the next part always fits"
+            "the next part in sequence must be accepted"
         );
     }
 }

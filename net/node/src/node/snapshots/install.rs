@@ -26,7 +26,7 @@ pub(super) struct Installation {
     /// The remaining disk operations of the rename, in reverse order; `None` until the snapshot's WAL record is durable.
     rename_steps: Option<Vec<Operation>>,
     /// A disk operation of the rename is in flight.
-    waits: bool,
+    rename_in_flight: bool,
 }
 
 impl<D: Disk> Node<D> {
@@ -37,7 +37,7 @@ impl<D: Disk> Node<D> {
         self.forwarding.entries_skipped();
         self.waits_for_pages = false;
         let Some(receiving) = &mut self.incoming.receiving else {
-            unreachable!("the core installs what it was offered")
+            unreachable!("Raft accepted a snapshot that was not offered to it")
         };
         self.wal.append(Record::SnapshotPoint(LogSnapshotPoint {
             index: point.point.index,
@@ -49,16 +49,17 @@ impl<D: Disk> Node<D> {
         let position = self.wal.append(configuration)?;
         let stage = std::mem::replace(&mut receiving.stage, Stage::Aborting);
         let Stage::Offered(lessor) = stage else {
-            unreachable!("the core installs what it was offered")
+            unreachable!("Raft accepted a snapshot that was not offered to it")
         };
         let installation = Installation {
             position,
             rename_steps: None,
-            waits: false,
+            rename_in_flight: false,
         };
         receiving.stage = Stage::Installing(lessor, installation);
         let from = receiving.from;
-        self.incoming.note(from, TransferStep::Installing);
+        self.incoming
+            .record_transfer(from, TransferStep::Installing);
         Ok(position)
     }
 
@@ -68,7 +69,7 @@ impl<D: Disk> Node<D> {
         completion: Completion,
     ) -> Result<(), NodeError> {
         if completion.token == TOKEN_BUILDER {
-            self.incoming.built(completion);
+            self.incoming.on_builder_completion(completion);
             return Ok(());
         }
         // The installation cannot be undone once its WAL record is written. An error is therefore fatal, and the next startup
@@ -80,7 +81,7 @@ impl<D: Disk> Node<D> {
                 ..
             }) = &mut self.incoming.receiving
         {
-            installation.waits = false;
+            installation.rename_in_flight = false;
         }
         Ok(())
     }
@@ -98,9 +99,9 @@ impl<D: Disk> Node<D> {
             ..
         }) = &mut self.incoming.receiving
         else {
-            unreachable!("the caller has seen the stage")
+            unreachable!("a snapshot installation must be in progress")
         };
-        if installation.waits || (durable < installation.position && !swaps_early) {
+        if installation.rename_in_flight || (durable < installation.position && !swaps_early) {
             return Ok(());
         }
         let rename_steps = installation.rename_steps.get_or_insert_with(|| {
@@ -110,7 +111,7 @@ impl<D: Disk> Node<D> {
             operations
         });
         if let Some(operation) = rename_steps.pop() {
-            installation.waits = true;
+            installation.rename_in_flight = true;
             self.disk.submit(TOKEN_RENAME, operation);
             return Ok(());
         }
@@ -132,10 +133,10 @@ impl<D: Disk> Node<D> {
             ..
         }) = self.incoming.receiving.take()
         else {
-            unreachable!("the caller has seen the stage")
+            unreachable!("a snapshot installation must be in progress")
         };
         let Some((store, file)) = builder.into_store() else {
-            unreachable!("only a durable file is installed")
+            unreachable!("the snapshot file must be durable before it is installed")
         };
         let space = Arc::clone(store.space());
         // Blocking is acceptable, because the few pages needed were just written.
@@ -162,10 +163,10 @@ impl<D: Disk> Node<D> {
         turn.faults.clear();
         turn.background_faults.clear();
         turn.store_replaced = true;
-        self.publish_jump(state.revision, turn);
+        self.publish_without_events(state.revision, turn);
         self.raft.applied(state.applied_index);
         self.incoming.end(from, id, AckStatus::Installed);
-        self.incoming.note(from, TransferStep::Done);
+        self.incoming.record_transfer(from, TransferStep::Done);
         turn.work_left = true;
         turn.reports.push(format!(
             "{SNAPSHOT_INSTALLED} of entry {} from member {from:x}",
@@ -175,7 +176,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// Publishes the new revision without events, so that watchers catch up from the store.
-    fn publish_jump(&mut self, revision: i64, turn: &mut Turn) {
+    fn publish_without_events(&mut self, revision: i64, turn: &mut Turn) {
         self.events.clear();
         let after_revision = std::mem::replace(&mut self.published_revision, revision);
         turn.published.push(PublishedRoot {

@@ -23,13 +23,13 @@ pub(crate) use outgoing::Outgoing;
 pub(crate) use part::{Ack, KIND_ACK, KIND_PART, Part};
 
 /// The top byte of the I/O tokens for snapshots. The WAL uses 1, and the page file 2.
-const OWNER: u64 = 3;
+const TOKEN_TAG: u64 = 3;
 /// Operations of the builder.
-const TOKEN_BUILDER: u64 = OWNER << 56 | 1;
+const TOKEN_BUILDER: u64 = TOKEN_TAG << 56 | 1;
 /// Renaming the new file over the old one.
-const TOKEN_RENAME: u64 = OWNER << 56 | 2;
+const TOKEN_RENAME: u64 = TOKEN_TAG << 56 | 2;
 /// Closing the old file.
-const TOKEN_CLOSE: u64 = OWNER << 56 | 3;
+const TOKEN_CLOSE: u64 = TOKEN_TAG << 56 | 3;
 
 /// Settings for snapshot transfers between members.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +95,7 @@ impl Default for SnapshotOptions {
 
 /// Whether an I/O token belongs to a snapshot's file.
 pub(crate) fn owns(token: u64) -> bool {
-    token >> 56 == OWNER
+    token >> 56 == TOKEN_TAG
 }
 
 #[cfg(test)]
@@ -109,13 +109,13 @@ mod tests {
             let rate = options.bytes_per_tick * 1000 / tick_ms;
             let exact = BYTES_PER_SECOND - 1000..=BYTES_PER_SECOND;
             assert!(exact.contains(&rate), "{rate} bytes/s at {tick_ms} ms");
-            let lasts = |ticks: u64| ticks * tick_ms;
+            let to_ms = |ticks: u64| ticks * tick_ms;
             let about = |ms: u64| ms..ms + tick_ms;
-            assert!(about(500).contains(&lasts(options.resend_ticks)));
-            assert!(about(2_000).contains(&lasts(options.pause_ticks)));
-            assert!(about(60_000).contains(&lasts(options.longest_pause_ticks)));
-            assert!(about(1_800_000).contains(&lasts(options.age_ticks)));
-            let timeout_ticks = lasts(options.patience_ticks);
+            assert!(about(500).contains(&to_ms(options.resend_ticks)));
+            assert!(about(2_000).contains(&to_ms(options.pause_ticks)));
+            assert!(about(60_000).contains(&to_ms(options.longest_pause_ticks)));
+            assert!(about(1_800_000).contains(&to_ms(options.age_ticks)));
+            let timeout_ticks = to_ms(options.patience_ticks);
             assert!(timeout_ticks >= 10_000 && options.patience_ticks >= MIN_TIMEOUT_TICKS);
             assert!(timeout_ticks < 10_000 + 5 * tick_ms);
         }

@@ -29,11 +29,11 @@ const PARTS_PER_RESEND: usize = 16;
 pub(crate) struct Outgoing {
     tick: u64,
     /// The number of transfers started so far.
-    begun: u64,
+    started_count: u64,
     /// Members that need a snapshot.
     waiting: BTreeSet<MemberId>,
     /// The backoff state of members whose transfer failed.
-    paused: BTreeMap<MemberId, Pause>,
+    paused: BTreeMap<MemberId, Backoff>,
     active: Vec<OutgoingSnapshot>,
     /// Bytes that may still be sent before the next tick.
     allowance: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Outgoing {
     failed: Vec<(MemberId, SnapshotId, AbortReason)>,
     /// Members that have installed a snapshot and still need the entries after it. Each has its match index and the tick at which
     /// that index last advanced.
-    following: BTreeMap<MemberId, (u64, u64)>,
+    catching_up: BTreeMap<MemberId, (u64, u64)>,
     /// State changes of transfers that were not yet reported to the host.
     transfers: Vec<Transfer>,
 }
@@ -61,7 +61,7 @@ struct OutgoingSnapshot {
     pin: Pinned,
     stream: SnapshotReader,
     /// The whole stream has been read.
-    is_read: bool,
+    at_eof: bool,
     /// Bytes that were read but not yet sent.
     rest: Bytes,
     /// The sequence number of the next part.
@@ -71,7 +71,7 @@ struct OutgoingSnapshot {
     /// Unacknowledged node messages, with their sequence numbers.
     unacknowledged: VecDeque<(u64, Bytes)>,
     unacknowledged_bytes: usize,
-    begun: u64,
+    start_tick: u64,
     last_ack_tick: u64,
     /// The tick of the last resend or acknowledged part.
     last_progress_tick: u64,
@@ -79,11 +79,11 @@ struct OutgoingSnapshot {
 
 /// The backoff after failed transfers.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pause {
+struct Backoff {
     /// The tick of the next attempt.
     until: u64,
     /// Consecutive attempts in which the receiver could not store the snapshot.
-    refusals: u32,
+    storage_failures: u32,
 }
 
 /// Why a transfer is aborted.
@@ -172,13 +172,13 @@ impl OutgoingSnapshot {
             if self.is_last_part_sent || is_first_unacknowledged || is_full || *allowance == 0 {
                 return Ok(PauseReason::Enough);
             }
-            if self.rest.is_empty() && !self.is_read {
+            if self.rest.is_empty() && !self.at_eof {
                 let mut bytes = Vec::with_capacity(options.part_bytes);
                 let Some(view) = self.reader.view_pinned(&self.pin) else {
                     return Ok(PauseReason::Unpinned);
                 };
                 match self.stream.step(&view, options.part_bytes, &mut bytes) {
-                    Ok(is_read) => self.is_read = is_read,
+                    Ok(at_eof) => self.at_eof = at_eof,
                     Err(Stop::NeedPages(faults)) if bytes.is_empty() => {
                         return Ok(PauseReason::Pages(faults));
                     }
@@ -210,9 +210,9 @@ impl OutgoingSnapshot {
         }
     }
 
-    fn acknowledge(&mut self, taken: u64, tick: u64) {
+    fn acknowledge(&mut self, accepted_parts: u64, tick: u64) {
         while let Some((sequence, bytes)) = self.unacknowledged.front() {
-            if *sequence >= taken {
+            if *sequence >= accepted_parts {
                 break;
             }
             self.unacknowledged_bytes -= bytes.len();
@@ -234,13 +234,13 @@ impl Outgoing {
         let pause = self.paused.entry(peer).or_default();
         if self.tick > pause.until + longest {
             // The last failure is too old to count.
-            pause.refusals = 0;
+            pause.storage_failures = 0;
         }
         let mut ticks = options.pause_ticks;
         if reason.is_storage_failure() {
-            let doubled = ticks.saturating_mul(1 << pause.refusals.min(30));
+            let doubled = ticks.saturating_mul(1 << pause.storage_failures.min(30));
             ticks = doubled.min(longest).max(ticks);
-            pause.refusals += 1;
+            pause.storage_failures += 1;
         }
         pause.until = self.tick + ticks;
     }
@@ -248,7 +248,7 @@ impl Outgoing {
     /// Resets the backoff after a lost connection. The peer may have restarted with more disk space.
     pub(crate) fn link_lost(&mut self, peer: MemberId, options: &SnapshotOptions) {
         if let Some(pause) = self.paused.get_mut(&peer) {
-            pause.refusals = 0;
+            pause.storage_failures = 0;
             pause.until = pause.until.min(self.tick + options.pause_ticks);
         }
     }
@@ -260,7 +260,7 @@ impl Outgoing {
     }
 
     /// Queues a member for which Raft has requested a snapshot.
-    pub(crate) fn need(&mut self, peer: MemberId) {
+    pub(crate) fn enqueue(&mut self, peer: MemberId) {
         self.waiting.insert(peer);
     }
 
@@ -268,15 +268,15 @@ impl Outgoing {
     pub(crate) fn clear(&mut self) {
         self.waiting.clear();
         while let Some(sending) = self.active.pop() {
-            self.note(sending.peer, TransferStep::Failed);
+            self.record_transfer(sending.peer, TransferStep::Failed);
         }
-        self.following.clear();
+        self.catching_up.clear();
         self.node_messages.clear();
         self.failed.clear();
         self.waits_for_pages = false;
     }
 
-    fn note(&mut self, peer: MemberId, step: TransferStep) {
+    fn record_transfer(&mut self, peer: MemberId, step: TransferStep) {
         self.transfers.push(Transfer {
             peer,
             is_sent: true,
@@ -290,14 +290,14 @@ impl Outgoing {
     }
 
     fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.active.is_empty() && self.following.is_empty()
+        self.waiting.is_empty() && self.active.is_empty() && self.catching_up.is_empty()
     }
 
     /// The lowest index after which members that are receiving a snapshot, or have just installed one, still need the Raft log.
-    fn needed_log(&self) -> Option<u64> {
+    fn min_needed_index(&self) -> Option<u64> {
         let sent = self.active.iter().map(|sending| sending.point.index);
-        let followed = self.following.values().map(|(matched, _)| *matched);
-        sent.chain(followed).min()
+        let catch_up_indexes = self.catching_up.values().map(|(matched, _)| *matched);
+        sent.chain(catch_up_indexes).min()
     }
 
     fn sending(&mut self, peer: MemberId, id: SnapshotId) -> Option<usize> {
@@ -306,9 +306,14 @@ impl Outgoing {
     }
 
     /// Tracks members that have installed a snapshot, until they have caught up or stopped advancing.
-    fn follow(&mut self, status: &BTreeMap<MemberId, PeerStatus>, commit: u64, timeout_ticks: u64) {
+    fn track_catch_up(
+        &mut self,
+        status: &BTreeMap<MemberId, PeerStatus>,
+        commit: u64,
+        timeout_ticks: u64,
+    ) {
         let tick = self.tick;
-        self.following.retain(|peer, (matched, since)| {
+        self.catching_up.retain(|peer, (matched, since)| {
             let Some(status) = status.get(peer) else {
                 return false;
             };
@@ -385,32 +390,32 @@ impl<D: Disk> Node<D> {
                 let matched = peer.matched.max(index);
                 self.outgoing.paused.remove(&sending.peer);
                 self.outgoing
-                    .following
+                    .catching_up
                     .insert(sending.peer, (matched, tick));
                 turn.reports.push(format!(
                     "member {:x} has the snapshot of entry {index}",
                     sending.peer
                 ));
             }
-            self.outgoing.note(sending.peer, step);
+            self.outgoing.record_transfer(sending.peer, step);
             false
         });
         self.outgoing.active = active;
         let options = self.options.snapshots;
         let commit = self.raft.commit_index();
         self.outgoing
-            .follow(&status, commit, options.patience_ticks);
+            .track_catch_up(&status, commit, options.patience_ticks);
         self.outgoing
             .waiting
             .retain(|peer| status.contains_key(peer));
-        let late: Vec<_> = self
+        let timed_out: Vec<_> = self
             .outgoing
             .active
             .iter()
             .filter_map(|sending| {
                 let reason = if tick - sending.last_ack_tick > options.patience_ticks {
                     AbortReason::Silent
-                } else if tick - sending.begun > options.age_ticks {
+                } else if tick - sending.start_tick > options.age_ticks {
                     AbortReason::TooLong
                 } else {
                     return None;
@@ -419,7 +424,7 @@ impl<D: Disk> Node<D> {
             })
             .collect();
         let failed = std::mem::take(&mut self.outgoing.failed);
-        for (peer, id, reason) in failed.into_iter().chain(late) {
+        for (peer, id, reason) in failed.into_iter().chain(timed_out) {
             self.abort_transfer(peer, id, reason, turn);
         }
     }
@@ -452,31 +457,31 @@ impl<D: Disk> Node<D> {
         }
         let reader = self.store.reader();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
-        self.outgoing.begun += 1;
+        self.outgoing.started_count += 1;
         let mut sending = OutgoingSnapshot {
             peer,
             id: SnapshotId {
                 incarnation: self.options.incarnation,
-                number: self.outgoing.begun,
+                number: self.outgoing.started_count,
             },
             term,
             point,
             pin: reader.pin(),
             reader,
             stream: SnapshotReader::new(),
-            is_read: false,
+            at_eof: false,
             rest: Bytes::new(),
             next: 0,
             is_last_part_sent: false,
             unacknowledged: VecDeque::new(),
             unacknowledged_bytes: 0,
-            begun: tick,
+            start_tick: tick,
             last_ack_tick: tick,
             last_progress_tick: tick,
         };
         sending.send(Content::First(snapshot), &mut turn.parcels);
         self.outgoing.active.push(sending);
-        self.outgoing.note(peer, TransferStep::Begun);
+        self.outgoing.record_transfer(peer, TransferStep::Begun);
         turn.reports.push(format!(
             "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
             point.index
@@ -496,7 +501,7 @@ impl<D: Disk> Node<D> {
             return;
         };
         let sending = self.outgoing.active.swap_remove(sequence);
-        self.outgoing.note(peer, TransferStep::Failed);
+        self.outgoing.record_transfer(peer, TransferStep::Failed);
         self.outgoing.pause(peer, reason, &self.options.snapshots);
         self.raft.snapshot_failed(peer);
         turn.reports.push(format!(
@@ -541,7 +546,7 @@ impl<D: Disk> Node<D> {
         let sending = &mut self.outgoing.active[sequence];
         sending.last_ack_tick = tick;
         let reason = match ack.status {
-            AckStatus::Receiving => return sending.acknowledge(ack.taken, tick),
+            AckStatus::Receiving => return sending.acknowledge(ack.accepted_parts, tick),
             // In both cases the receiver has everything up to the snapshot's index.
             AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),
             AckStatus::NoSpace => AbortReason::NoSpace,
@@ -558,7 +563,7 @@ impl<D: Disk> Node<D> {
             .checkpoints
             .keep_bytes
             .saturating_add(options.snapshots.log_bytes);
-        match self.outgoing.needed_log() {
+        match self.outgoing.min_needed_index() {
             Some(index) if self.wal.file_bytes() <= bound => floor.min(index),
             _ => floor,
         }

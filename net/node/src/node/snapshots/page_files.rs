@@ -81,7 +81,7 @@ pub fn recover_page_files(
     blocking::perform(disk, Operation::SyncDirectory { path })?;
     let path = directory.clone();
     let (Outcome::Listed(entries), _) = blocking::perform(disk, Operation::List { path })? else {
-        unreachable!("a List operation returns a listing")
+        unreachable!("a List operation must return a listing")
     };
     let installed = wal.snapshot_point().data;
     let mut notices = Vec::new();

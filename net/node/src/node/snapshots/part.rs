@@ -103,19 +103,19 @@ impl Part {
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
-        let short = |_| NodeMessageError::Malformed("truncated snapshot chunk");
+        let truncated = |_| NodeMessageError::Malformed("truncated snapshot chunk");
         let id = SnapshotId {
-            incarnation: body.try_get_u64_le().map_err(short)?,
-            number: body.try_get_u64_le().map_err(short)?,
+            incarnation: body.try_get_u64_le().map_err(truncated)?,
+            number: body.try_get_u64_le().map_err(truncated)?,
         };
-        let term = body.try_get_u64_le().map_err(short)?;
-        let sequence = body.try_get_u64_le().map_err(short)?;
-        let content = match body.try_get_u8().map_err(short)? {
+        let term = body.try_get_u64_le().map_err(truncated)?;
+        let sequence = body.try_get_u64_le().map_err(truncated)?;
+        let content = match body.try_get_u8().map_err(truncated)? {
             FIRST => {
-                let index = body.try_get_u64_le().map_err(short)?;
+                let index = body.try_get_u64_le().map_err(truncated)?;
                 let point = LogPoint {
                     index,
-                    term: body.try_get_u64_le().map_err(short)?,
+                    term: body.try_get_u64_le().map_err(truncated)?,
                 };
                 let Ok(configuration) = ConfigurationState::from_bytes(&body) else {
                     return Err(NodeMessageError::Malformed(
@@ -151,18 +151,18 @@ impl Part {
 }
 
 fn decode_summary(mut body: Bytes) -> Result<StreamSummary, NodeMessageError> {
-    let short = |_| NodeMessageError::Malformed("truncated snapshot checksum");
+    let truncated = |_| NodeMessageError::Malformed("truncated snapshot checksum");
     let mut summary = StreamSummary::default();
-    if usize::from(body.try_get_u8().map_err(short)?) != TreeId::SNAPSHOT_COUNT {
+    if usize::from(body.try_get_u8().map_err(truncated)?) != TreeId::SNAPSHOT_COUNT {
         return Err(NodeMessageError::Malformed(
             "unexpected number of trees in the snapshot",
         ));
     }
     for count in &mut summary.records {
-        *count = body.try_get_u64_le().map_err(short)?;
+        *count = body.try_get_u64_le().map_err(truncated)?;
     }
-    summary.bytes = body.try_get_u64_le().map_err(short)?;
-    summary.checksum = body.try_get_u64_le().map_err(short)?;
+    summary.bytes = body.try_get_u64_le().map_err(truncated)?;
+    summary.checksum = body.try_get_u64_le().map_err(truncated)?;
     if body.has_remaining() {
         return Err(NodeMessageError::Malformed("snapshot checksum is too long"));
     }
@@ -192,7 +192,7 @@ pub(crate) enum AckStatus {
 pub(crate) struct Ack {
     pub(crate) id: SnapshotId,
     /// The number of consecutive parts accepted, from the first.
-    pub(crate) taken: u64,
+    pub(crate) accepted_parts: u64,
     pub(crate) status: AckStatus,
 }
 
@@ -201,19 +201,19 @@ impl Ack {
         let mut body = Vec::new();
         body.put_u64_le(self.id.incarnation);
         body.put_u64_le(self.id.number);
-        body.put_u64_le(self.taken);
+        body.put_u64_le(self.accepted_parts);
         body.put_u8(self.status as u8);
         body
     }
 
     pub(crate) fn decode(mut body: Bytes) -> Result<Self, NodeMessageError> {
-        let short = |_| NodeMessageError::Malformed("truncated snapshot acknowledgement");
+        let truncated = |_| NodeMessageError::Malformed("truncated snapshot acknowledgement");
         let id = SnapshotId {
-            incarnation: body.try_get_u64_le().map_err(short)?,
-            number: body.try_get_u64_le().map_err(short)?,
+            incarnation: body.try_get_u64_le().map_err(truncated)?,
+            number: body.try_get_u64_le().map_err(truncated)?,
         };
-        let taken = body.try_get_u64_le().map_err(short)?;
-        let status = match body.try_get_u8().map_err(short)? {
+        let accepted_parts = body.try_get_u64_le().map_err(truncated)?;
+        let status = match body.try_get_u8().map_err(truncated)? {
             0 => AckStatus::Receiving,
             1 => AckStatus::Installed,
             2 => AckStatus::Unwanted,
@@ -231,7 +231,11 @@ impl Ack {
                 "snapshot acknowledgement is too long",
             ));
         }
-        Ok(Ack { id, taken, status })
+        Ok(Ack {
+            id,
+            accepted_parts,
+            status,
+        })
     }
 }
 
@@ -276,7 +280,7 @@ mod tests {
         for status in [AckStatus::Receiving, AckStatus::Unknown] {
             let ack = Ack {
                 id: ID,
-                taken: 5,
+                accepted_parts: 5,
                 status,
             };
             assert_eq!(Ack::decode(ack.encode().into()), Ok(ack));
@@ -339,7 +343,7 @@ mod tests {
         }
         let ack = Ack {
             id: ID,
-            taken: 3,
+            accepted_parts: 3,
             status: AckStatus::Unknown,
         };
         let recorded =
