@@ -12,12 +12,12 @@ struct Layout {
     used: &'static str,
 }
 
-const UNIFIED: Layout = Layout {
+const CGROUP_V2: Layout = Layout {
     root: "/sys/fs/cgroup",
     limit: "memory.max",
     used: "memory.current",
 };
-const LEGACY: Layout = Layout {
+const CGROUP_V1: Layout = Layout {
     root: "/sys/fs/cgroup/memory",
     limit: "memory.limit_in_bytes",
     used: "memory.usage_in_bytes",
@@ -39,14 +39,17 @@ impl Cgroup {
     /// # Errors
     /// [`LabError::Unsupported`] if cgroups are unavailable or not writable.
     pub(crate) fn new(name: &str, limit: Option<u64>) -> LabResult<Self> {
-        let layout = if Path::new(UNIFIED.root).join("cgroup.controllers").exists() {
+        let layout = if Path::new(CGROUP_V2.root)
+            .join("cgroup.controllers")
+            .exists()
+        {
             // Has no effect if the controller is already enabled.
             let _ = fs::write("/sys/fs/cgroup/cgroup.subtree_control", "+memory");
-            UNIFIED
-        } else if Path::new(LEGACY.root).join("cgroup.procs").exists() {
-            LEGACY
+            CGROUP_V2
+        } else if Path::new(CGROUP_V1.root).join("cgroup.procs").exists() {
+            CGROUP_V1
         } else {
-            return Err(unsupported("mount", "neither version is mounted"));
+            return Err(unsupported("mount", "no v1 or v2 hierarchy is mounted"));
         };
         let name = format!("reeve-lab-{name}-{}", std::process::id());
         let path = Path::new(layout.root).join(name);

@@ -11,9 +11,9 @@ use nix::unistd::syncfs;
 use crate::error::{LabError, LabResult};
 use crate::server::Server;
 
-const TABLE: &str = "/proc/diskstats";
+const DISKSTATS: &str = "/proc/diskstats";
 /// The unit of `/proc/diskstats`, in bytes.
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 
 /// Bytes that all processes have written so far to the device that holds the server's data. Calls `syncfs` first, so that dirty
 /// pages are attributed to the period in which they were written.
@@ -22,9 +22,9 @@ pub(crate) fn written(server: &Server) -> LabResult<u64> {
     let opened = File::open(directory).map_err(LabError::file(directory))?;
     syncfs(&opened).map_err(|error| LabError::file(directory)(error.into()))?;
     let metadata = opened.metadata().map_err(LabError::file(directory))?;
-    let text = fs::read_to_string(TABLE).map_err(LabError::file(TABLE))?;
+    let text = fs::read_to_string(DISKSTATS).map_err(LabError::file(DISKSTATS))?;
     let device = metadata.dev();
-    sectors_written(&text, major(device), minor(device)).map(|sectors| sectors * SECTOR)
+    sectors_written(&text, major(device), minor(device)).map(|sectors| sectors * SECTOR_BYTES)
 }
 
 /// Extracts a device's count of written sectors from the text of `/proc/diskstats`.
@@ -35,11 +35,11 @@ fn sectors_written(text: &str, major: u64, minor: u64) -> LabResult<u64> {
         if fields.len() > 9 && fields[..2] == device {
             return fields[9]
                 .parse()
-                .map_err(|_| LabError::Unsupported(format!("{TABLE}: {line:?}")));
+                .map_err(|_| LabError::Unsupported(format!("{DISKSTATS}: {line:?}")));
         }
     }
     Err(LabError::Unsupported(format!(
-        "device {major}:{minor} is not in {TABLE}"
+        "device {major}:{minor} is not in {DISKSTATS}"
     )))
 }
 

@@ -26,24 +26,24 @@ pub(crate) fn wait(folder: &Path) -> LabResult<()> {
     let path = folder.join(format!("calm-{}", std::process::id()));
     let file = File::create(&path).map_err(LabError::file(&path))?;
     fs::remove_file(&path).map_err(LabError::file(&path))?;
-    let flush = || {
+    let fsync = || {
         std::thread::sleep(PROBE_INTERVAL);
         let started_at = Instant::now();
         file.write_all_at(&[0; 4096], 0)?;
         file.sync_data()?;
         Ok(started_at.elapsed())
     };
-    if !settles(flush).map_err(LabError::file(&path))? {
+    if !settles(fsync).map_err(LabError::file(&path))? {
         print_line("  the disk still stalls occasionally, which may affect the results");
     }
     Ok(())
 }
 
-/// Whether the latencies that `flush` returns, one per [`PROBE_INTERVAL`], settle within [`SETTLE_TIMEOUT`].
-fn settles(mut flush: impl FnMut() -> io::Result<Duration>) -> io::Result<bool> {
+/// Whether the latencies that `fsync` returns, one per [`PROBE_INTERVAL`], settle within [`SETTLE_TIMEOUT`].
+fn settles(mut fsync: impl FnMut() -> io::Result<Duration>) -> io::Result<bool> {
     let (mut passed, mut last_slow) = (Duration::ZERO, Duration::ZERO);
     while passed < SETTLE_TIMEOUT {
-        let took = flush()?;
+        let took = fsync()?;
         passed += PROBE_INTERVAL + took;
         if took > SLOW_FSYNC {
             last_slow = passed;
@@ -61,25 +61,25 @@ mod tests {
     /// Simulates a stall in every 200th fsync, up to fsync number `last`. Returns whether the disk settled, and the number of
     /// fsyncs.
     fn slow_until(last: u32) -> (bool, u32) {
-        let mut flushes = 0;
-        let flush = || {
-            flushes += 1;
-            let is_slow = flushes % 200 == 0 && flushes <= last;
+        let mut fsyncs = 0;
+        let fsync = || {
+            fsyncs += 1;
+            let is_slow = fsyncs % 200 == 0 && fsyncs <= last;
             Ok(if is_slow {
                 5 * SLOW_FSYNC
             } else {
                 Duration::ZERO
             })
         };
-        let has_settled = settles(flush).unwrap();
-        (has_settled, flushes)
+        let has_settled = settles(fsync).unwrap();
+        (has_settled, fsyncs)
     }
 
     #[test]
     fn waits_for_recurring_stalls_until_the_timeout() {
         assert_eq!(slow_until(0), (true, 300));
         assert_eq!(slow_until(800), (true, 1100));
-        let (has_settled, flushes) = slow_until(u32::MAX);
-        assert!(!has_settled && flushes < 3000);
+        let (has_settled, fsyncs) = slow_until(u32::MAX);
+        assert!(!has_settled && fsyncs < 3000);
     }
 }

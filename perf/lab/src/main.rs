@@ -42,9 +42,9 @@ struct Cli {
 enum Command {
     /// Run every row, and write the table to perf/results/
     Table(RunArguments),
-    /// Run some rows
+    /// Run the selected rows
     Row {
-        /// Their numbers, as `list` shows them
+        /// Row numbers, as shown by `list`
         #[arg(required = true)]
         rows: Vec<usize>,
         #[command(flatten)]
@@ -77,7 +77,7 @@ enum Command {
 
 #[derive(Debug, Clone, clap::Args)]
 struct RunArguments {
-    /// Rounds; each measures both servers [default: 5, or fewer of long rows: `list` says how many]
+    /// Number of rounds; each measures both servers [default: 5, or fewer for long rows; see `list`]
     #[arg(long)]
     rounds: Option<usize>,
     /// Number of compactions during the mixed load of rows 11 to 14; more make the run longer [default: 3]

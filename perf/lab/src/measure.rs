@@ -38,8 +38,8 @@ pub(crate) struct Scale {
     pub(crate) large_bytes: u64,
     /// Memory limit for that store, in bytes.
     pub(crate) memory_limit: u64,
-    /// How many writes before the current revision the historical reads are made.
-    pub(crate) old_writes: u64,
+    /// Historical reads are this many revisions behind the current one.
+    pub(crate) revision_lag: u64,
     /// The key counts of rows 11 to 14 are divided by this.
     pub(crate) store_divisor: u64,
     /// Number of compactions during the mixed workload of rows 11 to 14.
@@ -58,7 +58,7 @@ impl Scale {
         garbage_bytes: 2 << 30,
         large_bytes: 4 << 30,
         memory_limit: 512 << 20,
-        old_writes: 10_000,
+        revision_lag: 10_000,
         store_divisor: 1,
         compactions: 3,
         compaction_interval: 10,
@@ -72,7 +72,7 @@ impl Scale {
         garbage_bytes: 32 << 20,
         large_bytes: 64 << 20,
         memory_limit: 256 << 20,
-        old_writes: 1_000,
+        revision_lag: 1_000,
         store_divisor: 100,
         compactions: 3,
         compaction_interval: 1,
@@ -111,7 +111,7 @@ pub(crate) fn figure(name: &str, value: f64) -> Figure {
 
 /// The per-round values of one figure for both servers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Compared {
+pub(crate) struct FigureComparison {
     /// Name, including the unit.
     pub(crate) name: String,
     /// etcd's values.
@@ -120,7 +120,7 @@ pub(crate) struct Compared {
     pub(crate) reeve: Vec<f64>,
 }
 
-impl Compared {
+impl FigureComparison {
     /// Median, minimum and maximum of the per-round ratios of Reeve to etcd.
     pub(crate) fn ratio(&self) -> Option<(f64, f64, f64)> {
         let pairs = self
@@ -137,9 +137,9 @@ impl Compared {
 
 /// The results of a row.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Measured {
+pub(crate) struct RowResult {
     /// The figures of both servers.
-    pub(crate) figures: Vec<Compared>,
+    pub(crate) figures: Vec<FigureComparison>,
     /// Why a server could not run the row.
     pub(crate) remarks: Vec<String>,
     /// Number of rounds.
@@ -240,12 +240,12 @@ impl Lab {
     }
 
     /// Measures a row on both servers, alternating their order, for [`Lab::rounds`] rounds.
-    pub(crate) fn measure(&self, row: &Row, wanted: Option<usize>) -> Measured {
+    pub(crate) fn measure(&self, row: &Row, wanted: Option<usize>) -> RowResult {
         let started_at = Instant::now();
         let rounds = Self::rounds(row, wanted);
-        let mut measured = Measured {
+        let mut measured = RowResult {
             rounds,
-            ..Measured::default()
+            ..RowResult::default()
         };
         let mut given_up: Vec<Kind> = Vec::new();
         for round in 0..rounds {
@@ -296,7 +296,7 @@ fn progress(round: usize, kind: Kind, figures: &[Figure]) -> String {
     )
 }
 
-impl Measured {
+impl RowResult {
     fn add(&mut self, kind: Kind, figures: Vec<Figure>) {
         for Figure { name, value } in figures {
             let index = self
@@ -304,7 +304,7 @@ impl Measured {
                 .iter()
                 .position(|compared| compared.name == name);
             let index = index.unwrap_or_else(|| {
-                self.figures.push(Compared {
+                self.figures.push(FigureComparison {
                     name,
                     etcd: Vec::new(),
                     reeve: Vec::new(),

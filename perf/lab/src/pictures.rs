@@ -3,7 +3,7 @@
 use reeve_bench::compare::median;
 
 use crate::charts::Bars;
-use crate::measure::Compared;
+use crate::measure::FigureComparison;
 use crate::results::Table;
 
 /// Whether higher or lower values are better.
@@ -17,7 +17,7 @@ pub(crate) enum Better {
 
 impl Better {
     /// The phrase used in chart titles.
-    pub(crate) fn words(self) -> &'static str {
+    pub(crate) fn phrase(self) -> &'static str {
         match self {
             Self::More => "higher is better",
             Self::Less => "lower is better",
@@ -254,14 +254,14 @@ pub(crate) const PICTURES: [Picture; 12] = [
 impl Picture {
     /// The title, followed by which direction is better.
     pub(crate) fn full_title(&self) -> String {
-        format!("{} ({})", self.title, self.better.words())
+        format!("{} ({})", self.title, self.better.phrase())
     }
 
     /// This chart's figures that are present in `table`, each with its label and number of rounds.
     pub(crate) fn compared<'a>(
         &self,
         table: &'a Table,
-    ) -> Vec<(&'static str, &'a Compared, usize)> {
+    ) -> Vec<(&'static str, &'a FigureComparison, usize)> {
         let find = |row: usize, name: &str| {
             let row = table.rows.iter().find(|one| one.number == row)?;
             let figure = row.measured.figures.iter().find(|one| one.name == name)?;

@@ -12,7 +12,7 @@ use reeve_bench::report::table::{latency, size};
 
 use crate::charts::bars;
 use crate::error::{LabError, LabResult};
-use crate::measure::Compared;
+use crate::measure::FigureComparison;
 use crate::pictures::PICTURES;
 use crate::print_line;
 use crate::results::{RESULTS, Table};
@@ -102,7 +102,7 @@ fn relative(target: &Path, page: &Path) -> LabResult<String> {
 }
 
 /// The medians of etcd and Reeve as two table cells.
-fn medians(compared: &Compared) -> String {
+fn medians(compared: &FigureComparison) -> String {
     let format_median = |values: &[f64]| median(values.to_vec()).map_or("not run".into(), number);
     format!(
         "{} | {}",
@@ -214,7 +214,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
 
     use super::*;
-    use crate::measure::Measured;
+    use crate::measure::RowResult;
     use reeve_bench::environment::Environment;
 
     const KUBERNETES: &str = "<!-- kubernetes -->\npods\n<!-- end of kubernetes -->\n";
@@ -222,11 +222,11 @@ mod tests {
     const THREE_MEMBERS: (usize, &str) = (4, "puts/s, 1,020 clients");
 
     /// A repository with a README, a performance page and no results.
-    struct Tree(tempfile::TempDir);
+    struct TestRepository(tempfile::TempDir);
 
-    impl Tree {
+    impl TestRepository {
         fn new() -> Self {
-            let tree = Tree(tempfile::tempdir().unwrap());
+            let tree = TestRepository(tempfile::tempdir().unwrap());
             fs::create_dir(tree.path("docs")).unwrap();
             for name in ["README.md", PAGE] {
                 let text = format!("head\n{BEGIN}\nstale\n{END}\n{KUBERNETES}");
@@ -253,16 +253,16 @@ mod tests {
                 environment: Environment::default(),
                 rows: Vec::new(),
             };
-            let compared = Compared {
+            let compared = FigureComparison {
                 name: figure.1.to_owned(),
                 etcd: etcd.to_vec(),
                 reeve: vec![10.0],
             };
-            let measured = Measured {
+            let measured = RowResult {
                 figures: vec![compared],
                 remarks: vec![format!("remark {day}")],
                 rounds: 1,
-                ..Measured::default()
+                ..RowResult::default()
             };
             table.add(figure.0, "title", measured);
             table.write(&self.path("results")).unwrap();
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_full_run_of_both_servers_is_published() {
-        let tree = Tree::new();
+        let tree = TestRepository::new();
         tree.add_run(1, THREE_MEMBERS, &[5.0], false);
         tree.add_run(2, PUT, &[40.0], false);
         tree.add_run(3, PUT, &[50.0], true);
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn text_outside_the_markers_is_preserved() {
-        let tree = Tree::new();
+        let tree = TestRepository::new();
         tree.add_run(1, PUT, &[40.0], false);
         tree.refresh().unwrap();
         let first = ["README.md", PAGE].map(|name| tree.read(name));
@@ -314,7 +314,7 @@ mod tests {
 
     #[test]
     fn without_results_or_markers_nothing_is_written() {
-        let tree = Tree::new();
+        let tree = TestRepository::new();
         let readme = tree.read("README.md");
         tree.add_run(1, PUT, &[40.0], true);
         assert!(tree.refresh().is_err());

@@ -14,14 +14,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::build::{ETCD_VERSION, run};
 use crate::error::{LabError, LabResult};
-use crate::measure::{Lab, Measured};
+use crate::measure::{Lab, RowResult};
 
 /// A row with its number and title.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TableRow {
     pub(crate) number: usize,
     title: String,
-    pub(crate) measured: Measured,
+    pub(crate) measured: RowResult,
 }
 
 /// All results for one commit on one day.
@@ -77,7 +77,7 @@ impl Table {
     }
 
     /// Adds a row, replacing any earlier measurement of it.
-    pub(crate) fn add(&mut self, number: usize, title: &str, measured: Measured) {
+    pub(crate) fn add(&mut self, number: usize, title: &str, measured: RowResult) {
         self.rows.retain(|row| row.number != number);
         self.rows.push(TableRow {
             number,
@@ -150,7 +150,7 @@ impl Table {
 
 impl TableRow {
     fn write(&self, text: &mut String) {
-        let Measured {
+        let RowResult {
             rounds, seconds, ..
         } = self.measured;
         let _ = write!(

@@ -299,9 +299,9 @@ impl Server {
         total.ok_or_else(|| LabError::Server(format!("{} has exited", self.kind.name())))
     }
 
-    /// Stops every member with `SIGTERM`, or with `SIGKILL` if `kill_hard` is set.
-    pub(crate) fn stop(&mut self, kill_hard: bool) -> LabResult<()> {
-        let signal = if kill_hard {
+    /// Stops every member with `SIGTERM`, or with `SIGKILL` if `use_sigkill` is set.
+    pub(crate) fn stop(&mut self, use_sigkill: bool) -> LabResult<()> {
+        let signal = if use_sigkill {
             Signal::SIGKILL
         } else {
             Signal::SIGTERM
@@ -334,8 +334,8 @@ impl Server {
 
     /// Loads the server's files into the page cache. Some machines evict pages after a few seconds without use, regardless of free
     /// memory, so a store that fits in memory would otherwise be measured as if it did not fit.
-    pub(crate) fn read_files(&self) {
-        read_through(&self.directory);
+    pub(crate) fn cache_data_files(&self) {
+        warm_page_cache(&self.directory);
     }
 
     /// The directory with the members' data and log files.
@@ -355,12 +355,12 @@ impl Drop for Server {
 }
 
 /// Reads every file at or below `path` except the WAL, ignoring files that have disappeared.
-fn read_through(path: &Path) {
+fn warm_page_cache(path: &Path) {
     if let Ok(entries) = fs::read_dir(path) {
         let others = entries
             .flatten()
             .filter(|entry| !entry.file_name().to_string_lossy().ends_with("wal"));
-        others.for_each(|entry| read_through(&entry.path()));
+        others.for_each(|entry| warm_page_cache(&entry.path()));
     } else if let Ok(file) = fs::File::open(path) {
         let mut file = std::io::BufReader::with_capacity(1 << 20, file);
         let _ = std::io::copy(&mut file, &mut std::io::sink());

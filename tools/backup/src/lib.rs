@@ -29,7 +29,7 @@ use std::time::Duration;
 use time::OffsetDateTime;
 
 /// The file name of a snapshot that is not yet verified.
-const UNFINISHED: &str = ".reeve-backup";
+const STAGING_FILE: &str = ".reeve-backup";
 
 /// The lock file, held by the running backup process.
 const LOCK: &str = ".reeve-backup.lock";
@@ -69,11 +69,11 @@ pub async fn run(
 ) -> Result<(), BackupError> {
     let (place, work) = open(&options).await?;
     let _lock = lock(&work)?;
-    let unfinished = work.join(UNFINISHED);
+    let staging_file = work.join(STAGING_FILE);
     let backup = async || {
-        let created = take_backup(&place, &unfinished, &fetch).await;
+        let created = take_backup(&place, &staging_file, &fetch).await;
         // After a success, the file may already be gone.
-        let _ = fs::remove_file(&unfinished);
+        let _ = fs::remove_file(&staging_file);
         let created = created?;
         // The backup succeeded, so a failed cleanup must not trigger a retry.
         if let Err(error) = prune(&place, options.keep, &created).await {
@@ -124,7 +124,7 @@ fn latest(names: &[Name], now: OffsetDateTime) -> Option<OffsetDateTime> {
 
 /// Opens the destination and returns it with the staging directory.
 async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> {
-    let made = |directory: PathBuf| match fs::create_dir_all(&directory) {
+    let create_directory = |directory: PathBuf| match fs::create_dir_all(&directory) {
         Ok(()) => Ok(directory),
         Err(error) => Err(BackupError::file(&directory, error)),
     };
@@ -141,7 +141,7 @@ async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> 
         );
         let bucket = Bucket::open(bucket, &settings).await?;
         let work = match &options.work_dir {
-            Some(directory) => made(directory.clone())?,
+            Some(directory) => create_directory(directory.clone())?,
             None => private_directory()?,
         };
         return Ok((Destination::Bucket(Box::new(bucket)), work));
@@ -150,7 +150,7 @@ async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> 
         let text = format!("{place:?} is neither a directory nor s3://BUCKET/PREFIX");
         return Err(BackupError::Settings(text));
     }
-    let directory = made(PathBuf::from(place))?;
+    let directory = create_directory(PathBuf::from(place))?;
     Ok((Destination::Folder(Folder(directory.clone())), directory))
 }
 
@@ -193,20 +193,20 @@ fn lock(work: &Path) -> Result<File, BackupError> {
 
 async fn take_backup(
     place: &Destination,
-    unfinished: &Path,
+    staging_file: &Path,
     fetch: &impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<Name, BackupError> {
     let now = OffsetDateTime::now_utc();
-    let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch(unfinished)).await;
+    let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch(staging_file)).await;
     let fetched = fetched.unwrap_or_else(|_| Err("the download timed out".to_owned()));
     fetched.map_err(BackupError::Snapshot)?;
-    let found = check(unfinished)?;
+    let found = check(staging_file)?;
     let name = Name {
         // Names have a precision of one second.
         time: now.replace_nanosecond(0).unwrap_or(now),
         revision: found.revision,
     };
-    place.store_backup(unfinished, &name).await?;
+    place.store_backup(staging_file, &name).await?;
     let text = format!(
         "Backup saved at {}: revision {}, {} changes, {} bytes\n",
         place.path(&name),

@@ -2,13 +2,13 @@
 
 use crate::name::Name;
 
-/// The backups to delete so that the `keep` most recent remain. The new backup `made` counts as one of those and is never deleted.
-/// Backups with a higher revision than `made` are kept too, because they show that the cluster has lost data or been recreated,
+/// The backups to delete so that the `keep` most recent remain. The new backup `created` counts toward `keep` and is never deleted.
+/// Backups with a higher revision than `created` are kept too, because they show that the cluster has lost data or been recreated,
 /// possibly unnoticed.
-pub(crate) fn expired(mut names: Vec<Name>, keep: u32, made: &Name) -> Vec<Name> {
-    names.retain(|name| name != made && name.revision <= made.revision);
+pub(crate) fn expired(mut names: Vec<Name>, keep: u32, created: &Name) -> Vec<Name> {
+    names.retain(|name| name != created && name.revision <= created.revision);
     // Backups dated in the future come from a wrong clock, and are deleted first.
-    names.sort_unstable_by_key(|name| (name.time <= made.time, *name));
+    names.sort_unstable_by_key(|name| (name.time <= created.time, *name));
     let others = (keep as usize).saturating_sub(1);
     names.truncate(names.len().saturating_sub(others));
     names

@@ -12,7 +12,7 @@ use super::result::{Point, micros};
 #[allow(deprecated)]
 pub use crate::deprecated::Glimpse;
 
-/// An interval is finalized once any worker has reported an interval that is this many intervals later. Workers report at least
+/// An interval is finalized once any worker's reports are this many intervals ahead of it. Workers report at least
 /// every 100 ms.
 const FINALIZE_LAG: u64 = 30;
 
@@ -247,7 +247,10 @@ fn fill(series: &mut Vec<Point>, index: usize, seconds: f64) {
 fn add(into: &mut Histogram<u64>, from: &Histogram<u64>) {
     // Histograms resize themselves, so addition cannot fail.
     let added = into.add(from);
-    debug_assert!(added.is_ok(), "histograms of equal precision can be added");
+    debug_assert!(
+        added.is_ok(),
+        "failed to merge histograms of equal precision"
+    );
 }
 
 #[cfg(test)]

@@ -125,23 +125,23 @@ fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Worklo
 }
 
 /// Extracts one figure from a result, or `None` if the result lacks it.
-type Pick = Box<dyn Fn(&RunResult) -> Option<f64>>;
+type FigureExtractor = Box<dyn Fn(&RunResult) -> Option<f64>>;
 
 /// Computes the compared figures. Rounds that ended early are ignored, unless all did.
 #[must_use]
 pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
-    let whole =
+    let is_complete =
         |(a, b): &&(RunResult, RunResult)| a.ended_early.is_none() && b.ended_early.is_none();
-    let all_whole: Rounds = rounds.iter().filter(whole).cloned().collect();
-    let rounds = if all_whole.is_empty() {
+    let all_complete: Rounds = rounds.iter().filter(is_complete).cloned().collect();
+    let rounds = if all_complete.is_empty() {
         rounds
     } else {
-        &all_whole
+        &all_complete
     };
     let Some((first, _)) = rounds.first() else {
         return Vec::new();
     };
-    let mut picks: Vec<(String, Pick)> = Vec::new();
+    let mut picks: Vec<(String, FigureExtractor)> = Vec::new();
     for (index, operation) in first.operations.iter().enumerate() {
         let mut of = |what: &str, pick: fn(&super::result::OperationResult) -> f64| {
             let pick = move |result: &RunResult| {
@@ -180,7 +180,11 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
         .collect()
 }
 
-fn figure(name: String, pick: &Pick, rounds: &[(RunResult, RunResult)]) -> Option<Figure> {
+fn figure(
+    name: String,
+    pick: &FigureExtractor,
+    rounds: &[(RunResult, RunResult)],
+) -> Option<Figure> {
     let pairs: Vec<(f64, f64)> = rounds
         .iter()
         .filter_map(|(a, b)| Some((pick(a)?, pick(b)?)))

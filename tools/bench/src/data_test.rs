@@ -25,7 +25,7 @@ fn keys_are_padded_and_sort_by_index() {
     );
     assert!(
         KeySpace::new("p/", Sizes::Fixed(6), 12_345).is_err(),
-        "five digits need five bytes"
+        "a key size too small for the prefix and five digits must be rejected"
     );
     assert!(KeySpace::new("p/", Sizes::Fixed(7), 12_345).is_ok());
     assert!(KeySpace::new("", Sizes::Fixed(7), 0).is_err());

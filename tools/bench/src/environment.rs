@@ -57,7 +57,7 @@ impl Environment {
         let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let kilobytes = after(&meminfo, "MemTotal")
             .and_then(|text| text.split_ascii_whitespace().next()?.parse::<u64>().ok());
-        let flush = probe_directory.map(probe_flush).transpose();
+        let flush = probe_directory.map(probe_fsync).transpose();
         Ok(Self {
             processor: after(&cpuinfo, "model name").unwrap_or_else(|| "unknown".into()),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
@@ -73,7 +73,7 @@ impl Environment {
 }
 
 /// Writes and fsyncs 4 KiB blocks, first appending and then overwriting. Each phase ends after 400 writes or 500 ms.
-fn probe_flush(directory: &Path) -> io::Result<FlushProbe> {
+fn probe_fsync(directory: &Path) -> io::Result<FlushProbe> {
     let path = directory.join(format!("reeve-bench-probe-{}", std::process::id()));
     let result = probe_file(&path);
     fs::remove_file(&path)?;

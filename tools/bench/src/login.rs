@@ -116,7 +116,7 @@ impl Login {
     /// [`BenchError::Refused`] if the user or password is no longer valid, or [`BenchError::Unreachable`] if no server responds for
     /// 5 s.
     pub fn renew(&self, target: &Target, seen: u64) -> BenchResult<Token> {
-        let _alone = self
+        let _renewal_guard = self
             .renewal
             .lock()
             .unwrap_or_else(|poison| poison.into_inner());

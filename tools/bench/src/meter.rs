@@ -16,7 +16,7 @@ const DIGITS: u8 = 3;
 #[must_use]
 pub fn histogram() -> Histogram<u64> {
     let Ok(histogram) = Histogram::new(DIGITS) else {
-        unreachable!("three digits are allowed")
+        unreachable!("DIGITS must be a valid histogram precision")
     };
     histogram
 }
@@ -26,7 +26,7 @@ pub fn record(histogram: &mut Histogram<u64>, value: Nanos) {
     let recorded = histogram.record(value.max(1));
     debug_assert!(
         recorded.is_ok(),
-        "a histogram that resizes itself takes any value"
+        "an auto-resizing histogram must accept any value"
     );
 }
 
@@ -113,7 +113,7 @@ pub struct Meter {
 }
 
 /// Maximum number of distinct error messages. Further ones are counted as "other errors".
-const ERROR_TEXTS: usize = 50;
+const MAX_DISTINCT_ERRORS: usize = 50;
 
 impl Meter {
     /// Creates a meter for `operations` operation types.
@@ -173,7 +173,7 @@ impl Meter {
             self.advance(now);
         }
         self.current.failures[operation] += 1;
-        let known = self.errors.contains_key(text) || self.errors.len() < ERROR_TEXTS;
+        let known = self.errors.contains_key(text) || self.errors.len() < MAX_DISTINCT_ERRORS;
         *self
             .errors
             .entry(if known { text } else { "other errors" }.to_owned())
@@ -252,7 +252,7 @@ mod tests {
         }
         meter.finish(2_000);
         let Ok(Report::Interval(seen)) = reports.recv() else {
-            unreachable!("the last interval is sent at the end")
+            unreachable!("finish must send the last interval")
         };
         // The third operation belongs to another worker.
         assert_eq!((seen.stall, seen.silences), (340, vec![590, 450, 0]));

@@ -107,9 +107,7 @@ impl MixFile {
         let file: Self = toml::from_str(text)
             .map_err(|error| BenchError::Options(format!("mix {name}: {error}")))?;
         if file.operation.is_empty() {
-            return Err(BenchError::Options(format!(
-                "mix {name}: it has no operation"
-            )));
+            return Err(BenchError::Options(format!("mix {name} has no operations")));
         }
         Ok(file)
     }
@@ -312,7 +310,7 @@ fn action(from: &OperationEntry, keys: &KeySpace) -> BenchResult<Action> {
         },
         other => {
             return Err(BenchError::Options(format!(
-                "{other:?} is not an operation of a mix"
+                "unknown mix operation {other:?}"
             )));
         }
     })

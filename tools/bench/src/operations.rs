@@ -196,11 +196,11 @@ impl<S: Session> OperationDriver<S> {
             *left += 1;
         }
         if pool.usable(self.connection_of(client)) {
-            self.begin_again(pool, client, now);
+            self.retry_operation(pool, client, now);
         }
     }
 
-    fn begin_again(&mut self, pool: &mut ConnectionPool, client: u32, now: Nanos) {
+    fn retry_operation(&mut self, pool: &mut ConnectionPool, client: u32, now: Nanos) {
         self.postponed -= 1;
         let slot = &mut self.clients[client as usize];
         slot.activity = Activity::Idle;
@@ -219,7 +219,7 @@ impl<S: Session> OperationDriver<S> {
             match self.clients[client as usize].activity {
                 Activity::Parked => self.continue_client(pool, client, now),
                 Activity::Postponed if pool.usable(connection) => {
-                    self.begin_again(pool, client, now)
+                    self.retry_operation(pool, client, now)
                 }
                 _ => {}
             }

@@ -18,7 +18,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// The commands: workloads, and what is built of them.
+/// The subcommands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// A workload, run once.
@@ -110,7 +110,7 @@ pub enum Workload {
         /// The watchers.
         #[command(flatten)]
         watch: WatchOptions,
-        /// Run options; --conns and --clients are those of the puts.
+        /// Run options; --conns and --clients apply to the writers.
         #[command(flatten)]
         run: RunOptions,
     },
@@ -174,7 +174,7 @@ pub enum Workload {
         #[command(flatten)]
         run: RunOptions,
     },
-    /// The mix of operations that a TOML file describes
+    /// Run a mix of operations from a TOML file
     Mix {
         /// Path to the TOML file
         file: PathBuf,

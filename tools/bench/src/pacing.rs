@@ -59,8 +59,8 @@ pub fn parse_rates(text: &str) -> Result<Vec<f64>, String> {
         let rate: f64 = text.trim().parse().map_err(|_| {
             format!("invalid rate {text:?}: expected a number of requests per second")
         })?;
-        let sane = (0.0..=1e8).contains(&rate);
-        if sane {
+        let is_valid = (0.0..=1e8).contains(&rate);
+        if is_valid {
             Ok(rate)
         } else {
             Err(format!(

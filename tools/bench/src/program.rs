@@ -97,7 +97,7 @@ fn measure(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<()> {
             let outcome = once(workload, &servers, stop)?;
             printer::line(table::run(&outcome.result));
             write_files(&outcome, options)?;
-            return verdict(&outcome.result);
+            return check_result(&outcome.result);
         }
     };
     printer::line(table::campaign(&campaign));
@@ -113,7 +113,7 @@ fn measure(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     campaign
         .runs
         .last()
-        .map_or(Ok(()), |(_, result)| verdict(result))
+        .map_or(Ok(()), |(_, result)| check_result(result))
 }
 
 /// Checks the output options before the run, so that a bad option cannot lose the results after the run.
@@ -148,7 +148,7 @@ fn write_files(outcome: &Outcome, options: &RunOptions) -> BenchResult<()> {
 }
 
 /// Fails if the run ended early, nothing completed, or every request of one operation failed.
-fn verdict(result: &RunResult) -> BenchResult<()> {
+fn check_result(result: &RunResult) -> BenchResult<()> {
     if let Some(why) = &result.ended_early {
         return Err(BenchError::Partial(why.clone()));
     }

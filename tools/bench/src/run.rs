@@ -34,9 +34,9 @@ const SETUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// In an open loop, how long to wait after the end of the run for responses to requests that were due before the end.
 const LATE_RESPONSE_TIMEOUT: Nanos = 10 * SECOND;
 /// A worker counts as saturated if it spends more than this share of its time on a CPU.
-const SATURATED: f64 = 0.9;
+const SATURATED_CPU_SHARE: f64 = 0.9;
 /// A worker's measurements count as distorted if it spends more than this share of its time waiting for a CPU.
-const STARVED: f64 = 0.2;
+const STARVED_WAIT_SHARE: f64 = 0.2;
 
 /// A result and the totals it was computed from, which the histogram log needs.
 pub struct Outcome {
@@ -54,8 +54,8 @@ struct Progress {
     failures: Vec<String>,
     busiest: ThreadUsage,
     /// This process's CPU time at the start and at the end of the measurement.
-    own_before: Option<f64>,
-    own_after: Option<f64>,
+    own_cpu_before: Option<f64>,
+    own_cpu_after: Option<f64>,
     servers: ObservedServers,
     ended_at: Nanos,
     leases: Vec<i64>,
@@ -127,7 +127,7 @@ pub fn run(
     let result = RunResult {
         format: FORMAT,
         workload: plan.name.clone(),
-        arguments: shown_arguments(std::env::args().skip(1)),
+        arguments: redacted_arguments(std::env::args().skip(1)),
         started: started.as_secs(),
         endpoints: servers
             .target
@@ -156,7 +156,7 @@ pub fn run(
 }
 
 /// The command line for the results, with the password redacted.
-fn shown_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
+fn redacted_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
     let hide = |user: &str| match user.split_once(':') {
         Some((name, _)) => format!("{name}:..."),
         None => user.to_owned(),
@@ -226,8 +226,8 @@ impl Progress {
             counters: BTreeMap::new(),
             failures: Vec::new(),
             busiest: ThreadUsage::default(),
-            own_before: None,
-            own_after: None,
+            own_cpu_before: None,
+            own_cpu_after: None,
             servers: ObservedServers::new(&servers.processes),
             ended_at: 0,
             leases: Vec::new(),
@@ -271,26 +271,26 @@ impl Progress {
 
     /// Ends the measurement period. Later calls have no effect.
     fn end(&mut self, at: Nanos) {
-        if self.own_after.is_none() {
-            self.own_after = Some(own_cpu_seconds());
+        if self.own_cpu_after.is_none() {
+            self.own_cpu_after = Some(own_cpu_seconds());
             self.servers.sample();
             self.ended_at = at;
         }
     }
 
     fn generator_cost(&self, completed: u64) -> GeneratorCost {
-        let cpu_seconds = match (self.own_before, self.own_after) {
+        let cpu_seconds = match (self.own_cpu_before, self.own_cpu_after) {
             (Some(before), Some(after)) => after - before,
             _ => 0.0,
         };
         let ThreadUsage { busy, waiting } = self.busiest;
-        let was_the_limit = if busy > SATURATED {
+        let was_the_limit = if busy > SATURATED_CPU_SHARE {
             Some(format!(
                 "the load generator was the bottleneck: one of its threads was on a CPU {:.0} % \
                  of the time; increase --threads or add a client machine",
                 busy * 100.0
             ))
-        } else if waiting > STARVED {
+        } else if waiting > STARVED_WAIT_SHARE {
             Some(format!(
                 "the host was the bottleneck: the generator waited for a CPU {:.0} % of the time, and \
                  latencies include that wait; trust CPU per request rather than rate",
@@ -391,8 +391,8 @@ impl WorkerPool {
             }
             let at = now();
             let writers_done = finished >= workers - self.followers;
-            if progress.own_before.is_none() && at >= schedule.measure {
-                progress.own_before = Some(own_cpu_seconds());
+            if progress.own_cpu_before.is_none() && at >= schedule.measure {
+                progress.own_cpu_before = Some(own_cpu_seconds());
                 progress.servers.sample();
             }
             if at >= schedule.end || writers_done {
@@ -400,7 +400,7 @@ impl WorkerPool {
             }
             if at >= next_sample {
                 next_sample = at + SECOND / 5;
-                if progress.own_after.is_none() {
+                if progress.own_cpu_after.is_none() {
                     progress.servers.sample();
                 }
                 live.show(
@@ -457,7 +457,7 @@ fn spawn(
 
 #[cfg(test)]
 mod tests {
-    use super::shown_arguments;
+    use super::redacted_arguments;
 
     #[test]
     fn passwords_are_not_shown() {
@@ -469,7 +469,7 @@ mod tests {
             "--total",
             "5:6",
         ];
-        let displayed = shown_arguments(words.into_iter().map(str::to_owned));
+        let displayed = redacted_arguments(words.into_iter().map(str::to_owned));
         let wanted = [
             "put",
             "--user",

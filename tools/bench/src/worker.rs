@@ -365,7 +365,7 @@ impl<D: Driver> Worker<D> {
                 Err(error) => {
                     let reason =
                         self.pool.connections[connection].reason(&self.pool.target, &error);
-                    self.lose(connection, &reason);
+                    self.handle_connection_loss(connection, &reason);
                     break;
                 }
             }
@@ -388,7 +388,7 @@ impl<D: Driver> Worker<D> {
                     let endpoint = self.pool.connections[connection].endpoint;
                     let authority = &self.pool.target.endpoints[endpoint].authority;
                     let reason = format!("{authority}: {error}");
-                    self.lose(connection, &reason);
+                    self.handle_connection_loss(connection, &reason);
                     return;
                 }
             }
@@ -399,7 +399,7 @@ impl<D: Driver> Worker<D> {
         let slot = &mut self.pool.connections[connection];
         slot.carry.extend_from_slice(&bytes[offset..]);
         if slot.http2.is_going_away() && slot.http2.calls() == 0 {
-            self.lose(connection, "the server sent GOAWAY");
+            self.handle_connection_loss(connection, "the server sent GOAWAY");
         } else if !slot.http2.output().is_empty() {
             self.flush(connection);
         }
@@ -433,7 +433,7 @@ impl<D: Driver> Worker<D> {
     fn flush(&mut self, connection: ConnectionId) {
         if let Err(error) = self.pool.connections[connection].flush() {
             let reason = self.pool.connections[connection].reason(&self.pool.target, &error);
-            self.lose(connection, &reason);
+            self.handle_connection_loss(connection, &reason);
         }
     }
 
@@ -446,7 +446,7 @@ impl<D: Driver> Worker<D> {
     }
 
     /// Closes a failed connection, notifies the driver and schedules a reconnect.
-    fn lose(&mut self, connection: ConnectionId, reason: &str) {
+    fn handle_connection_loss(&mut self, connection: ConnectionId, reason: &str) {
         let at = now();
         let slot = &mut self.pool.connections[connection];
         let tags = slot.http2.abandon();
@@ -465,7 +465,7 @@ impl<D: Driver> Worker<D> {
 
     fn report_failed(&mut self) {
         while let Some((connection, reason)) = self.pool.failed.pop() {
-            self.lose(connection, &reason);
+            self.handle_connection_loss(connection, &reason);
         }
     }
 
@@ -523,7 +523,7 @@ impl<D: Driver> Worker<D> {
                     let authority = self.pool.target.endpoints[endpoint].authority.clone();
                     let waited =
                         (at - self.pool.connections[connection].opened_at) as f64 / SECOND as f64;
-                    self.lose(
+                    self.handle_connection_loss(
                         connection,
                         &format!("{authority}: no connection within {waited:.1} s"),
                     );

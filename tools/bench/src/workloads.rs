@@ -52,7 +52,7 @@ impl Plan {
                     ..entry("get")
                 },
             ),
-            Workload::Range { .. } | Workload::Pages { .. } => Self::reading(workload, revision),
+            Workload::Range { .. } | Workload::Pages { .. } => Self::read_plan(workload, revision),
             Workload::TxnPut { run, txn_ops } => Self::single(
                 "txn-put",
                 run,
@@ -113,10 +113,13 @@ impl Plan {
         Self::of_mix("txn-mixed", run, file.build(&run.data)?)
     }
 
-    fn reading(workload: &Workload, revision: impl Fn() -> BenchResult<i64>) -> BenchResult<Self> {
+    fn read_plan(
+        workload: &Workload,
+        revision: impl Fn() -> BenchResult<i64>,
+    ) -> BenchResult<Self> {
         let (Workload::Range { run, read, .. } | Workload::Pages { run, read, .. }) = workload
         else {
-            unreachable!("only called for these two")
+            unreachable!("the workload must be Range or Pages")
         };
         let consistency = Some(read.consistency.clone());
         let mut operation = OperationEntry {
@@ -192,7 +195,7 @@ impl Plan {
             .iter_mut()
             .for_each(|entry: &mut Entry| entry.stamped = true);
         let Some(space) = entries.first().map(|entry| Arc::clone(&entry.keys)) else {
-            unreachable!("the mix was built with one operation")
+            unreachable!("the mix must have one operation")
         };
         let group = CommonOptions::new(run)?
             .group(move |_, clients, seed| MixSession::new(entries.clone(), clients, seed));

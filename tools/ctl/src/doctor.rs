@@ -119,8 +119,8 @@ fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> T
         .iter()
         .all(|finding| finding.severity == Severity::Note);
     if is_healthy {
-        let well = paint.paint(Colour::Green, "No problems found.");
-        text.line(well);
+        let all_clear = paint.paint(Colour::Green, "No problems found.");
+        text.line(all_clear);
     }
     text
 }

@@ -63,10 +63,10 @@ fn read(words: Vec<OsString>) -> Result<Options, clap::Error> {
     let program = words.first().cloned();
     match options::read::<Options>(words)? {
         Options {
-            command: Command::Help { words },
+            command: Command::Help { args: path },
             ..
         } => {
-            let help = words.into_iter().chain(["--help".to_owned()]);
+            let help = path.into_iter().chain(["--help".to_owned()]);
             options::read(program.into_iter().chain(help.map(OsString::from)))
         }
         options => Ok(options),

@@ -77,7 +77,7 @@ pub(crate) struct Globals {
     /// Dial timeout for client connections
     #[arg(long, global = true, default_value = "2s")]
     pub(crate) dial_timeout: GoDuration,
-    /// Timeout for short running command (excluding dial timeout) [default: 5s]
+    /// Timeout for short-running commands, excluding the dial timeout [default: 5s]
     #[arg(long, global = true)]
     pub(crate) command_timeout: Option<GoDuration>,
     /// Keepalive time for client connections
@@ -113,13 +113,13 @@ pub(crate) struct Globals {
     /// Accept SRV records for non-TLS endpoints
     #[arg(long, global = true, default_value = "true")]
     pub(crate) insecure_discovery: bool,
-    /// Identify secure client using this TLS certificate file
+    /// Path to the TLS client certificate
     #[arg(long, global = true)]
     pub(crate) cert: Option<String>,
-    /// Identify secure client using this TLS key file
+    /// Path to the client certificate's private key
     #[arg(long, global = true)]
     pub(crate) key: Option<String>,
-    /// Verify certificates of TLS-enabled secure servers using this CA bundle
+    /// Path to the CA bundle that verifies server certificates
     #[arg(long, global = true)]
     pub(crate) cacert: Option<String>,
     /// JWT token used for authentication
@@ -401,7 +401,7 @@ mod tests {
         let Command::Get(get) = &options.command else {
             panic!("{options:?}");
         };
-        assert!(!get.prefix && get.rev == -1 && get.words == ["a", "b"]);
+        assert!(!get.prefix && get.rev == -1 && get.args == ["a", "b"]);
         assert_eq!(options.globals.format(), Ok(Format::Json));
         assert!(options.globals.insecure_transport);
     }

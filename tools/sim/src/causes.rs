@@ -4,7 +4,7 @@
 use super::history::{Kind, Request, Response, values_of};
 use super::log::{History, RevisionRecord};
 use super::options::{MILLISECOND, SECOND};
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What clients know about a lease.
@@ -28,7 +28,7 @@ struct Causes<'a> {
 }
 
 /// Checks the cluster's history against the clients' requests. Returns the number of keys deleted by lease expiry.
-pub(crate) fn check(requests: &[Request], log: &History, skew_permille: u64) -> Checked<u64> {
+pub(crate) fn check(requests: &[Request], log: &History, skew_permille: u64) -> SimResult<u64> {
     let causes = Causes::new(requests, skew_permille);
     let expired = causes.check_log(log)?;
     causes.check_keepalives()?;
@@ -55,14 +55,14 @@ impl<'a> Causes<'a> {
                 (Kind::Grant { seconds }, _) => {
                     let lease = Lease {
                         seconds: *seconds,
-                        grant_sent_at: request.called,
+                        grant_sent_at: request.sent_at,
                         keepalives_sent_at: Vec::new(),
                     };
                     causes.leases.insert(request.number.cast_signed(), lease);
                 }
                 (Kind::KeepAlive { lease }, Response::KeptAlive { ttl: 1.. }) => {
                     if let Some(lease) = causes.leases.get_mut(lease) {
-                        lease.keepalives_sent_at.push(request.called);
+                        lease.keepalives_sent_at.push(request.sent_at);
                     }
                 }
                 _ => {}
@@ -71,7 +71,7 @@ impl<'a> Causes<'a> {
         causes
     }
 
-    fn check_log(&self, log: &History) -> Checked<u64> {
+    fn check_log(&self, log: &History) -> SimResult<u64> {
         let mut expired = 0;
         let mut attached: BTreeMap<Vec<u8>, i64> = BTreeMap::new();
         for (revision, record) in log.iter() {
@@ -86,7 +86,7 @@ impl<'a> Causes<'a> {
                 };
                 attached.insert(change.key.clone(), change.lease);
                 let cause = self.by_value.get(value);
-                if cause.is_none_or(|request| request.called > record.at) {
+                if cause.is_none_or(|request| request.sent_at > record.at) {
                     return Err(finding!(
                         "revision {revision} matches no request: {change:?}"
                     ));
@@ -100,7 +100,7 @@ impl<'a> Causes<'a> {
     fn is_client_delete(&self, revision: i64, key: &[u8], record: &RevisionRecord) -> bool {
         let may_be = |request: &Request| {
             let deletes = matches!(&request.kind, Kind::Delete { key: deleted } if deleted == key);
-            deletes && request.response == Response::Unknown && request.called <= record.at
+            deletes && request.response == Response::Unknown && request.sent_at <= record.at
         };
         self.deletions.contains(&revision) || self.requests.iter().any(may_be)
     }
@@ -117,7 +117,7 @@ impl<'a> Causes<'a> {
         renewed.max(lease.grant_sent_at) + self.min_lifetime(lease.seconds)
     }
 
-    fn check_expiry(&self, lease: i64, revision: i64, at: u64) -> Checked {
+    fn check_expiry(&self, lease: i64, revision: i64, at: u64) -> SimResult {
         let Some(lease_state) = self.leases.get(&lease) else {
             return Err(finding!(
                 "a key was deleted without a request or lease at revision {revision}"
@@ -134,7 +134,7 @@ impl<'a> Causes<'a> {
     }
 
     /// Checks that no response reports a lease as expired too early, or with the wrong TTL.
-    fn check_keepalives(&self) -> Checked {
+    fn check_keepalives(&self) -> SimResult {
         for request in self.requests {
             let (Some(ended), Kind::KeepAlive { lease } | Kind::TimeToLive { lease }) =
                 (request.ended, &request.kind)

@@ -1,6 +1,6 @@
 //! Invariants that are checked throughout a run: Raft's safety properties, replica equality and the memory limit.
 
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_engine::mvcc::State;
 use reeve_raft::{Body, MemberId, Message, Raft, Role};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(crate) struct Checks {
 
 impl Checks {
     /// Election safety (Raft paper, figure 3), and leader completeness.
-    pub(crate) fn leader(&mut self, raft: &Raft) -> Checked<bool> {
+    pub(crate) fn leader(&mut self, raft: &Raft) -> SimResult<bool> {
         if raft.role() != Role::Leader {
             return Ok(false);
         }
@@ -45,7 +45,7 @@ impl Checks {
     }
 
     /// Log matching: entries with the same index and term are identical, regardless of the sender, and so are their predecessors.
-    pub(crate) fn sent(&mut self, message: &Message) -> Checked {
+    pub(crate) fn sent(&mut self, message: &Message) -> SimResult {
         let Body::Append {
             previous, entries, ..
         } = &message.body
@@ -75,11 +75,11 @@ impl Checks {
 
     /// State machine safety: only one entry is ever committed at each index. This member's entries up to index `checked` were
     /// checked earlier.
-    pub(crate) fn committed(&mut self, raft: &Raft, checked: u64) -> Checked {
+    pub(crate) fn committed(&mut self, raft: &Raft, checked: u64) -> SimResult {
         let first = checked.max(raft.start_point().index) + 1;
         for index in first..=raft.commit_index() {
             let Some(term) = raft.term_at(index) else {
-                return Err(finding!("{} has committed {index} and lacks it", raft.id()));
+                return Err(finding!("{} lacks its committed entry {index}", raft.id()));
             };
             let known = self.committed.entry(index).or_insert((term, raft.term()));
             known.1 = known.1.min(raft.term());
@@ -95,7 +95,7 @@ impl Checks {
     }
 
     /// All members go through the same states.
-    pub(crate) fn state(&mut self, id: MemberId, state: State) -> Checked {
+    pub(crate) fn state(&mut self, id: MemberId, state: State) -> SimResult {
         let known = *self.states.entry(state.applied_index).or_insert(state);
         if known == state {
             return Ok(());
@@ -106,7 +106,7 @@ impl Checks {
     }
 
     /// Stores with the same applied index have the same hash. Returns whether another member's hash was available for comparison.
-    pub(crate) fn hash(&mut self, id: MemberId, applied: u64, hash: u32) -> Checked<bool> {
+    pub(crate) fn hash(&mut self, id: MemberId, applied: u64, hash: u32) -> SimResult<bool> {
         let (known, first) = *self.hashes.entry(applied).or_insert((hash, id));
         if known != hash {
             return Err(finding!(
@@ -117,7 +117,7 @@ impl Checks {
     }
 
     /// A follower keeps its in-memory entries within the limit, however far its applied index lags.
-    pub(crate) fn memory(&self, raft: &Raft) -> Checked {
+    pub(crate) fn memory(&self, raft: &Raft) -> SimResult {
         let settled = raft.commit_index().min(raft.durable_index());
         let (first, bytes) = (raft.first_in_memory(), raft.bytes_in_memory());
         if raft.is_leader() || bytes <= raft.config().memory_bytes || first > settled {

@@ -6,7 +6,7 @@ use super::lockers::{GUARDED, LOCK, Locker};
 use super::member::Found;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
-use super::{Checked, finding, users};
+use super::{SimResult, finding, users};
 use reeve_engine::apply::Applied;
 use reeve_engine::auth::{AuthRefusal, AuthState, Secret};
 use reeve_engine::command::{
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// How long a client waits for a response.
 const REQUEST_TIMEOUT: u64 = 4 * SECOND;
 /// A member that lags by more than this many entries counts as catching up. Client traffic alone never causes such a lag.
-const FAR_BEHIND: u64 = 100;
+const CATCH_UP_LAG: u64 = 100;
 
 /// The state of all clients.
 #[derive(Default)]
@@ -45,7 +45,7 @@ pub(crate) struct Clients {
 
 impl World {
     /// Sends a client's next request.
-    pub(crate) fn send_request(&mut self, client: u64) -> Checked {
+    pub(crate) fn send_request(&mut self, client: u64) -> SimResult {
         if self.clients.stopped {
             return Ok(());
         }
@@ -64,11 +64,11 @@ impl World {
         let number = self.clients.requests.len() as u64 + 1;
         self.clients.requests.push(Request {
             number,
-            asked: id,
+            recipient: id,
             was_behind: self.is_behind(id),
             kind: kind.clone(),
             is_from_guest: false,
-            called: self.now,
+            sent_at: self.now,
             ended: None,
             response: Response::Unknown,
         });
@@ -88,12 +88,12 @@ impl World {
     fn is_behind(&self, id: MemberId) -> bool {
         let running = self.members[&id].running.as_ref();
         running.is_some_and(|running| {
-            running.node.status().applied + FAR_BEHIND < self.checks.committed_index()
+            running.node.status().applied + CATCH_UP_LAG < self.checks.committed_index()
         })
     }
 
     /// Submits a request to a member. Returns false if the member rejects it.
-    fn submit(&mut self, id: MemberId, number: u64, kind: &Kind) -> Checked<bool> {
+    fn submit(&mut self, id: MemberId, number: u64, kind: &Kind) -> SimResult<bool> {
         let member = self.members.get_mut(&id);
         let Some(running) = member.and_then(|member| member.running.as_mut()) else {
             return Ok(false);
@@ -103,7 +103,7 @@ impl World {
             Kind::KeepAlive { lease } => LeaseRequest::KeepAlive(*lease),
             Kind::TimeToLive { lease } => LeaseRequest::TimeToLive(*lease),
             _ => {
-                if kind.grows() && running.node.status().no_space {
+                if kind.adds_data() && running.node.status().no_space {
                     self.summary.count("refused for lack of space");
                     return Ok(false);
                 }
@@ -117,8 +117,8 @@ impl World {
                 {
                     return Ok(false);
                 }
-                let asked = &mut self.clients.requests[number as usize - 1];
-                asked.is_from_guest = auth.enabled && users::is_from_guest(kind, number);
+                let recorded = &mut self.clients.requests[number as usize - 1];
+                recorded.is_from_guest = auth.enabled && users::is_from_guest(kind, number);
                 let encoding = if running.node.agreed_format() >= PACKED_VALUE_FORMAT {
                     ValueEncoding::Compressed
                 } else {
@@ -184,14 +184,14 @@ impl World {
     /// until there is a new leader.
     pub(crate) fn park(&mut self, id: MemberId, number: u64) {
         let incarnation = self.members[&id].incarnation;
-        let asked = self.clients.open.get(&number);
-        if asked.is_some_and(|(_, member, open)| (*member, *open) == (id, incarnation)) {
+        let in_flight = self.clients.open.get(&number);
+        if in_flight.is_some_and(|(_, member, open)| (*member, *open) == (id, incarnation)) {
             self.clients.parked.insert(number);
         }
     }
 
     /// Proposes a member's parked commands again, if it knows a leader.
-    pub(crate) fn propose_parked(&mut self, id: MemberId) -> Checked {
+    pub(crate) fn propose_parked(&mut self, id: MemberId) -> SimResult {
         let member = &self.members[&id];
         let running = member.running.as_ref();
         let has_leader = running.is_some_and(|running| running.node.consensus().leader().is_some());
@@ -246,28 +246,30 @@ impl World {
         }
         let (kind, kept) = (request.kind.clone(), response.clone());
         request.response = response;
-        self.clients.learn(number, kind, &kept);
-        let mut pause = self.random.between(MILLISECOND, self.options.traffic.think);
+        self.clients.observe_response(number, kind, &kept);
+        let mut pause = self
+            .random
+            .between(MILLISECOND, self.options.traffic.max_think_time);
         if let Some(holder) = self.clients.holders.get_mut(&client) {
-            pause = holder.learn(number, &kept, &mut self.random);
+            pause = holder.observe_response(number, &kept, &mut self.random);
         } else if let Some(locker) = self.clients.lockers.get_mut(&client) {
-            pause = locker.learn(number, &kept, &mut self.random);
+            pause = locker.observe_response(number, &kept, &mut self.random);
         }
         self.schedule(pause, Event::NextRequest(client));
     }
 
     /// Serves a linearizable read from the state that the member has published to readers.
-    pub(crate) fn answer_read(&mut self, id: MemberId, number: u64) -> Checked {
-        let Some((_, asked, incarnation)) = self.clients.open.get(&number).copied() else {
+    pub(crate) fn respond_to_read(&mut self, id: MemberId, number: u64) -> SimResult {
+        let Some((_, recipient, incarnation)) = self.clients.open.get(&number).copied() else {
             return Ok(());
         };
         let member = &self.members[&id];
         let Kind::Read { key } = &self.clients.requests[number as usize - 1].kind else {
             return Err(finding!(
-                "member {id} responded with a read to a request that is not one"
+                "member {id} returned a read result for a non-read request"
             ));
         };
-        if (asked, incarnation) != (id, member.incarnation) {
+        if (recipient, incarnation) != (id, member.incarnation) {
             return Err(finding!(
                 "member {id} responded to a read sent to another member or incarnation"
             ));
@@ -275,8 +277,8 @@ impl World {
         let Some(running) = &member.running else {
             return Ok(());
         };
-        let answer = running.read(key);
-        let Some((revision, found)) = self.unless_corrupt(id, answer)? else {
+        let reply = running.read(key);
+        let Some((revision, found)) = self.unless_corrupt(id, reply)? else {
             return Ok(());
         };
         self.summary.count("linearizable reads");
@@ -285,15 +287,15 @@ impl World {
     }
 
     /// Serves a serializable read from the member's current state.
-    fn serializable_read(&mut self, id: MemberId, number: u64) -> Checked {
+    fn serializable_read(&mut self, id: MemberId, number: u64) -> SimResult {
         let Kind::SerializableRead(key) = &self.clients.requests[number as usize - 1].kind else {
             return Ok(());
         };
         let Some(running) = &self.members[&id].running else {
             return Ok(());
         };
-        let answer = running.read(key);
-        if let Some((revision, found)) = self.unless_corrupt(id, answer)? {
+        let reply = running.read(key);
+        if let Some((revision, found)) = self.unless_corrupt(id, reply)? {
             self.summary.count("serializable reads");
             self.end(number, Response::Saw { revision, found });
         }
@@ -301,11 +303,11 @@ impl World {
     }
 
     /// Delivers the response to a keep-alive or time-to-live request.
-    pub(crate) fn answer_lease(&mut self, number: u64, answer: LeaseResponse) {
+    pub(crate) fn respond_to_lease_request(&mut self, number: u64, reply: LeaseResponse) {
         self.summary.count("lease responses");
         self.end(
             number,
-            match answer {
+            match reply {
                 LeaseResponse::KeptAlive(ttl) => Response::KeptAlive { ttl },
                 LeaseResponse::TimeToLive(ttls) => Response::TimeToLive { ttls },
             },
@@ -313,11 +315,11 @@ impl World {
     }
 
     /// Delivers the response to a command.
-    pub(crate) fn answer(&mut self, id: MemberId, answered: CommandResult) {
+    pub(crate) fn respond_to_command(&mut self, id: MemberId, answered: CommandResult) {
         let number = answered.request.sequence;
         let incarnation = self.members[&id].incarnation;
-        let asked = self.clients.open.get(&number);
-        if asked.is_none_or(|(_, member, open)| (*member, *open) != (id, incarnation)) {
+        let in_flight = self.clients.open.get(&number);
+        if in_flight.is_none_or(|(_, member, open)| (*member, *open) != (id, incarnation)) {
             return;
         }
         if matches!(answered.outcome, Ok(Applied::Auth { .. })) {
@@ -336,7 +338,7 @@ impl World {
 
 impl Clients {
     /// Updates the clients' knowledge of keys and leases from a response.
-    fn learn(&mut self, number: u64, kind: Kind, response: &Response) {
+    fn observe_response(&mut self, number: u64, kind: Kind, response: &Response) {
         let (Response::Wrote { revision }
         | Response::Saw { revision, .. }
         | Response::Done { revision }) = response
@@ -390,7 +392,7 @@ fn response_of(applied: Applied) -> Response {
         Applied::Txn { revision, result } => match result.results.first() {
             Some(OperationResult::Range { pairs, .. }) => Response::Saw {
                 revision,
-                found: first_pair(pairs),
+                found: first_key_value(pairs),
             },
             _ => Response::Wrote { revision },
         },
@@ -404,13 +406,13 @@ fn response_of(applied: Applied) -> Response {
         | Applied::MembersChanged
         | Applied::AlarmRaised(_)
         | Applied::AlarmEnded(_) => {
-            unreachable!("simulated clients never send this request")
+            unreachable!("got a response to a request that simulated clients never send")
         }
-        Applied::TooLargeToAnswer => unreachable!("simulated responses are small"),
+        Applied::TooLargeToAnswer => unreachable!("a response exceeded the size limit"),
     }
 }
 
-fn first_pair(pairs: &KeyValues) -> Option<Found> {
+fn first_key_value(pairs: &KeyValues) -> Option<Found> {
     pairs.iter().next().map(|pair| Found {
         value: pair.value.to_vec(),
         mod_revision: pair.mod_revision,
@@ -439,7 +441,7 @@ fn encode(
     request: RequestId,
     kind: &Kind,
     auth: &AuthState,
-) -> Checked<bytes::Bytes> {
+) -> SimResult<bytes::Bytes> {
     let values = values_of(request.sequence);
     // Use only a few names, so that later commands refer to existing users and roles.
     let name = format!("user {}", request.sequence % 5).into_bytes();

@@ -4,7 +4,7 @@ use super::faults::Fault;
 use super::member::CORRUPT_PAGE;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
-use super::{Checked, Finding, finding};
+use super::{Finding, SimResult, finding};
 use reeve_raft::MemberId;
 use std::path::{Path, PathBuf};
 
@@ -48,7 +48,7 @@ impl World {
             Fault::SlowDisk => member.disk_faults.slowdown.set(1),
             _ => {
                 member.device.set_capacity(u64::MAX);
-                member.disk_faults.empty(self.now);
+                member.disk_faults.clear_disk_full(self.now);
             }
         }
     }
@@ -123,7 +123,7 @@ impl World {
 
     /// Handles a member that stopped by itself or failed to start. That is acceptable only after a disk fault. A full disk may
     /// prevent a start, but must not stop a running member.
-    pub(crate) fn stopped(&mut self, id: MemberId, why: &str) -> Checked {
+    pub(crate) fn stopped(&mut self, id: MemberId, why: &str) -> SimResult {
         let (is_corrupt, is_full, has_failed) = {
             let disk_faults = &self.members[&id].disk_faults;
             (
@@ -148,14 +148,14 @@ impl World {
             return Ok(());
         }
         if is_corrupt {
-            self.lose(id);
+            self.retire_corrupt_member(id);
             return Ok(());
         }
         Err(finding!("member {id} stopped unexpectedly: {why}"))
     }
 
     /// Permanently stops a member whose disk is corrupt.
-    fn lose(&mut self, id: MemberId) {
+    fn retire_corrupt_member(&mut self, id: MemberId) {
         self.summary.count("members lost with their disks");
         let now = self.now;
         if let Some(member) = self.members.get_mut(&id) {
@@ -171,7 +171,7 @@ impl World {
     }
 
     /// Replaces a member whose disk is corrupt.
-    pub(crate) fn replace(&mut self) -> Checked {
+    pub(crate) fn replace(&mut self) -> SimResult {
         if self.faults_stopped {
             return Ok(());
         }
@@ -187,8 +187,8 @@ impl World {
     pub(crate) fn unless_corrupt<T>(
         &mut self,
         id: MemberId,
-        outcome: Checked<T>,
-    ) -> Checked<Option<T>> {
+        outcome: SimResult<T>,
+    ) -> SimResult<Option<T>> {
         match outcome {
             Ok(value) => Ok(Some(value)),
             Err(Finding(text))

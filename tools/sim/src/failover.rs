@@ -5,7 +5,7 @@
 
 use super::options::{MILLISECOND, Options, SECOND};
 use super::world::{Event, World};
-use super::{Checked, Finding, finding};
+use super::{Finding, SimResult, finding};
 use reeve_raft::MemberId;
 
 /// Incidents in one scripted run.
@@ -43,14 +43,14 @@ pub fn run_incidents(seed: u64, voters: u64, incident: Incident) -> Result<Vec<F
     let mut world = World::new(Options::healthy(seed, voters))?;
     world.run_until(INTERVAL)?;
     let outcomes = (0..INCIDENTS).map(|_| world.run_incident(incident));
-    let outcomes = outcomes.collect::<Checked<Vec<_>>>()?;
+    let outcomes = outcomes.collect::<SimResult<Vec<_>>>()?;
     world.run()?;
     Ok(outcomes)
 }
 
 impl World {
-    fn run_incident(&mut self, incident: Incident) -> Checked<Failover> {
-        let leader = self.some_leader();
+    fn run_incident(&mut self, incident: Incident) -> SimResult<Failover> {
+        let leader = self.random_leader();
         let leader = leader.ok_or_else(|| finding!("a healthy cluster has no leader"))?;
         let (start, term) = (self.now, self.highest_term());
         match incident {
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    pub(crate) fn peer_down(&mut self, peer: MemberId, to: MemberId) -> Checked {
+    pub(crate) fn peer_down(&mut self, peer: MemberId, to: MemberId) -> SimResult {
         let now = self.now;
         let member = self.members.get_mut(&to);
         let member = member.filter(|member| member.is_active(now));

@@ -1,6 +1,6 @@
 //! Schedules and injects faults: crashes, pauses, partitions and failures targeted at new leaders.
 
-use super::Checked;
+use super::SimResult;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
 use reeve_raft::MemberId;
@@ -76,14 +76,14 @@ impl World {
         }
     }
 
-    pub(crate) fn fault(&mut self, fault: Fault) -> Checked {
+    pub(crate) fn fault(&mut self, fault: Fault) -> SimResult {
         if self.faults_stopped {
             return Ok(());
         }
         self.schedule_fault(fault);
         let mut id = self.random.pick(&self.member_ids());
         if self.random.chance(300) {
-            id = self.some_leader().unwrap_or(id);
+            id = self.random_leader().unwrap_or(id);
         }
         match fault {
             Fault::Crash => self.crash_some(id),
@@ -135,14 +135,14 @@ impl World {
 
     /// Crashes a member and restarts it after a random delay.
     pub(crate) fn crash(&mut self, id: MemberId) {
-        let longest = self.random.pick(&self.options.down);
+        let longest = self.random.pick(&self.options.downtime);
         let (is_killed, seed) = (self.random.chance(300), self.random.next());
-        let down = self.random.between(MILLISECOND, longest);
-        self.stop_member(id, is_killed, seed, down);
+        let downtime = self.random.between(MILLISECOND, longest);
+        self.stop_member(id, is_killed, seed, downtime);
     }
 
-    /// Kills a member or cuts its power, and restarts it after `down`.
-    pub(crate) fn stop_member(&mut self, id: MemberId, is_killed: bool, seed: u64, down: u64) {
+    /// Kills a member or cuts its power, and restarts it after `downtime`.
+    pub(crate) fn stop_member(&mut self, id: MemberId, is_killed: bool, seed: u64, downtime: u64) {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else {
             return;
@@ -161,7 +161,7 @@ impl World {
         self.summary
             .count(if is_killed { "kills" } else { "power losses" });
         self.disconnect(id);
-        self.schedule(down, Event::Restart(id));
+        self.schedule(downtime, Event::Restart(id));
     }
 
     fn partition(&mut self, id: MemberId) {
@@ -173,16 +173,16 @@ impl World {
             }
         };
         let both = (true, true);
-        let ways = self
+        let directions = self
             .random
             .pick(&[both, both, (true, false), (false, true)]);
-        self.summary.count(match ways {
+        self.summary.count(match directions {
             (true, true) => "partitions",
             _ => "one-way partitions",
         });
         let longest = self.random.pick(&[SECOND, 8 * SECOND]);
         let length = self.random.between(100 * MILLISECOND, longest);
-        self.cut(&side, ways, length);
+        self.cut(&side, directions, length);
     }
 
     /// Partitions the cluster into two sides that cannot reach each other, while `middle` can reach both. Neither side sees the
@@ -197,10 +197,10 @@ impl World {
     }
 
     /// Cuts the outgoing links, incoming links or both between `side` and the other members for `length`.
-    fn cut(&mut self, side: &[MemberId], ways: (bool, bool), length: u64) {
+    fn cut(&mut self, side: &[MemberId], directions: (bool, bool), length: u64) {
         let all = self.member_ids().into_iter();
         let others: Vec<MemberId> = all.filter(|other| !side.contains(other)).collect();
-        self.cut_between(side, &others, ways, length);
+        self.cut_between(side, &others, directions, length);
     }
 
     pub(crate) fn cut_between(
@@ -232,7 +232,7 @@ impl World {
             let length = self.random.between(300 * MILLISECOND, 2 * SECOND);
             self.cut(&[id], (true, true), length);
         } else {
-            let longest = 3 * self.options.network.delay + 3 * self.options.flush;
+            let longest = 3 * self.options.network.delay + 3 * self.options.max_fsync_latency;
             let delay = self.random.between(0, longest);
             self.schedule(delay, Event::Depose(id));
         }
@@ -240,7 +240,7 @@ impl World {
 
     /// Sometimes crashes or isolates a new leader just as its first append responses arrive.
     pub(crate) fn maybe_fail_early(&mut self, id: MemberId) {
-        let span = 4 * (self.options.network.delay + self.options.flush);
+        let span = 4 * (self.options.network.delay + self.options.max_fsync_latency);
         let is_new = self.elected.get(&id).is_some_and(|at| self.now < at + span);
         if is_new
             && !self.faults_stopped
@@ -274,10 +274,10 @@ impl World {
         }
         let now = self.now;
         let is_new = |(at, _): &&(u64, MemberId)| now < at + 3 * SECOND;
-        let newcomers = self.newcomers.iter().filter(is_new).map(|(_, id)| *id);
-        let side: Vec<MemberId> = newcomers.chain([id]).collect();
+        let added_members = self.added_members.iter().filter(is_new).map(|(_, id)| *id);
+        let side: Vec<MemberId> = added_members.chain([id]).collect();
         if side.len() > 1 {
-            self.summary.count("splits after a change");
+            self.summary.count("splits after reconfiguration");
             let length = self.random.between(2 * SECOND, 6 * SECOND);
             self.cut(&side, (true, true), length);
         }

@@ -7,7 +7,7 @@
 
 use super::log::{Change, History};
 use super::member::Found;
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_raft::MemberId;
 use reeve_random::SplitMix64;
 use std::collections::BTreeMap;
@@ -63,7 +63,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// Whether the request adds data, and is therefore rejected while the disk is full.
-    pub(crate) fn grows(&self) -> bool {
+    pub(crate) fn adds_data(&self) -> bool {
         matches!(
             self,
             Kind::Put { .. }
@@ -118,13 +118,13 @@ pub(crate) enum Response {
 pub(crate) struct Request {
     pub(crate) number: u64,
     /// The member that received the request.
-    pub(crate) asked: MemberId,
+    pub(crate) recipient: MemberId,
     /// Whether that member was still catching up, so that a timely response could not be expected.
     pub(crate) was_behind: bool,
     pub(crate) kind: Kind,
     /// Whether the request was sent as the guest user, who has limited permissions.
     pub(crate) is_from_guest: bool,
-    pub(crate) called: u64,
+    pub(crate) sent_at: u64,
     pub(crate) ended: Option<u64>,
     pub(crate) response: Response,
 }
@@ -149,7 +149,7 @@ impl Request {
 }
 
 /// Checks all requests against the cluster's history.
-pub(crate) fn check(requests: &[Request], log: &History) -> Checked {
+pub(crate) fn check(requests: &[Request], log: &History) -> SimResult {
     check_order(requests, log)?;
     for request in requests {
         check_response(request, log)?;
@@ -157,13 +157,13 @@ pub(crate) fn check(requests: &[Request], log: &History) -> Checked {
     Ok(())
 }
 
-/// Checks that no response has an older revision than a response that was returned before its request was sent.
-fn check_order(requests: &[Request], log: &History) -> Checked {
+/// Checks real-time order: if request A completed before request B was sent, B's revision must not be lower than A's.
+fn check_order(requests: &[Request], log: &History) -> SimResult {
     let written = written_values(log)?;
     let mut timeline: Vec<(u64, u8, usize)> = Vec::new();
     for (position, request) in requests.iter().enumerate() {
         // A request that ends at the same instant as another starts is concurrent with it.
-        timeline.push((request.called, 0, position));
+        timeline.push((request.sent_at, 0, position));
         if let (Some(ended), Some(_)) = (request.ended, request.revision()) {
             timeline.push((ended, 1, position));
         }
@@ -181,19 +181,19 @@ fn check_order(requests: &[Request], log: &History) -> Checked {
         }
         let effect = written.get(&request.value()).copied();
         let is_write = effect.is_some() || matches!(request.response, Response::Wrote { .. });
-        let least = match request.kind {
+        let min_revision = match request.kind {
             // A serializable read may be arbitrarily stale.
             Kind::SerializableRead(_) => 0,
             _ if is_write => floor + 1,
             _ => floor,
         };
         if let Some(revision) = effect.or(request.revision())
-            && revision < least
+            && revision < min_revision
         {
             return Err(finding!(
                 "not linearizable: member {} gives {request:?} revision {revision}, but request {witness} was answered \
                  with {floor} before it began",
-                request.asked
+                request.recipient
             ));
         }
     }
@@ -201,7 +201,7 @@ fn check_order(requests: &[Request], log: &History) -> Checked {
 }
 
 /// The revision at which each value was written. Fails if a value was written twice.
-fn written_values(log: &History) -> Checked<BTreeMap<Vec<u8>, i64>> {
+fn written_values(log: &History) -> SimResult<BTreeMap<Vec<u8>, i64>> {
     let mut written = BTreeMap::new();
     for (revision, record) in log.iter() {
         for value in record
@@ -221,7 +221,7 @@ fn written_values(log: &History) -> Checked<BTreeMap<Vec<u8>, i64>> {
     Ok(written)
 }
 
-fn check_response(request: &Request, log: &History) -> Checked {
+fn check_response(request: &Request, log: &History) -> SimResult {
     match (&request.kind, &request.response) {
         (
             Kind::Put { key, .. }
@@ -299,11 +299,11 @@ mod tests {
     fn request(number: u64, kind: Kind, times: (u64, u64), response: Response) -> Request {
         Request {
             number,
-            asked: 1,
+            recipient: 1,
             was_behind: false,
             kind,
             is_from_guest: false,
-            called: times.0,
+            sent_at: times.0,
             ended: Some(times.1),
             response,
         }

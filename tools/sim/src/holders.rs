@@ -50,7 +50,12 @@ impl Holder {
     }
 
     /// Handles the outcome of a request and returns the delay until the next one.
-    pub(crate) fn learn(&mut self, number: u64, response: &Response, random: &mut Random) -> u64 {
+    pub(crate) fn observe_response(
+        &mut self,
+        number: u64,
+        response: &Response,
+        random: &mut Random,
+    ) -> u64 {
         let soon = random.between(MILLISECOND, 50 * MILLISECOND);
         match (self.phase, response) {
             (Phase::Granting, Response::Done { .. }) => {
@@ -69,12 +74,12 @@ impl Holder {
                 Response::KeptAlive { ttl: 0 } | Response::TimeToLive { ttls: None },
             )
             | (Phase::Attaching, _) => {
-                self.begin_again(random);
+                self.start_over(random);
                 soon
             }
             (Phase::Holding(0), _) => {
                 let until_expired = self.seconds * 2 * SECOND;
-                self.begin_again(random);
+                self.start_over(random);
                 until_expired
             }
             (Phase::Holding(left), _) => {
@@ -84,7 +89,7 @@ impl Holder {
         }
     }
 
-    fn begin_again(&mut self, random: &mut Random) {
+    fn start_over(&mut self, random: &mut Random) {
         self.seconds = random.between(2, 4);
         self.phase = Phase::Granting;
     }

@@ -48,7 +48,7 @@ use world::World;
 pub struct Finding(pub String);
 
 /// The result of a check.
-pub(crate) type Checked<T = ()> = Result<T, Finding>;
+pub(crate) type SimResult<T = ()> = Result<T, Finding>;
 
 /// Creates a [`Finding`] from a format string.
 macro_rules! finding {

@@ -7,7 +7,7 @@ use super::history::{Kind, Request, Response};
 use super::log::{Change, History};
 use super::options::{MILLISECOND, SECOND};
 use super::random::Random;
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use std::collections::BTreeMap;
 
 /// Clients with this number or higher compete for the lock.
@@ -54,7 +54,12 @@ impl Locker {
     }
 
     /// Handles the outcome of a request and returns the delay until the next one.
-    pub(crate) fn learn(&mut self, number: u64, response: &Response, random: &mut Random) -> u64 {
+    pub(crate) fn observe_response(
+        &mut self,
+        number: u64,
+        response: &Response,
+        random: &mut Random,
+    ) -> u64 {
         self.phase = match (self.phase, response) {
             (Phase::Granting, Response::Done { .. }) => {
                 self.lease = number.cast_signed();
@@ -84,7 +89,7 @@ impl Locker {
 
 /// Checks that the lock had at most one holder at a time, and that only its current holder wrote the guarded key. Returns the
 /// number of acquisitions.
-pub(crate) fn check(requests: &[Request], log: &History) -> Checked<u64> {
+pub(crate) fn check(requests: &[Request], log: &History) -> SimResult<u64> {
     let mut fenced = BTreeMap::new();
     for request in requests {
         let Kind::Fenced { lock } = request.kind else {
@@ -102,7 +107,7 @@ pub(crate) fn check(requests: &[Request], log: &History) -> Checked<u64> {
             }
         }
     }
-    let (mut holder, mut taken) = (0, 0);
+    let (mut holder, mut acquisitions) = (0, 0);
     for (revision, record) in log.iter() {
         for change in &record.changes {
             let value = change.value.as_ref();
@@ -118,9 +123,9 @@ pub(crate) fn check(requests: &[Request], log: &History) -> Checked<u64> {
                     ));
                 }
                 holder = if value.is_some() { revision } else { 0 };
-                taken += u64::from(value.is_some());
+                acquisitions += u64::from(value.is_some());
             }
         }
     }
-    Ok(taken)
+    Ok(acquisitions)
 }

@@ -1,7 +1,7 @@
 //! The cluster's history: the changes at each revision, as published by its members.
 
 use super::watches::change_of;
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_node::PublishedRoot;
 use reeve_raft::MemberId;
 use std::collections::BTreeMap;
@@ -29,7 +29,12 @@ pub(crate) struct History {
 
 impl History {
     /// Records a member's published events. Checks that they have no gaps and match those of the other members.
-    pub(crate) fn publish(&mut self, id: MemberId, published: &PublishedRoot, now: u64) -> Checked {
+    pub(crate) fn publish(
+        &mut self,
+        id: MemberId,
+        published: &PublishedRoot,
+        now: u64,
+    ) -> SimResult {
         let Some(events) = &published.events else {
             // The member installed a snapshot. Other members have published the skipped revisions.
             return Ok(());
@@ -40,10 +45,10 @@ impl History {
             changes.push(change_of(&event));
         }
         let (after, last) = (published.after_revision, published.revision);
-        let made: Vec<i64> = batch.keys().copied().collect();
-        if made != (after + 1..=last).collect::<Vec<_>>() {
+        let event_revisions: Vec<i64> = batch.keys().copied().collect();
+        if event_revisions != (after + 1..=last).collect::<Vec<_>>() {
             return Err(finding!(
-                "member {id} publishes {after} to {last} with events of {made:?}"
+                "member {id} published revisions ({after}, {last}], but its events have revisions {event_revisions:?}"
             ));
         }
         for (revision, changes) in batch {
@@ -54,7 +59,7 @@ impl History {
                 .or_insert_with(|| record.clone());
             if known.changes != record.changes {
                 return Err(finding!(
-                    "members differ at revision {revision}: {id} says {:?}, another {:?}",
+                    "members differ at revision {revision}: {id} has {:?}, another has {:?}",
                     record.changes,
                     known.changes
                 ));

@@ -2,7 +2,7 @@
 
 use super::options::{MICROSECOND, MILLISECOND, Options, SECOND, TICK};
 use super::random::Random;
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_engine::btree::{Reader, Store, StoreOptions};
 use reeve_engine::command::{COMMAND_FORMAT, RangeRequest, Refusal};
 use reeve_engine::disk::simulated::{Delay, Fault, IoOutcome, Request};
@@ -48,9 +48,9 @@ pub(crate) struct DiskFaults {
     /// Maximum latency of a write or fsync.
     pub(crate) max_latency: Cell<u64>,
     /// Latency multiplier for WAL writes and fsyncs.
-    log_factor: u64,
+    wal_latency_factor: u64,
     /// Probability of a power loss during a snapshot installation.
-    pub(crate) die_installing_permille: Cell<u64>,
+    pub(crate) snapshot_install_crash_permille: Cell<u64>,
     /// Number of disk operations until the member crashes; 0 means never.
     pub(crate) crash_countdown: Cell<u64>,
     /// The countdown has expired and the member must crash now.
@@ -81,11 +81,11 @@ impl DiskFaults {
         if count_down(&self.crash_countdown) {
             self.must_crash.set(true);
         }
-        self.maybe_die_installing(request);
+        self.maybe_crash_during_install(request);
         let max_latency = self.max_latency.get() * self.slowdown.get();
         let longest = match request.action {
             Action::Write | Action::Sync if request.path.starts_with("/wal") => {
-                max_latency * self.log_factor
+                max_latency * self.wal_latency_factor
             }
             Action::Write | Action::Sync => max_latency,
             _ => max_latency.min(100 * MICROSECOND),
@@ -99,11 +99,11 @@ impl DiskFaults {
     }
 
     /// Sometimes crashes the member just as a received snapshot is renamed to the page file.
-    fn maybe_die_installing(&self, request: &Request<'_>) {
+    fn maybe_crash_during_install(&self, request: &Request<'_>) {
         let path = request.path.to_string_lossy();
         let installs = request.action == Action::Rename && path.starts_with(PAGES);
         let mut random = self.random.borrow_mut();
-        if installs && random.chance(self.die_installing_permille.get()) {
+        if installs && random.chance(self.snapshot_install_crash_permille.get()) {
             self.crash_countdown.set(random.between(1, 8));
         }
     }
@@ -135,13 +135,13 @@ impl DiskFaults {
     }
 
     /// Marks the disk as having free space again.
-    pub(crate) fn empty(&self, now: u64) {
+    pub(crate) fn clear_disk_full(&self, now: u64) {
         let until = self.full_until.get().min(now + 2 * MAX_LATENCY);
         self.full_until.set(until);
     }
 
     /// Cancels all pending faults. Existing corruption remains.
-    pub(crate) fn end(&self) {
+    pub(crate) fn cancel_pending(&self) {
         for countdown in [
             &self.crash_countdown,
             &self.error_countdown,
@@ -160,7 +160,7 @@ pub(crate) struct Running {
     pub(crate) space: Arc<PageSpace>,
     pub(crate) reader: Reader,
     pub(crate) turn: Turn,
-    /// The member part of this process's request IDs.
+    /// The value of `RequestId::member`, unique per incarnation.
     pub(crate) nonce: u64,
 }
 
@@ -198,9 +198,11 @@ impl Member {
     pub(crate) fn new(id: MemberId, options: &Options, random: &mut Random) -> Self {
         let disk_faults = Rc::new(DiskFaults {
             random: RefCell::new(Random::new(random.next())),
-            max_latency: Cell::new(options.flush),
-            log_factor: random.pick(&options.log_factors),
-            die_installing_permille: Cell::new(options.faults.die_installing_permille),
+            max_latency: Cell::new(options.max_fsync_latency),
+            wal_latency_factor: random.pick(&options.wal_latency_factors),
+            snapshot_install_crash_permille: Cell::new(
+                options.faults.snapshot_install_crash_permille,
+            ),
             crash_countdown: Cell::new(0),
             must_crash: Cell::new(false),
             slowdown: Cell::new(1),
@@ -324,9 +326,9 @@ impl Member {
         NodeOptions {
             member_id: self.id,
             founders: options
-                .first_members()
+                .initial_members()
                 .into_iter()
-                .filter(|_| options.first_members().contains(&self.id))
+                .filter(|_| options.initial_members().contains(&self.id))
                 .map(|id| MemberRecord {
                     format: COMMAND_FORMAT,
                     ..MemberRecord::bare(id)
@@ -382,7 +384,7 @@ impl Member {
     pub(crate) fn mark_stopped(&mut self) {
         self.running = None;
         let slowdown = self.disk_faults.slowdown.get();
-        self.disk_faults.end();
+        self.disk_faults.cancel_pending();
         self.disk_faults.slowdown.set(slowdown);
         self.disk_faults.has_failed.set(false);
         self.paused_until = 0;
@@ -398,7 +400,7 @@ impl Running {
         }
     }
 
-    fn run_to_end<T>(&self, mut step: impl FnMut(&Reader) -> Outcome<Step<T>>) -> Checked<T> {
+    fn run_to_end<T>(&self, mut step: impl FnMut(&Reader) -> Outcome<Step<T>>) -> SimResult<T> {
         match run_to_end(&self.space, || step(&self.reader)) {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(refusal)) => Err(refused(refusal)),
@@ -407,7 +409,7 @@ impl Running {
     }
 
     /// Reads a key from the state that the member has published to readers. Returns that state's revision and the key-value.
-    pub(crate) fn read(&self, key: &[u8]) -> Checked<(i64, Option<Found>)> {
+    pub(crate) fn read(&self, key: &[u8]) -> SimResult<(i64, Option<Found>)> {
         let request = RangeRequest {
             key,
             ..RangeRequest::default()
@@ -431,13 +433,13 @@ impl Running {
         scan: &mut WatchScan<'_>,
         budget: u32,
         sink: &mut dyn FnMut(&Event<'_>),
-    ) -> Checked<Step<ScanSummary>> {
+    ) -> SimResult<Step<ScanSummary>> {
         let step = || scan.step(&self.reader.view(), &mut Budget::new(budget), sink);
         self.space.with_pages(step).map_err(stopped)
     }
 
     /// Hashes the replicated state that the member has published to readers.
-    pub(crate) fn hash(&self) -> Checked<u32> {
+    pub(crate) fn hash(&self) -> SimResult<u32> {
         let mut task = HashTask::new();
         let (hash, _) =
             self.run_to_end(|reader| task.step(&reader.view(), &mut Budget::unlimited()))?;

@@ -2,13 +2,13 @@
 
 use super::options::{MICROSECOND, MILLISECOND, SECOND};
 use super::world::{Event, World};
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use bytes::Bytes;
 use reeve_raft::{Body, MemberId, Message};
 
 /// A Raft message or a node message in transit.
 #[derive(Clone)]
-pub(crate) struct Sent {
+pub(crate) struct Envelope {
     from: MemberId,
     to: MemberId,
     content: Content,
@@ -23,7 +23,7 @@ enum Content {
 }
 
 impl World {
-    pub(crate) fn deliver(&mut self, sent: Sent) -> Checked {
+    pub(crate) fn deliver(&mut self, sent: Envelope) -> SimResult {
         let (id, from) = (sent.to, sent.from);
         let now = self.now;
         if let Content::Message(message) = &sent.content
@@ -48,7 +48,7 @@ impl World {
             self.schedule(paused_until - now, Event::Deliver(Box::new(sent)));
             return Ok(());
         }
-        let taken = match sent.content {
+        let accepted = match sent.content {
             Content::Message(message) => {
                 self.summary.count("messages");
                 running.node.step(from, message)
@@ -58,13 +58,14 @@ impl World {
                 running.node.step_node_message(from, &bytes)
             }
         };
-        taken.map_err(|error| finding!("member {id} rejected a message from {from}: {error}"))?;
+        accepted
+            .map_err(|error| finding!("member {id} rejected a message from {from}: {error}"))?;
         self.run_turn(id)
     }
 
     /// Sends a Raft message, subject to random network faults.
     pub(crate) fn transmit(&mut self, message: Message) {
-        self.maybe_die_voting(&message);
+        self.maybe_crash_after_vote(&message);
         // Never deliver a forwarded proposal to a restarted member. A restarted leader does not remember the proposals that it
         // received earlier, so its deduplication relies on connections closing when the process exits.
         let is_proposal = matches!(message.body, Body::Propose { .. });
@@ -72,7 +73,7 @@ impl World {
         let incarnation = recipient
             .filter(|_| is_proposal)
             .map(|member| member.incarnation);
-        self.send(Sent {
+        self.send(Envelope {
             from: message.from,
             to: message.to,
             content: Content::Message(message),
@@ -85,7 +86,7 @@ impl World {
         from: MemberId,
         node_message: reeve_node::NodeMessage,
     ) {
-        self.send(Sent {
+        self.send(Envelope {
             from,
             to: node_message.to,
             content: Content::NodeMessage(node_message.bytes),
@@ -93,16 +94,16 @@ impl World {
         });
     }
 
-    fn send(&mut self, sent: Sent) {
+    fn send(&mut self, sent: Envelope) {
         let network = &self.options.network;
         let cut = self.cuts.contains(&(sent.from, sent.to));
-        let (loss, repeat) = (network.loss_permille, network.repeat_permille);
+        let (loss, repeat) = (network.loss_permille, network.duplicate_permille);
         if cut || !self.faults_stopped && self.random.chance(loss) {
             self.summary.count("messages lost");
             return;
         }
         if !self.faults_stopped && self.random.chance(repeat) {
-            self.summary.count("messages repeated");
+            self.summary.count("messages duplicated");
             let delay = self.delay();
             self.schedule(delay, Event::Deliver(Box::new(sent.clone())));
         }
@@ -111,9 +112,9 @@ impl World {
     }
 
     /// Sometimes crashes a member right after it grants a vote, and may also cut the link from the candidate to that member.
-    fn maybe_die_voting(&mut self, message: &Message) {
+    fn maybe_crash_after_vote(&mut self, message: &Message) {
         let votes = matches!(message.body, Body::VoteResponse { granted: true });
-        let permille = self.options.faults.die_voting_permille;
+        let permille = self.options.faults.vote_crash_permille;
         if !votes || self.faults_stopped || !self.random.chance(permille) {
             return;
         }

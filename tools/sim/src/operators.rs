@@ -1,6 +1,6 @@
 //! Operator actions: transferring leadership, adding and removing members, replacing members with corrupt disks, and defragmenting.
 
-use super::Checked;
+use super::SimResult;
 use super::finding;
 use super::member::Member;
 use super::options::{MILLISECOND, SECOND, TICK};
@@ -14,21 +14,21 @@ const MAX_MEMBERS: usize = 7;
 impl World {
     /// All members that have not stopped permanently.
     pub(crate) fn member_ids(&self) -> Vec<MemberId> {
-        let here = self.members.values().filter(|member| !member.is_gone());
-        here.map(|member| member.id).collect()
+        let remaining = self.members.values().filter(|member| !member.is_gone());
+        remaining.map(|member| member.id).collect()
     }
 
     /// The latest membership that any member has applied.
     pub(crate) fn configuration(&self) -> ConfigurationState {
         let last = self.configurations.last_key_value();
         last.map_or_else(
-            || ConfigurationState::new(self.options.first_members(), []).unwrap_or_default(),
+            || ConfigurationState::new(self.options.initial_members(), []).unwrap_or_default(),
             |(_, known)| known.clone(),
         )
     }
 
     /// A random member that believes it is the leader. It may already have been deposed.
-    pub(crate) fn some_leader(&mut self) -> Option<MemberId> {
+    pub(crate) fn random_leader(&mut self) -> Option<MemberId> {
         let leads = |id: &MemberId| {
             let running = self.members[id].running.as_ref();
             running.is_some_and(|running| running.node.consensus().is_leader())
@@ -37,8 +37,8 @@ impl World {
         (!leaders.is_empty()).then(|| self.random.pick(&leaders))
     }
 
-    pub(crate) fn transfer(&mut self, to: MemberId) -> Checked {
-        let Some(leader) = self.some_leader() else {
+    pub(crate) fn transfer(&mut self, to: MemberId) -> SimResult {
+        let Some(leader) = self.random_leader() else {
             return Ok(());
         };
         let member = self.members.get_mut(&leader);
@@ -52,7 +52,7 @@ impl World {
     }
 
     /// Defragments a member, which shrinks its page file.
-    pub(crate) fn defragment(&mut self, id: MemberId) -> Checked {
+    pub(crate) fn defragment(&mut self, id: MemberId) -> SimResult {
         let member = self.members.get_mut(&id);
         if let Some(running) = member.and_then(|member| member.running.as_mut()) {
             running.node.defragment();
@@ -62,7 +62,7 @@ impl World {
     }
 
     /// Proposes a membership change, or sometimes two at once.
-    pub(crate) fn change_members(&mut self) -> Checked {
+    pub(crate) fn change_members(&mut self) -> SimResult {
         let is_healthy = !self
             .configuration()
             .members()
@@ -120,7 +120,7 @@ impl World {
         id
     }
 
-    fn propose_change(&mut self, kind: ChangeKind, member: MemberId) -> Checked {
+    fn propose_change(&mut self, kind: ChangeKind, member: MemberId) -> SimResult {
         let change = ConfigurationChange {
             kind,
             member,
@@ -128,7 +128,7 @@ impl World {
         };
         let mut is_accepted = false;
         // Try the members in turn, because the first may be down or know no leader.
-        for id in self.some_leader().into_iter().chain(self.member_ids()) {
+        for id in self.random_leader().into_iter().chain(self.member_ids()) {
             let known = self.members.get_mut(&id);
             let Some(running) = known.and_then(|member| member.running.as_mut()) else {
                 continue;
@@ -137,7 +137,7 @@ impl World {
                 self.summary.count("membership changes proposed");
                 is_accepted = true;
                 if kind != ChangeKind::Remove {
-                    self.newcomers.push((self.now, member));
+                    self.added_members.push((self.now, member));
                 }
                 self.run_turn(id)?;
                 break;
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// Handles an applied membership change: checks that all members agree on it, and schedules a removed member to stop.
-    pub(crate) fn members_changed(&mut self, id: MemberId, changed: MembersChanged) -> Checked {
+    pub(crate) fn members_changed(&mut self, id: MemberId, changed: MembersChanged) -> SimResult {
         let Ok(state) = changed.outcome else {
             self.summary.count("membership changes refused");
             return Ok(());
@@ -205,7 +205,7 @@ impl World {
     }
 
     /// Removes permanently stopped members from the configuration, and stops running members that are not in it.
-    pub(crate) fn tidy_up(&mut self) -> Checked {
+    pub(crate) fn reconcile_membership(&mut self) -> SimResult {
         if !self.faults_stopped {
             return Ok(());
         }
@@ -218,7 +218,7 @@ impl World {
         if let Some(lost) = now.members().find(|id| self.members[id].is_gone()) {
             self.propose_change(ChangeKind::Remove, lost)?;
         }
-        self.schedule(10 * TICK, Event::TidyUp);
+        self.schedule(10 * TICK, Event::ReconcileMembership);
         Ok(())
     }
 

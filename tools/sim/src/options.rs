@@ -35,13 +35,13 @@ pub struct Options {
     pub(crate) network: Network,
     pub(crate) faults: Faults,
     /// Maximum latency of a write or fsync.
-    pub(crate) flush: u64,
+    pub(crate) max_fsync_latency: u64,
     /// Upper bounds on the downtime of a crashed member; one of them is chosen per crash.
-    pub(crate) down: [u64; 3],
+    pub(crate) downtime: [u64; 3],
     /// Whether the disk is fast while a member starts.
     pub(crate) is_quick_to_start: bool,
     /// Latency multipliers for WAL writes; one is chosen per member.
-    pub(crate) log_factors: [u64; 3],
+    pub(crate) wal_latency_factors: [u64; 3],
     /// Maximum clock rate error.
     pub(crate) skew_permille: u64,
     /// Ticks without a leader before an election.
@@ -65,7 +65,7 @@ pub(crate) struct Traffic {
     pub(crate) clients: u64,
     pub(crate) keys: u64,
     /// Maximum pause between two requests of a client.
-    pub(crate) think: u64,
+    pub(crate) max_think_time: u64,
     pub(crate) watchers: u64,
     /// Number of changes that a watcher's catch-up scan examines per step.
     pub(crate) scan: u32,
@@ -79,7 +79,7 @@ pub(crate) struct Traffic {
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     pub(crate) loss_permille: u64,
-    pub(crate) repeat_permille: u64,
+    pub(crate) duplicate_permille: u64,
     /// Maximum normal delay of a message.
     pub(crate) delay: u64,
     /// Share of messages that take up to 100 times longer.
@@ -105,7 +105,7 @@ pub(crate) struct Faults {
     /// Probability that a new leader is immediately crashed or isolated.
     pub(crate) depose_permille: u64,
     /// Probability that a member crashes right after granting a vote.
-    pub(crate) die_voting_permille: u64,
+    pub(crate) vote_crash_permille: u64,
     /// Probability that two membership changes are proposed at once.
     pub(crate) double_change_permille: u64,
     /// Probability that a leader is isolated with the newest members right after applying a membership change.
@@ -113,7 +113,7 @@ pub(crate) struct Faults {
     /// Probability that a new leader fails when its first append responses arrive.
     pub(crate) fail_early_permille: u64,
     /// Probability that a member crashes while installing a snapshot.
-    pub(crate) die_installing_permille: u64,
+    pub(crate) snapshot_install_crash_permille: u64,
 }
 
 fn every(r: &mut Random, permille: u64, average: u64) -> u64 {
@@ -142,11 +142,11 @@ impl Faults {
             defragmentation: 0,
             link_reset: 0,
             depose_permille: r.pick(&[0, 0, 300, 700]),
-            die_voting_permille: 0,
+            vote_crash_permille: 0,
             double_change_permille: r.pick(&[300, 700, 900]),
             split_permille: r.pick(&[0, 900, 900]),
             fail_early_permille: 0,
-            die_installing_permille: r.pick(&[0, 300, 700]),
+            snapshot_install_crash_permille: r.pick(&[0, 300, 700]),
         }
     }
 }
@@ -157,7 +157,7 @@ impl Options {
     pub fn of_seed(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let r = &mut random;
-        let mild = Self {
+        let base = Self {
             seed,
             planted: Planted::default(),
             planted_name: None,
@@ -167,7 +167,7 @@ impl Options {
             traffic: Traffic {
                 clients: r.pick(&[4, 6, 8]),
                 keys: r.pick(&[2, 5, 10]),
-                think: r.pick(&[50, 150]) * MILLISECOND,
+                max_think_time: r.pick(&[50, 150]) * MILLISECOND,
                 watchers: r.pick(&[1, 2, 4]),
                 scan: r.pick(&[1, 3, 100]),
                 holders: r.pick(&[1, 2, 4]),
@@ -175,15 +175,15 @@ impl Options {
             },
             network: Network {
                 loss_permille: r.pick(&[0, 0, 10, 100, 200]),
-                repeat_permille: r.pick(&[0, 10, 100, 500]),
+                duplicate_permille: r.pick(&[0, 10, 100, 500]),
                 delay: r.pick(&[1, 5, 20, 60]) * MILLISECOND,
                 late_permille: r.pick(&[0, 5, 50]),
             },
             faults: Faults::of(r),
-            flush: r.pick(&[1, 5, 30, 150]) * MILLISECOND,
-            down: [20 * MILLISECOND, SECOND, 5 * SECOND],
+            max_fsync_latency: r.pick(&[1, 5, 30, 150]) * MILLISECOND,
+            downtime: [20 * MILLISECOND, SECOND, 5 * SECOND],
             is_quick_to_start: false,
-            log_factors: r.pick(&[[1, 1, 1], [1, 1, 30]]),
+            wal_latency_factors: r.pick(&[[1, 1, 1], [1, 1, 30]]),
             skew_permille: r.pick(&[20, 50, 200]),
             election_ticks: 10,
             pre_vote: r.chance(700),
@@ -210,13 +210,13 @@ impl Options {
             },
             snapshots: SnapshotOptions::default(),
         };
-        let mild = mild.with_short_log(&mut Random::new(seed ^ 0x5eed));
-        let mut mild = mild.with_locks(&mut Random::new(seed ^ 0x10c4));
-        mild.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
+        let base = base.with_short_log(&mut Random::new(seed ^ 0x5eed));
+        let mut base = base.with_locks(&mut Random::new(seed ^ 0x10c4));
+        base.faults.link_reset = every(&mut Random::new(seed ^ 0x2e5e), 500, 3 * SECOND);
         match seed % 4 {
-            0 => mild.with_frequent_elections(r).with_only_elections(r),
-            2 => mild.with_frequent_elections(r),
-            _ => mild,
+            0 => base.with_frequent_elections(r).with_only_elections(r),
+            2 => base.with_frequent_elections(r),
+            _ => base,
         }
     }
 
@@ -228,7 +228,7 @@ impl Options {
             traffic: Traffic {
                 clients: 3,
                 keys: 5,
-                think: 200 * MILLISECOND,
+                max_think_time: 200 * MILLISECOND,
                 watchers: 1,
                 scan: 100,
                 holders: 1,
@@ -236,13 +236,13 @@ impl Options {
             },
             network: Network {
                 loss_permille: 0,
-                repeat_permille: 0,
+                duplicate_permille: 0,
                 delay: MILLISECOND,
                 late_permille: 0,
             },
             faults: Faults::default(),
-            flush: MILLISECOND,
-            log_factors: [1, 1, 1],
+            max_fsync_latency: MILLISECOND,
+            wal_latency_factors: [1, 1, 1],
             is_quick_to_start: true,
             skew_permille: 20,
             election_ticks: 10,
@@ -292,12 +292,12 @@ impl Options {
                 pause: 0,
                 bridge: every(r, 500, 2 * SECOND),
                 depose_permille: r.pick(&[300, 700]),
-                die_voting_permille: r.pick(&[0, 200, 500]),
+                vote_crash_permille: r.pick(&[0, 200, 500]),
                 fail_early_permille: r.pick(&[0, 500, 900]),
                 ..self.faults
             },
-            flush: r.pick(&[1, 20, 100]) * MILLISECOND,
-            down: [MILLISECOND, 5 * MILLISECOND, 20 * MILLISECOND],
+            max_fsync_latency: r.pick(&[1, 20, 100]) * MILLISECOND,
+            downtime: [MILLISECOND, 5 * MILLISECOND, 20 * MILLISECOND],
             is_quick_to_start: true,
             skew_permille: r.pick(&[20, 50]),
             // With a shorter election timeout, clock skew alone would cause elections, and each election renews all leases.
@@ -330,8 +330,8 @@ impl Options {
                 fail_early_permille: 900,
                 ..self.faults
             },
-            flush: r.pick(&[1, 5]) * MILLISECOND,
-            log_factors: [1, 1, 1],
+            max_fsync_latency: r.pick(&[1, 5]) * MILLISECOND,
+            wal_latency_factors: [1, 1, 1],
             pre_vote: false,
             append_bytes: 100,
             ..self
@@ -360,7 +360,7 @@ impl Options {
     }
 
     /// The initial members.
-    pub(crate) fn first_members(&self) -> Vec<MemberId> {
+    pub(crate) fn initial_members(&self) -> Vec<MemberId> {
         (1..=self.voters).collect()
     }
 }

@@ -35,7 +35,7 @@ impl Summary {
     }
 
     /// Mixes values into the trace hash.
-    pub(crate) fn note(&mut self, what: &[u64]) {
+    pub(crate) fn mix_into_trace(&mut self, what: &[u64]) {
         for word in what {
             let mixed = (self.trace ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             self.trace = mixed ^ (mixed >> 29);

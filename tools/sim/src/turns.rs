@@ -2,14 +2,14 @@
 
 use super::options::{MICROSECOND, MILLISECOND};
 use super::world::{Event, Fetch, World};
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_node::{Turn, phrases};
 use reeve_raft::MemberId;
 use std::sync::Arc;
 
 impl World {
     /// Runs a turn of the member, if it is active, and handles its output.
-    pub(crate) fn run_turn(&mut self, id: MemberId) -> Checked {
+    pub(crate) fn run_turn(&mut self, id: MemberId) -> SimResult {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else {
             return Ok(());
@@ -42,7 +42,7 @@ impl World {
         outcome
     }
 
-    fn take_turn(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
+    fn take_turn(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
         self.check_turn(id, turn)?;
         for changed in turn.members.drain(..) {
             self.members_changed(id, changed)?;
@@ -64,22 +64,22 @@ impl World {
             self.schedule(MILLISECOND, Event::Later(id));
         }
         for answered in turn.answers.drain(..) {
-            self.answer(id, answered);
+            self.respond_to_command(id, answered);
         }
         for number in turn.reads.drain(..) {
-            self.answer_read(id, number)?;
+            self.respond_to_read(id, number)?;
         }
         for request in turn.refused.drain(..) {
             self.park(id, request.sequence);
         }
-        for (number, answer) in turn.lease_answers.drain(..) {
-            self.answer_lease(number, answer);
+        for (number, reply) in turn.lease_answers.drain(..) {
+            self.respond_to_lease_request(number, reply);
         }
         Ok(())
     }
 
     /// Counts a member's info messages and warnings. An unexpected warning fails the run.
-    fn check_log_messages(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
+    fn check_log_messages(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
         for report in turn.reports.drain(..) {
             if report.contains(phrases::SNAPSHOT_INSTALLED) {
                 self.summary.count("snapshots installed");
@@ -87,21 +87,21 @@ impl World {
         }
         let disk_faults = &self.members[&id].disk_faults;
         let has_disk_fault = disk_faults.is_full(self.now) || disk_faults.has_failed.get();
-        for notice in turn.notices.drain(..) {
-            if notice.contains(phrases::SLOW_DISK) {
+        for warning in turn.notices.drain(..) {
+            if warning.contains(phrases::SLOW_DISK) {
                 self.summary.count("transfers due to a slow disk");
-            } else if notice.contains(phrases::DISK_FULL) && has_disk_fault {
+            } else if warning.contains(phrases::DISK_FULL) && has_disk_fault {
                 self.summary.count("full disk warnings");
-            } else if notice.contains(phrases::APPLY_STALLED) && has_disk_fault {
+            } else if warning.contains(phrases::APPLY_STALLED) && has_disk_fault {
                 self.summary.count("members waiting for free space");
-            } else if notice.contains(phrases::SNAPSHOT_NOT_STORED) && has_disk_fault {
-                self.summary.count("snapshots that a disk refused");
-            } else if notice.contains(phrases::AUTO_COMPACTION_FAILED) {
+            } else if warning.contains(phrases::SNAPSHOT_NOT_STORED) && has_disk_fault {
+                self.summary.count("snapshot write failures");
+            } else if warning.contains(phrases::AUTO_COMPACTION_FAILED) {
                 // This is expected if the leader was isolated or has crashed.
                 self.summary.count("compactions tried again");
             } else {
                 return Err(finding!(
-                    "member {id} logged an unexpected warning: {notice}"
+                    "member {id} logged an unexpected warning: {warning}"
                 ));
             }
         }
@@ -132,7 +132,7 @@ impl World {
         self.schedule(delay, Event::Pages(fetch));
     }
 
-    fn check_turn(&mut self, id: MemberId, turn: &mut Turn) -> Checked {
+    fn check_turn(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
         let published: Vec<_> = turn.published.drain(..).collect();
         for published in &published {
             self.log.publish(id, published, self.now)?;
@@ -162,7 +162,7 @@ impl World {
             return Ok(());
         };
         let raft = running.node.consensus();
-        self.summary.note(&[
+        self.summary.mix_into_trace(&[
             self.now,
             id,
             raft.term(),
@@ -184,7 +184,7 @@ impl World {
         Ok(())
     }
 
-    fn compare_store(&mut self, id: MemberId, applied: u64) -> Checked {
+    fn compare_store(&mut self, id: MemberId, applied: u64) -> SimResult {
         let Some(running) = &self.members[&id].running else {
             return Ok(());
         };

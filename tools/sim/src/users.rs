@@ -2,7 +2,7 @@
 //! user may write only a few keys.
 
 use super::history::{Kind, Request, Response};
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_engine::auth::{Access, AuthState, Permission, ROOT, Secret};
 use reeve_engine::command::{AuthCommand, Header, RequestId};
 
@@ -113,19 +113,19 @@ pub(crate) fn header(request: RequestId, kind: &Kind, state: &AuthState) -> Head
 }
 
 /// Checks that the guest accessed only its permitted keys.
-pub(crate) fn check(requests: &[Request]) -> Checked {
+pub(crate) fn check(requests: &[Request]) -> SimResult {
     for request in requests.iter().filter(|request| request.is_from_guest) {
         let keys = match &request.kind {
             Kind::PutTwo { first, second } => vec![first, second],
             Kind::Put { key, .. } | Kind::Delete { key } | Kind::Swap { key, .. } => vec![key],
             _ => Vec::new(),
         };
-        let may = |key: &&Vec<u8>| FROM <= key.as_slice() && key.as_slice() < TO;
+        let is_permitted = |key: &&Vec<u8>| FROM <= key.as_slice() && key.as_slice() < TO;
         let was_done = matches!(
             request.response,
             Response::Wrote { .. } | Response::Saw { .. }
         );
-        if was_done && !keys.iter().all(may) {
+        if was_done && !keys.iter().all(is_permitted) {
             return Err(finding!(
                 "the guest's request should have been denied: {request:?}"
             ));

@@ -6,7 +6,7 @@
 use super::log::{Change, History};
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
-use super::{Checked, finding};
+use super::{SimResult, finding};
 use reeve_engine::command::{Interval, Refusal};
 use reeve_engine::mvcc::{ChangeKind, Event as StoreEvent, Revision, Step, WatchScan};
 use reeve_node::PublishedRoot;
@@ -65,7 +65,7 @@ impl Watcher {
         matches_key && event.revision.main >= self.next
     }
 
-    fn receive(&mut self, revision: Revision, change: Change) -> Checked {
+    fn receive(&mut self, revision: Revision, change: Change) -> SimResult {
         if let Some((before, _)) = self.received.last()
             && *before >= revision
         {
@@ -76,7 +76,7 @@ impl Watcher {
     }
 
     /// Checks that the watcher received exactly the history's events, in order, except for compacted ones.
-    fn check(&self, log: &History) -> Checked {
+    fn check(&self, log: &History) -> SimResult {
         let mut received = self.received.iter();
         for (revision, record) in log.iter() {
             let is_missed = |(from, to): &(i64, i64)| (*from..*to).contains(&revision);
@@ -116,7 +116,7 @@ impl World {
     }
 
     /// Advances a watcher: it connects, continues catching up, or may switch members.
-    pub(crate) fn watch(&mut self, number: usize) -> Checked {
+    pub(crate) fn watch(&mut self, number: usize) -> SimResult {
         match self.watchers[number].state {
             WatchState::Disconnected => self.connect(number),
             WatchState::Unsynced(id, incarnation) => return self.catch_up(number, id, incarnation),
@@ -143,7 +143,7 @@ impl World {
         let member = &self.members[&id];
         let pause = if member.is_active(self.now) {
             self.watchers[number].state = WatchState::Unsynced(id, member.incarnation);
-            self.summary.count("watches begun");
+            self.summary.count("watches started");
             MILLISECOND
         } else {
             100 * MILLISECOND
@@ -151,7 +151,7 @@ impl World {
         self.schedule(pause, Event::Watch(number));
     }
 
-    fn catch_up(&mut self, number: usize, id: MemberId, incarnation: u64) -> Checked {
+    fn catch_up(&mut self, number: usize, id: MemberId, incarnation: u64) -> SimResult {
         if !self.is_running(id, incarnation) {
             self.watchers[number].state = WatchState::Disconnected;
             self.schedule(10 * MILLISECOND, Event::Watch(number));
@@ -179,7 +179,7 @@ impl World {
             self.schedule(MILLISECOND, Event::Watch(number));
             return Ok(());
         };
-        self.summary.count("scans for watchers");
+        self.summary.count("catch-up scans");
         let watcher = &mut self.watchers[number];
         match outcome {
             Step::Done(summary) => {
@@ -196,14 +196,14 @@ impl World {
                 watcher.missed.push((watcher.next, compacted));
                 watcher.next = compacted;
             }
-            other => return Err(finding!("a scan for a watcher ends with {other:?}")),
+            other => return Err(finding!("a catch-up scan ended with {other:?}")),
         }
         self.schedule(MILLISECOND, Event::Watch(number));
         Ok(())
     }
 
     /// Delivers newly published events to the member's synced watchers.
-    pub(crate) fn notify_watchers(&mut self, id: MemberId, published: &PublishedRoot) -> Checked {
+    pub(crate) fn notify_watchers(&mut self, id: MemberId, published: &PublishedRoot) -> SimResult {
         let incarnation = self.members[&id].incarnation;
         self.published.insert(id, published.revision);
         for watcher in &mut self.watchers {
@@ -227,7 +227,7 @@ impl World {
         Ok(())
     }
 
-    pub(crate) fn check_watchers(&mut self) -> Checked {
+    pub(crate) fn check_watchers(&mut self) -> SimResult {
         for watcher in &self.watchers {
             watcher.check(&self.log)?;
             self.summary

@@ -9,12 +9,12 @@ use super::holders::{FIRST_HOLDER, Holder};
 use super::lockers::{self, FIRST_LOCKER, Locker};
 use super::log::History;
 use super::member::{CORRUPT_PAGE, Member};
-use super::network::Sent;
+use super::network::Envelope;
 use super::options::{MILLISECOND, Options, RECOVERY_PHASE, SECOND, TICK};
 use super::random::Random;
 use super::summary::Summary;
 use super::watches::Watcher;
-use super::{Checked, Finding, finding, users};
+use super::{Finding, SimResult, finding, users};
 use reeve_engine::pages::{PageFault, PageSpace};
 use reeve_raft::{ConfigurationState, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ pub(crate) struct Fetch {
 /// A scheduled event.
 pub(crate) enum Event {
     Tick(MemberId),
-    Deliver(Box<Sent>),
+    Deliver(Box<Envelope>),
     /// A member runs a turn because it has work left or its pause has ended.
     Work(MemberId),
     /// A member runs a turn for throttled work that it had deferred.
@@ -53,7 +53,7 @@ pub(crate) enum Event {
     /// A disk fault ends.
     RepairDisk(MemberId, Fault),
     /// The operator cleans up the membership after the faults have stopped.
-    TidyUp,
+    ReconcileMembership,
     /// A watcher takes its next step.
     Watch(usize),
     NextRequest(u64),
@@ -92,13 +92,13 @@ pub(crate) struct World {
     /// When each member last became leader.
     pub(crate) elected: BTreeMap<MemberId, u64>,
     /// Members that an operator has added, and when.
-    pub(crate) newcomers: Vec<(u64, MemberId)>,
+    pub(crate) added_members: Vec<(u64, MemberId)>,
     /// Each membership, by the index of the entry that established it.
     pub(crate) configurations: BTreeMap<u64, ConfigurationState>,
 }
 
 impl World {
-    pub(crate) fn new(options: Options) -> Checked<Self> {
+    pub(crate) fn new(options: Options) -> SimResult<Self> {
         let mut world = Self {
             random: Random::new(options.seed ^ 0xfeed),
             now: 0,
@@ -115,11 +115,11 @@ impl World {
             published: BTreeMap::new(),
             elected: BTreeMap::new(),
             deferred: BTreeSet::new(),
-            newcomers: Vec::new(),
+            added_members: Vec::new(),
             configurations: BTreeMap::new(),
             options,
         };
-        for id in world.options.first_members() {
+        for id in world.options.initial_members() {
             let member = Member::new(id, &world.options, &mut world.random);
             world.members.insert(id, member);
             let first = world.random.between(0, TICK);
@@ -147,14 +147,14 @@ impl World {
         self.queue.insert((self.now + delay, self.sequence), event);
     }
 
-    pub(crate) fn run(mut self) -> Checked<Summary> {
+    pub(crate) fn run(mut self) -> SimResult<Summary> {
         match self.run_phases() {
             Ok(()) => Ok(self.summary),
             Err(Finding(text)) => Err(Finding(format!("{text}\n{}", self.describe()))),
         }
     }
 
-    fn run_phases(&mut self) -> Checked {
+    fn run_phases(&mut self) -> SimResult {
         let end = self.options.fault_phase;
         self.run_until(end)?;
         self.stop_faults()?;
@@ -166,8 +166,8 @@ impl World {
         let requests = &self.clients.requests;
         history::check(requests, &self.log)?;
         users::check(requests)?;
-        let taken = lockers::check(requests, &self.log)?;
-        self.summary.count_many("locks taken", taken);
+        let acquisitions = lockers::check(requests, &self.log)?;
+        self.summary.count_many("locks taken", acquisitions);
         let expired = causes::check(requests, &self.log, self.options.skew_permille)?;
         self.summary
             .count_many("keys deleted with their lease", expired);
@@ -212,7 +212,7 @@ impl World {
             .min()
     }
 
-    pub(crate) fn run_until(&mut self, end: u64) -> Checked {
+    pub(crate) fn run_until(&mut self, end: u64) -> SimResult {
         loop {
             let next = self.queue.first_key_value().map(|((time, _), _)| *time);
             match (next, self.next_disk()) {
@@ -236,7 +236,7 @@ impl World {
         Ok(())
     }
 
-    fn handle(&mut self, event: Event) -> Checked {
+    fn handle(&mut self, event: Event) -> SimResult {
         match event {
             Event::Tick(id) => self.tick(id),
             Event::Deliver(sent) => self.deliver(*sent),
@@ -262,7 +262,7 @@ impl World {
                 self.repair_disk(id, fault);
                 Ok(())
             }
-            Event::TidyUp => self.tidy_up(),
+            Event::ReconcileMembership => self.reconcile_membership(),
             Event::Watch(number) => self.watch(number),
             Event::NextRequest(client) => self.send_request(client),
             Event::RequestTimeout(number) => {
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    fn start(&mut self, id: MemberId) -> Checked {
+    fn start(&mut self, id: MemberId) -> SimResult {
         let (seed, now) = (self.random.next(), self.now);
         let Some(member) = self.members.get_mut(&id) else {
             return Ok(());
@@ -293,7 +293,7 @@ impl World {
         }
         if let Err(why) = member.start(&self.options, seed, now) {
             if member.disk_faults.is_full(now) {
-                self.summary.count("starts refused by a full disk");
+                self.summary.count("failed starts on a full disk");
                 self.schedule(SECOND, Event::Restart(id));
                 return Ok(());
             }
@@ -316,7 +316,7 @@ impl World {
         Ok(())
     }
 
-    fn tick(&mut self, id: MemberId) -> Checked {
+    fn tick(&mut self, id: MemberId) -> SimResult {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else {
             return Ok(());
@@ -333,7 +333,7 @@ impl World {
     }
 
     /// Loads the requested pages and runs a turn immediately, before they can be evicted again.
-    fn load_pages(&mut self, fetch: Fetch) -> Checked {
+    fn load_pages(&mut self, fetch: Fetch) -> SimResult {
         let (id, now) = (fetch.id, self.now);
         let Some(member) = self
             .members
@@ -348,10 +348,10 @@ impl World {
                 self.schedule(paused_until - now, Event::Pages(fetch));
                 return Ok(());
             }
-            let brought = fetch.space.load_pages(&fetch.faults);
+            let loaded = fetch.space.load_pages(&fetch.faults);
             // Ignore pages that were requested from a store that has since been replaced.
             let is_current = Arc::ptr_eq(&fetch.space, &running.space);
-            if let Err(damage) = brought
+            if let Err(damage) = loaded
                 && is_current
             {
                 return self.stopped(id, &format!("{CORRUPT_PAGE}: {damage}"));
@@ -366,16 +366,16 @@ impl World {
     }
 
     /// Stops all faults and starts the recovery phase.
-    fn stop_faults(&mut self) -> Checked {
+    fn stop_faults(&mut self) -> SimResult {
         self.faults_stopped = true;
         self.cuts.clear();
         for id in self.member_ids() {
             if let Some(member) = self.members.get_mut(&id) {
                 member.paused_until = member.paused_until.min(self.now);
                 member.disk_faults.max_latency.set(MILLISECOND);
-                member.disk_faults.end();
-                member.disk_faults.die_installing_permille.set(0);
-                member.disk_faults.empty(self.now);
+                member.disk_faults.cancel_pending();
+                member.disk_faults.snapshot_install_crash_permille.set(0);
+                member.disk_faults.clear_disk_full(self.now);
                 member.device.set_capacity(u64::MAX);
             }
             // Do not start a member that never joined the cluster.
@@ -384,13 +384,13 @@ impl World {
                 self.run_turn(id)?;
             }
         }
-        self.schedule(SECOND, Event::TidyUp);
+        self.schedule(SECOND, Event::ReconcileMembership);
         Ok(())
     }
 
     /// Checks that there is exactly one leader, that all members have applied everything and have equal stores, and that requests
     /// succeed again.
-    fn check_recovery(&mut self) -> Checked {
+    fn check_recovery(&mut self) -> SimResult {
         let committed = self.checks.committed_index();
         let mut leaders = 0;
         let member_ids = self.configuration();
@@ -425,7 +425,7 @@ impl World {
         // learner may also need this long to catch up if messages are small and many are lost.
         let timeout = self.options.snapshots.patience_ticks * TICK;
         let settled = self.options.fault_phase + 5 * SECOND + timeout;
-        let late = |request: &&history::Request| request.called > settled && !request.was_behind;
+        let late = |request: &&history::Request| request.sent_at > settled && !request.was_behind;
         let requests = self.clients.requests.iter().filter(late);
         let unanswered: Vec<_> = requests.filter(|request| request.ended.is_none()).collect();
         let traffic = &self.options.traffic;

@@ -46,7 +46,7 @@ const EXPECTED_EVENTS: [&str; 34] = [
     "members stopped by a failed write",
     "members that have left",
     "messages lost",
-    "messages repeated",
+    "messages duplicated",
     "parcels",
     "partitions",
     "one-way partitions",
@@ -54,8 +54,8 @@ const EXPECTED_EVENTS: [&str; 34] = [
     "serializable reads",
     "slow disks",
     "snapshots installed",
-    "splits after a change",
-    "watches begun",
+    "splits after reconfiguration",
+    "watches started",
     "unanswered",
 ];
 

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use super::context::{Caller, Response};
 use super::keyspace::{Keyspace, Read};
 use super::values::{Pool, Value};
-use super::{Checked, violation};
+use super::{SoakResult, violation};
 use reeve_bench::messages::requests::{self, Txn};
 use reeve_bench::messages::{responses, responses::bytes_of};
 use reeve_bench::method::Method;
@@ -18,7 +18,7 @@ use reeve_bench::method::Method;
 const KEYS: usize = 100;
 
 /// The content of an observation.
-enum Seen {
+enum ObservedState {
     /// The response to a read.
     Response { read: Read, message: Vec<u8> },
     /// Whether the key's mod revision was equal to `compared`, where 0 means that the key does not exist.
@@ -34,7 +34,7 @@ enum Seen {
 /// An observation of the state at `revision`.
 struct Observation {
     revision: i64,
-    seen: Seen,
+    seen: ObservedState,
     /// The value of `Contested::write_phases` at the time of the observation.
     write_phases: Vec<u64>,
 }
@@ -57,7 +57,7 @@ impl Contested {
         }
     }
 
-    fn observe(&mut self, revision: i64, seen: Seen) {
+    fn observe(&mut self, revision: i64, seen: ObservedState) {
         // If the response arrived after a later compaction, the model has already dropped that revision.
         if revision >= self.keys.known_from {
             let write_phases = self.write_phases.clone();
@@ -70,7 +70,7 @@ impl Contested {
     }
 
     /// Verifies the observations whose concurrent writes have all been added to the model.
-    pub(super) fn verify(&mut self, pool: &Pool) -> Checked {
+    pub(super) fn verify(&mut self, pool: &Pool) -> SoakResult {
         while let Some(observation) = self.observations.front() {
             let mut write_phases = observation.write_phases.iter().zip(&self.write_phases);
             if write_phases.any(|(then, now)| then % 2 == 1 && then == now) {
@@ -82,11 +82,13 @@ impl Contested {
         Ok(())
     }
 
-    fn check(&self, observation: &Observation, pool: &Pool) -> Checked {
+    fn check(&self, observation: &Observation, pool: &Pool) -> SoakResult {
         let revision = observation.revision;
         match &observation.seen {
-            Seen::Response { read, message } => self.keys.check(read, revision, message, pool),
-            Seen::Modified {
+            ObservedState::Response { read, message } => {
+                self.keys.check(read, revision, message, pool)
+            }
+            ObservedState::Modified {
                 key,
                 compared,
                 equal,
@@ -96,11 +98,11 @@ impl Contested {
                     return Ok(());
                 }
                 Err(violation!(
-                    "contested key {key} as of revision {revision} was compared with {compared}: found equal: {equal}, \
-                     expected its modification at {modified}"
+                    "contested key {key} as of revision {revision} was compared with {compared}: equal = {equal}, \
+                     but the model's mod revision is {modified}"
                 ))
             }
-            Seen::Exists { key, exists } => {
+            ObservedState::Exists { key, exists } => {
                 let live = self.keys.at(*key, revision);
                 if live.is_some() == *exists {
                     return Ok(());
@@ -117,7 +119,7 @@ impl Contested {
     }
 
     /// Verifies all remaining observations and reads all keys. No writes may be in flight.
-    pub(super) fn check_everything(&mut self, caller: &mut Caller<'_>) -> Checked {
+    pub(super) fn check_everything(&mut self, caller: &mut Caller<'_>) -> SoakResult {
         let pool = &caller.context.pool;
         self.verify(pool)?;
         self.forget_before(caller.context.compaction_done.load(SeqCst));
@@ -151,28 +153,28 @@ pub(super) struct Contender<'a, 'b> {
 
 impl Contender<'_, '_> {
     /// Sends one random request, then verifies the observations that are ready.
-    pub(super) fn step(&mut self, past: i64) -> Checked {
+    pub(super) fn step(&mut self, past_revision: i64) -> SoakResult {
         let key = self.random.usize(..KEYS);
         match self.random.u32(0..100) {
             0..25 => self.write(|contender| contender.put(key)),
             25..40 => self.write(|contender| contender.delete(key)),
             40..65 => self.write(|contender| contender.swap(key)),
             65..85 => self.read(0),
-            _ => self.read(past),
+            _ => self.read(past_revision),
         }?;
         let context = self.caller.context;
         context.contested().verify(&context.pool)
     }
 
     /// Runs a write. Observations that might include the write are not verified until it has been added to the model.
-    fn write(&mut self, write: impl FnOnce(&mut Self) -> Checked) -> Checked {
+    fn write(&mut self, write: impl FnOnce(&mut Self) -> SoakResult) -> SoakResult {
         self.caller.context.contested().write_phases[self.worker] += 1;
         let outcome = write(self);
         self.caller.context.contested().write_phases[self.worker] += 1;
         outcome
     }
 
-    fn put(&mut self, key: usize) -> Checked {
+    fn put(&mut self, key: usize) -> SoakResult {
         let context = self.caller.context;
         let value = Value::draw(self.random);
         let name = context.contested().keys.name(key);
@@ -187,7 +189,7 @@ impl Contender<'_, '_> {
         Ok(())
     }
 
-    fn delete(&mut self, key: usize) -> Checked {
+    fn delete(&mut self, key: usize) -> SoakResult {
         let context = self.caller.context;
         let name = context.contested().keys.name(key);
         let delete = |out: &mut Vec<u8>| requests::delete(out, &name, &[]);
@@ -201,12 +203,12 @@ impl Contender<'_, '_> {
         }
         context
             .contested()
-            .observe(as_of, Seen::Exists { key, exists });
+            .observe(as_of, ObservedState::Exists { key, exists });
         Ok(())
     }
 
     /// Puts the key if its mod revision is still the last known one, and otherwise reads it.
-    fn swap(&mut self, key: usize) -> Checked {
+    fn swap(&mut self, key: usize) -> SoakResult {
         let context = self.caller.context;
         let value = Value::draw(self.random);
         let (name, compared) = {
@@ -244,9 +246,9 @@ impl Contender<'_, '_> {
             let message = last_range(&response).to_vec();
             context
                 .contested()
-                .observe(as_of, Seen::Response { read, message });
+                .observe(as_of, ObservedState::Response { read, message });
         }
-        let seen = Seen::Modified {
+        let seen = ObservedState::Modified {
             key,
             compared,
             equal,
@@ -256,7 +258,7 @@ impl Contender<'_, '_> {
     }
 
     /// Reads all contested keys.
-    fn read(&mut self, revision: i64) -> Checked {
+    fn read(&mut self, revision: i64) -> SoakResult {
         let context = self.caller.context;
         let read = Read {
             keys: 0..KEYS,
@@ -282,7 +284,7 @@ impl Contender<'_, '_> {
         let message = response.message;
         context
             .contested()
-            .observe(as_of, Seen::Response { read, message });
+            .observe(as_of, ObservedState::Response { read, message });
         Ok(())
     }
 }

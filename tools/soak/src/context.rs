@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::contested::Contested;
 use super::values::Pool;
-use super::{Checked, violation};
+use super::{SoakResult, violation};
 use reeve_bench::client::Client;
 use reeve_bench::clock::{Nanos, now};
 use reeve_bench::error::{BenchError, BenchResult};
@@ -88,7 +88,7 @@ impl RunContext {
     }
 
     /// Passes `outcome` through, and stops the other threads if it is an error.
-    pub(super) fn stop_on_error<T>(&self, outcome: Checked<T>) -> Checked<T> {
+    pub(super) fn stop_on_error<T>(&self, outcome: SoakResult<T>) -> SoakResult<T> {
         if outcome.is_err() {
             self.failed.store(true, SeqCst);
         }
@@ -152,7 +152,7 @@ impl<'a> Caller<'a> {
         &mut self,
         method: Method,
         encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Checked<Response> {
+    ) -> SoakResult<Response> {
         let known = self.context.newest();
         let begin = now();
         let outcome = self.client.call(method, encode);
@@ -177,7 +177,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Counts a write that changed the store, and checks that it created a new revision.
-    pub(super) fn wrote(&self, response: &Response) -> Checked<i64> {
+    pub(super) fn wrote(&self, response: &Response) -> SoakResult<i64> {
         self.context.writes.fetch_add(1, SeqCst);
         if response.revision > response.known {
             return Ok(response.revision);
@@ -189,7 +189,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Accepts a "compacted" error if a compaction past `revision` has been requested. Any other error fails the run.
-    pub(super) fn expect_compacted(&self, revision: i64, error: BenchError) -> Checked {
+    pub(super) fn expect_compacted(&self, revision: i64, error: BenchError) -> SoakResult {
         let BenchError::Refused { status, .. } = &error else {
             return Err(error);
         };

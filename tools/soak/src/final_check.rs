@@ -6,7 +6,7 @@ use super::keyspace::{Event, Keyspace};
 use super::maintenance::hash;
 use super::values::Pool;
 use super::worker::Worker;
-use super::{Checked, violation};
+use super::{SoakResult, violation};
 use reeve_bench::messages::requests::Range;
 use reeve_bench::messages::responses::range_count;
 use reeve_bench::messages::{bytes, integer};
@@ -14,7 +14,11 @@ use reeve_bench::method::Method;
 use reeve_bench::target::Target;
 
 /// Checks that the store has no key or revision that the workers did not create, and that HashKV returns the hash that etcd would.
-pub(super) fn check(context: &RunContext, target: &Target, workers: &mut [Worker<'_>]) -> Checked {
+pub(super) fn check(
+    context: &RunContext,
+    target: &Target,
+    workers: &mut [Worker<'_>],
+) -> SoakResult {
     let mut caller = Caller::connect(context, target)?;
     let mut contested = context.contested();
     contested.check_everything(&mut caller)?;

@@ -35,8 +35,8 @@ mod tests {
     fn warm_up_and_fluctuation_are_not_growth() {
         let fills: Vec<u64> = (0..100).map(|at| at.min(20) * 50 * MB).collect();
         assert_eq!(find(&fills), None);
-        let saw: Vec<u64> = (0..100).map(|at| (100 + at % 10 * 30) * MB).collect();
-        assert_eq!(find(&saw), None);
+        let sawtooth: Vec<u64> = (0..100).map(|at| (100 + at % 10 * 30) * MB).collect();
+        assert_eq!(find(&sawtooth), None);
         assert_eq!(find(&[]), None);
         assert_eq!(find(&[1, 900 * MB]), None);
     }

@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use super::values::{Pool, Value};
-use super::{Checked, violation};
+use super::{SoakResult, violation};
 use reeve_bench::messages::requests;
 use reeve_bench::messages::responses::{self, KeyValue};
 
 /// The state of an existing key at some revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Live {
+pub(super) struct KeyState {
     pub(super) created: i64,
     pub(super) modified: i64,
     /// The sub-revision: the position among the changes of that revision.
@@ -18,7 +18,7 @@ pub(super) struct Live {
     pub(super) value: Value,
 }
 
-impl Live {
+impl KeyState {
     /// The key-value that a response must contain. The value is omitted if `pool` is `None`.
     fn expected<'a>(&self, key: &'a [u8], pool: Option<&'a Pool>) -> KeyValue<'a> {
         KeyValue {
@@ -41,9 +41,9 @@ struct Change {
 }
 
 impl Change {
-    fn after(before: Option<Live>, change: &Change) -> Option<Live> {
+    fn after(before: Option<KeyState>, change: &Change) -> Option<KeyState> {
         let value = change.value?;
-        Some(Live {
+        Some(KeyState {
             created: before.map_or(change.revision, |live| live.created),
             modified: change.revision,
             sub: change.sub,
@@ -57,13 +57,13 @@ impl Change {
 #[derive(Clone, Debug, Default)]
 struct History {
     /// The key's state at the revision up to which the history was dropped.
-    first: Option<Live>,
+    first: Option<KeyState>,
     /// The later changes, in revision order.
     changes: Vec<Change>,
 }
 
 impl History {
-    fn at(&self, revision: i64) -> Option<Live> {
+    fn at(&self, revision: i64) -> Option<KeyState> {
         let seen = self
             .changes
             .iter()
@@ -77,7 +77,7 @@ pub(super) struct Event {
     pub(super) revision: (i64, i64),
     pub(super) key: Vec<u8>,
     /// None for a deletion.
-    pub(super) live: Option<Live>,
+    pub(super) live: Option<KeyState>,
 }
 
 impl Event {
@@ -187,12 +187,12 @@ impl Keyspace {
     }
 
     /// The key as of `revision`.
-    pub(super) fn at(&self, key: usize, revision: i64) -> Option<Live> {
+    pub(super) fn at(&self, key: usize, revision: i64) -> Option<KeyState> {
         self.histories[key].at(revision)
     }
 
     /// The key as of its last change.
-    pub(super) fn newest(&self, key: usize) -> Option<Live> {
+    pub(super) fn newest(&self, key: usize) -> Option<KeyState> {
         self.at(key, i64::MAX)
     }
 
@@ -236,9 +236,9 @@ impl Keyspace {
         revision: i64,
         response: &[u8],
         pool: &Pool,
-    ) -> Checked {
+    ) -> SoakResult {
         let live = |key: usize| Some((key, self.at(key, revision)?));
-        let live: Vec<(usize, Live)> = read.keys.clone().filter_map(live).collect();
+        let live: Vec<(usize, KeyState)> = read.keys.clone().filter_map(live).collect();
         let what = || format!("{}{read:?} as of revision {revision}", self.prefix);
         let count = responses::range_count(response);
         if count != live.len() as i64 {
@@ -282,7 +282,7 @@ impl Keyspace {
     fn compare(
         &self,
         key: usize,
-        live: Live,
+        live: KeyState,
         found: &KeyValue<'_>,
         pool: Option<&Pool>,
     ) -> Result<(), String> {

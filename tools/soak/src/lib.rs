@@ -27,4 +27,4 @@ macro_rules! violation {
 use violation;
 
 /// The result of a check.
-type Checked<T = ()> = Result<T, BenchError>;
+type SoakResult<T = ()> = Result<T, BenchError>;

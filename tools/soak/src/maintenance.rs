@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::context::{Caller, RunContext};
-use super::{Checked, violation};
+use super::{SoakResult, violation};
 use reeve_bench::messages::requests;
 use reeve_bench::messages::responses::number_of;
 use reeve_bench::method::Method;
@@ -21,7 +21,7 @@ const COMPACTION_TIMEOUT: Duration = Duration::from_secs(600);
 const MAX_RETAINED_REVISIONS: i64 = 20_000;
 
 /// Periodically compacts at a recent revision, and checks HashKV after every third compaction.
-pub(super) fn run(context: &RunContext, target: &Target) -> Checked {
+pub(super) fn run(context: &RunContext, target: &Target) -> SoakResult {
     let mut caller = Caller::connect_with(context, target, COMPACTION_TIMEOUT)?;
     let mut random = fastrand::Rng::with_seed(context.seed ^ 0x57e3);
     for round in 1.. {
@@ -37,7 +37,7 @@ pub(super) fn run(context: &RunContext, target: &Target) -> Checked {
     Ok(())
 }
 
-fn compact(caller: &mut Caller<'_>, random: &mut fastrand::Rng) -> Checked {
+fn compact(caller: &mut Caller<'_>, random: &mut fastrand::Rng) -> SoakResult {
     let context = caller.context;
     let done = context.compaction_done.load(SeqCst);
     let revision = context.newest() - random.i64(0..MAX_RETAINED_REVISIONS);
@@ -55,7 +55,7 @@ fn compact(caller: &mut Caller<'_>, random: &mut fastrand::Rng) -> Checked {
 }
 
 /// Checks that concurrent writes do not change the hash at an earlier revision.
-fn hash_twice(caller: &mut Caller<'_>) -> Checked {
+fn hash_twice(caller: &mut Caller<'_>) -> SoakResult {
     let revision = caller.context.newest();
     let first = hash(caller, revision)?;
     caller.context.pause(HASH_PAUSE);
@@ -69,7 +69,7 @@ fn hash_twice(caller: &mut Caller<'_>) -> Checked {
 }
 
 /// Returns HashKV's hash, compact revision and hash revision.
-pub(super) fn hash(caller: &mut Caller<'_>, revision: i64) -> Checked<[i64; 3]> {
+pub(super) fn hash(caller: &mut Caller<'_>, revision: i64) -> SoakResult<[i64; 3]> {
     let response = caller.call(Method::HashKV, |out| requests::hash_kv(out, revision))?;
     Ok([2, 3, 4].map(|field| number_of(&response.message, field)))
 }

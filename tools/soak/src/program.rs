@@ -14,7 +14,7 @@ use super::final_check;
 use super::record::Record;
 use super::server::Server;
 use super::worker::Worker;
-use super::{Checked, maintenance, values};
+use super::{SoakResult, maintenance, values};
 use reeve_bench::clock::{nanos, parse_duration};
 use reeve_bench::error::BenchError;
 use reeve_bench::report::printer;
@@ -78,7 +78,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
+fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> SoakResult {
     let folder = &options.folder;
     let in_folder = || BenchError::local(folder.display().to_string());
     fs::create_dir(folder).map_err(in_folder())?;
@@ -102,7 +102,7 @@ fn run(options: &Options, seed: u64, interrupted: &Arc<AtomicBool>) -> Checked {
     let keys = (bytes / values::MEAN_BYTES).max(1) as usize;
     let mut workers = (0..options.workers.into())
         .map(|number| Worker::new(&context, &server.target, number, keys))
-        .collect::<Checked<Vec<_>>>()?;
+        .collect::<SoakResult<Vec<_>>>()?;
     on_all_workers(&context, &mut workers, Worker::fill)?;
     printer::line(format!(
         "filled with {} keys",
@@ -142,7 +142,7 @@ fn load(
     server: &Server,
     workers: &mut [Worker<'_>],
     options: &Options,
-) -> Checked<Record> {
+) -> SoakResult<Record> {
     std::thread::scope(|scope| {
         let maintenance =
             scope.spawn(|| context.stop_on_error(maintenance::run(context, &server.target)));
@@ -158,15 +158,15 @@ fn load(
 fn on_all_workers<'a>(
     context: &RunContext,
     workers: &mut [Worker<'a>],
-    work: fn(&mut Worker<'a>) -> Checked,
-) -> Checked {
+    work: fn(&mut Worker<'a>) -> SoakResult,
+) -> SoakResult {
     std::thread::scope(|scope| {
         let threads: Vec<_> = workers
             .iter_mut()
             .map(|worker| scope.spawn(move || context.stop_on_error(work(worker))))
             .collect();
         // Join all threads, then return the first error.
-        let outcomes: Vec<Checked> = threads.into_iter().map(joined).collect();
+        let outcomes: Vec<SoakResult> = threads.into_iter().map(joined).collect();
         outcomes.into_iter().collect()
     })
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::context::RunContext;
-use super::{Checked, growth, violation};
+use super::{SoakResult, growth, violation};
 use reeve_bench::clock::{Nanos, SECOND, now};
 use reeve_bench::error::BenchError;
 use reeve_bench::process::ProcessSample;
@@ -18,7 +18,7 @@ use reeve_bench::report::table::{figures, latency, size};
 const ROWS: usize = 15;
 
 /// Interval at which unmapped pages are dropped from the page cache, so that the server must read them from disk again.
-const CACHED_SECONDS: usize = 15;
+const CACHE_DROP_INTERVAL_SECONDS: usize = 15;
 
 /// The sample for one second.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,7 +36,7 @@ pub(super) struct Record(Vec<Sample>);
 
 impl Record {
     /// Samples process `pid` and its data directory `folder` until the run ends.
-    pub(super) fn take(context: &RunContext, pid: u32, folder: &Path) -> Checked<Self> {
+    pub(super) fn take(context: &RunContext, pid: u32, folder: &Path) -> SoakResult<Self> {
         let mut record = Self::default();
         context.take_counts();
         let begin = now();
@@ -54,7 +54,7 @@ impl Record {
                 anonymous: seen.anonymous_bytes,
                 disk: files_below(folder).iter().map(|(_, bytes)| bytes).sum(),
             });
-            if record.0.len().is_multiple_of(CACHED_SECONDS) {
+            if record.0.len().is_multiple_of(CACHE_DROP_INTERVAL_SECONDS) {
                 drop_cache(folder);
             }
         }
@@ -89,7 +89,7 @@ impl Record {
     }
 
     /// Fails if the server's memory or disk usage grows without bound.
-    pub(super) fn verify(&self) -> Checked {
+    pub(super) fn verify(&self) -> SoakResult {
         type Column = (&'static str, fn(&Sample) -> u64);
         let columns: [Column; 3] = [
             ("resident memory", |sample| sample.resident),

@@ -12,7 +12,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::Checked;
+use super::SoakResult;
 use reeve_bench::client::Client;
 use reeve_bench::clock::{nanos, now};
 use reeve_bench::error::BenchError;
@@ -38,7 +38,7 @@ impl Server {
         folder: &Path,
         memory_bytes: u64,
         quota_bytes: u64,
-    ) -> Checked<Self> {
+    ) -> SoakResult<Self> {
         let local = BenchError::local;
         let hard = getrlimit(Resource::RLIMIT_RSS).map_or(memory_bytes, |(_, hard)| hard);
         setrlimit(Resource::RLIMIT_RSS, memory_bytes.min(hard), hard)
@@ -70,7 +70,7 @@ impl Server {
         Ok(server)
     }
 
-    fn wait_until_ready(&mut self) -> Checked {
+    fn wait_until_ready(&mut self) -> SoakResult {
         let deadline = now() + nanos(START_STOP_TIMEOUT);
         loop {
             let client =
@@ -96,7 +96,7 @@ impl Server {
     }
 
     /// Stops the server gracefully.
-    pub(super) fn stop(mut self) -> Checked {
+    pub(super) fn stop(mut self) -> SoakResult {
         let pid = Pid::from_raw(self.process.id().cast_signed());
         kill(pid, Signal::SIGTERM)
             .map_err(|error| BenchError::local("stopping the server")(error.into()))?;
@@ -108,8 +108,8 @@ impl Server {
             }
         };
         // Like etcd, the server re-raises the signal after a clean shutdown.
-        let is_orderly = |status: &ExitStatus| status.signal() == Some(Signal::SIGTERM as i32);
-        if status.as_ref().is_some_and(is_orderly) {
+        let is_clean_exit = |status: &ExitStatus| status.signal() == Some(Signal::SIGTERM as i32);
+        if status.as_ref().is_some_and(is_clean_exit) {
             return Ok(());
         }
         let how = status.map_or("still running".into(), |status| status.to_string());

@@ -3,7 +3,7 @@
 /// Number of distinct start positions in the pool.
 const POSITIONS: usize = 1 << 20;
 /// Maximum value length.
-const LONGEST: usize = 32 << 10;
+const MAX_VALUE_BYTES: usize = 32 << 10;
 
 /// Approximate mean length of the generated values.
 pub(super) const MEAN_BYTES: u64 = 1376;
@@ -21,7 +21,7 @@ impl Value {
         let length = match random.u32(0..100) {
             0..70 => random.u32(64..512),
             70..97 => random.u32(512..4096),
-            _ => random.u32(4096..LONGEST as u32),
+            _ => random.u32(4096..MAX_VALUE_BYTES as u32),
         };
         Self {
             start: random.u32(..POSITIONS as u32),
@@ -36,7 +36,7 @@ pub(super) struct Pool(Vec<u8>);
 impl Pool {
     /// Creates a pool. Equal seeds produce equal pools.
     pub(super) fn new(seed: u64) -> Self {
-        let mut bytes = vec![0; POSITIONS + LONGEST];
+        let mut bytes = vec![0; POSITIONS + MAX_VALUE_BYTES];
         fastrand::Rng::with_seed(seed).fill(&mut bytes);
         Self(bytes)
     }

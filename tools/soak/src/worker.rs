@@ -8,7 +8,7 @@ use super::contested::{Contender, last_range};
 use super::context::{Caller, REQUEST_TIMEOUT, RunContext};
 use super::keyspace::{Keyspace, Read, describe};
 use super::values::Value;
-use super::{Checked, violation};
+use super::{SoakResult, violation};
 use reeve_bench::client::Client;
 use reeve_bench::clock::{nanos, now};
 use reeve_bench::error::BenchError;
@@ -40,7 +40,7 @@ impl<'a> Worker<'a> {
         target: &Target,
         number: usize,
         keys: usize,
-    ) -> Checked<Self> {
+    ) -> SoakResult<Self> {
         let seed = context.seed.wrapping_mul(1_000_003) + number as u64;
         Ok(Self {
             caller: Caller::connect(context, target)?,
@@ -52,27 +52,27 @@ impl<'a> Worker<'a> {
     }
 
     /// Connects to the restarted server.
-    pub(super) fn reconnect(&mut self, target: &Target) -> Checked {
+    pub(super) fn reconnect(&mut self, target: &Target) -> SoakResult {
         self.caller = Caller::connect(self.caller.context, target)?;
         self.target = target.clone();
         Ok(())
     }
 
     /// Puts all keys.
-    pub(super) fn fill(&mut self) -> Checked {
+    pub(super) fn fill(&mut self) -> SoakResult {
         let mut key = 0;
         while key < self.keys.len() && !self.caller.context.has_stopped() {
             let end = (key + FILL_PUTS).min(self.keys.len());
             let puts: Vec<_> = (key..end)
                 .map(|key| (key, Value::draw(&mut self.random)))
                 .collect();
-            self.put_together(&puts)?;
+            self.put_batch(&puts)?;
             key = end;
         }
         Ok(())
     }
 
-    fn put_together(&mut self, puts: &[(usize, Value)]) -> Checked {
+    fn put_batch(&mut self, puts: &[(usize, Value)]) -> SoakResult {
         let (keys, pool) = (&self.keys, &self.caller.context.pool);
         let response = self.caller.call(Method::Txn, |out| {
             let mut txn = Txn(out);
@@ -92,7 +92,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Sends random requests until the run ends.
-    pub(super) fn run(&mut self) -> Checked {
+    pub(super) fn run(&mut self) -> SoakResult {
         while !self.caller.context.is_over() {
             self.step()?;
             let compacted = self.caller.context.compaction_done.load(SeqCst);
@@ -101,26 +101,26 @@ impl<'a> Worker<'a> {
         Ok(())
     }
 
-    fn step(&mut self) -> Checked {
+    fn step(&mut self) -> SoakResult {
         let key = self.random.usize(..self.keys.len());
         match self.random.u32(0..1000) {
             0..350 => self.put(key),
             350..450 => self.read(key..key + 1, 0),
             450..530 => {
-                let past = self.past();
-                self.read(key..key + 1, past)
+                let past_revision = self.past_revision();
+                self.read(key..key + 1, past_revision)
             }
-            530..640 => self.read_interval(key, 0),
+            530..640 => self.read_range(key, 0),
             640..750 => {
-                let past = self.past();
-                self.read_interval(key, past)
+                let past_revision = self.past_revision();
+                self.read_range(key, past_revision)
             }
             750..795 => self.delete(key),
             795..890 => self.transact(key),
             890..895 => self.read_unavailable_revision(key),
             895..900 => self.watch(key),
             _ => {
-                let past = self.past();
+                let past_revision = self.past_revision();
                 let (caller, random) = (&mut self.caller, &mut self.random);
                 let worker = self.number;
                 let mut contender = Contender {
@@ -128,19 +128,19 @@ impl<'a> Worker<'a> {
                     random,
                     worker,
                 };
-                contender.step(past)
+                contender.step(past_revision)
             }
         }
     }
 
     /// A random revision that has not been compacted yet.
-    fn past(&mut self) -> i64 {
+    fn past_revision(&mut self) -> i64 {
         let context = self.caller.context;
         let first = context.compaction_begun.load(SeqCst).max(1);
         self.random.i64(first..=context.newest())
     }
 
-    fn put(&mut self, key: usize) -> Checked {
+    fn put(&mut self, key: usize) -> SoakResult {
         let value = Value::draw(&mut self.random);
         let name = self.keys.name(key);
         let pool = &self.caller.context.pool;
@@ -152,7 +152,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Deletes a key, or occasionally a short range.
-    fn delete(&mut self, key: usize) -> Checked {
+    fn delete(&mut self, key: usize) -> SoakResult {
         let end = match self.random.u32(0..10) {
             0 => (key + self.random.usize(1..20)).min(self.keys.len()),
             _ => key + 1,
@@ -182,7 +182,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs a transaction with a comparison that may fail, several puts, a delete, and a range that must reflect them.
-    fn transact(&mut self, key: usize) -> Checked {
+    fn transact(&mut self, key: usize) -> SoakResult {
         let modified = self.keys.newest(key).map_or(0, |live| live.modified);
         let holds = self.random.u32(0..4) != 0;
         let compared = if holds { modified } else { modified + 1 };
@@ -230,7 +230,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reads or counts a range that starts at `key`. Occasionally the range extends to the last key.
-    fn read_interval(&mut self, key: usize, revision: i64) -> Checked {
+    fn read_range(&mut self, key: usize, revision: i64) -> SoakResult {
         let is_long = self.random.u32(0..50) == 0;
         let length = if is_long {
             self.keys.len()
@@ -254,7 +254,7 @@ impl<'a> Worker<'a> {
         self.check_read(&read)
     }
 
-    fn read(&mut self, keys: Range<usize>, revision: i64) -> Checked {
+    fn read(&mut self, keys: Range<usize>, revision: i64) -> SoakResult {
         let serializable = self.random.bool();
         self.check_read(&Read {
             keys,
@@ -264,7 +264,7 @@ impl<'a> Worker<'a> {
         })
     }
 
-    fn check_read(&mut self, read: &Read) -> Checked {
+    fn check_read(&mut self, read: &Read) -> SoakResult {
         let keys = &self.keys;
         let write = |out: &mut Vec<u8>| keys.request(read, |range| range.write(out));
         let response = match self.caller.call(Method::Range, write) {
@@ -284,7 +284,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reads at a compacted or a future revision, and checks that the server rejects the request.
-    fn read_unavailable_revision(&mut self, key: usize) -> Checked {
+    fn read_unavailable_revision(&mut self, key: usize) -> SoakResult {
         let compacted = self.caller.context.compaction_done.load(SeqCst);
         let (revision, refusal) = if self.random.bool() && compacted > 1 {
             (self.random.i64(1..compacted), "has been compacted")
@@ -309,9 +309,9 @@ impl<'a> Worker<'a> {
 
     /// Watches a range from a past revision, like a reconnecting client. The watch must deliver each past change exactly once and
     /// in order, followed by a put that is made while the watch is open.
-    fn watch(&mut self, key: usize) -> Checked {
+    fn watch(&mut self, key: usize) -> SoakResult {
         let context = self.caller.context;
-        let start = self.past() + 1;
+        let start = self.past_revision() + 1;
         let keys = key..key + self.random.usize(1..=self.keys.len() - key);
         let (name, end) = (self.keys.name(keys.start), self.keys.name(keys.end));
         let change = self.keys.watched(keys.clone(), start).pop();
@@ -345,7 +345,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Compares the events received by a watch from `start` with the model.
-    fn check_events(&self, keys: Range<usize>, start: i64, received: &[Vec<u8>]) -> Checked {
+    fn check_events(&self, keys: Range<usize>, start: i64, received: &[Vec<u8>]) -> SoakResult {
         let pool = &self.caller.context.pool;
         let what = || format!("a watch of {}{keys:?} from {start} on", self.keys.prefix);
         let changes = self.keys.watched(keys.clone(), start);
@@ -371,7 +371,7 @@ impl<'a> Worker<'a> {
     }
 
     /// Reads all of this worker's keys, with pagination.
-    pub(super) fn read_everything(&mut self) -> Checked {
+    pub(super) fn read_everything(&mut self) -> SoakResult {
         for key in (0..self.keys.len()).step_by(PAGE) {
             self.read(key..(key + PAGE).min(self.keys.len()), 0)?;
         }

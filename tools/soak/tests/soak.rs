@@ -15,8 +15,8 @@ use reeve_bench::target::{Target, TlsFiles};
 /// The server binary: `REEVE_BIN`, or the `reeve` built with these tests. It may be missing if only this package was built. The
 /// test is then skipped with a message, or fails if skipping is disallowed.
 fn server(test: &str) -> Option<PathBuf> {
-    let beside = Path::new(env!("CARGO_BIN_EXE_reeve-soak")).with_file_name("reeve");
-    let server = std::env::var_os("REEVE_BIN").map_or(beside, PathBuf::from);
+    let sibling = Path::new(env!("CARGO_BIN_EXE_reeve-soak")).with_file_name("reeve");
+    let server = std::env::var_os("REEVE_BIN").map_or(sibling, PathBuf::from);
     if server.is_file() {
         return Some(server);
     }

@@ -62,8 +62,8 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
             Ok(false) => {}
             Ok(true) => builder.finish(stream.summary(), (state.applied_index, state.applied_term)),
             Err(Stop::NeedPages(faults)) => {
-                let brought = reader.space().load_pages(&faults);
-                brought.map_err(|corruption| Failure::at(&files.pages, corruption))?;
+                let loaded = reader.space().load_pages(&faults);
+                loaded.map_err(|corruption| Failure::at(&files.pages, corruption))?;
             }
             Err(stop) => return Err(Failure::at(&files.pages, stop)),
         }

@@ -54,7 +54,7 @@ fn run(options: &Options) -> Result<String, Failure> {
     match &options.command {
         Command::Snapshot { command } => match command {
             SnapshotCommand::Status { files } => {
-                let file = options::only(files, "snapshot status")?;
+                let file = options::single_argument(files, "snapshot status")?;
                 output::status(&status::status(file)?, format)
             }
             SnapshotCommand::Restore(restore) => restore::restore(restore),

@@ -23,12 +23,16 @@ pub(crate) struct NewDirectory {
 }
 
 impl NewDirectory {
-    /// Fails unless the data directory is missing or contains only an earlier attempt's staging directory. `unfinished` is the
+    /// Fails unless the data directory is missing or contains only an earlier attempt's staging directory. `staging_suffix` is the
     /// suffix of the staging names.
-    pub(crate) fn new(data: &Path, wal: Option<&Path>, unfinished: &str) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        data: &Path,
+        wal: Option<&Path>,
+        staging_suffix: &str,
+    ) -> Result<Self, Failure> {
         let staging = |path: &Path| {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            path.with_file_name(format!("{name}.{unfinished}"))
+            path.with_file_name(format!("{name}.{staging_suffix}"))
         };
         let member = data.join(MEMBER);
         let member = [staging(&member), member];
@@ -104,7 +108,7 @@ impl NewDirectory {
     }
 
     /// Creates the new member's WAL, which continues after the store's applied index.
-    pub(crate) fn begin_log(
+    pub(crate) fn create_initial_wal(
         &self,
         disk: &mut FileDisk,
         initial_cluster: &InitialCluster,
@@ -122,7 +126,7 @@ impl NewDirectory {
         }
         let identity = initial_cluster.identity();
         create_wal(disk, &log, identity, |wal| {
-            initial_cluster.members().begin_log(wal)
+            initial_cluster.members().create_initial_wal(wal)
         })?;
         // The marker files are only for other programs, and the server warns if the file system does not support them.
         let _ = layout::write_markers(self.staging());

@@ -349,7 +349,10 @@ impl ConnectionFlags {
 }
 
 /// Returns the single file argument, or fails with etcdutl's message.
-pub(crate) fn only<'a>(files: &'a [PathBuf], command: &str) -> Result<&'a Path, Failure> {
+pub(crate) fn single_argument<'a>(
+    files: &'a [PathBuf],
+    command: &str,
+) -> Result<&'a Path, Failure> {
     match files {
         [file] => Ok(file),
         _ => Err(Failure::Arguments(format!(

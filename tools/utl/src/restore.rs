@@ -5,7 +5,7 @@ use crate::initial_cluster::InitialCluster;
 use crate::member_files::disk;
 use crate::new_directory::NewDirectory;
 use crate::new_store::NewStore;
-use crate::options::{Restore, only};
+use crate::options::{Restore, single_argument};
 use crate::snapshot_file::SnapshotFile;
 use reeve_import::contents::take_over;
 use reeve_import::etcd::EtcdMember;
@@ -30,7 +30,7 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     let bump = i64::try_from(options.bump_revision);
     let bump = bump.map_err(|_| Failure::Arguments("--bump-revision is too large".to_owned()))?;
     let initial_cluster = InitialCluster::new(&options.membership)?;
-    let path = only(&options.files, "snapshot restore")?;
+    let path = single_argument(&options.files, "snapshot restore")?;
     let data = options.data_dir.clone();
     let data = data.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", options.membership.name)));
     let (post_import, wal) = (PostImport::BumpRevision(bump), options.wal_dir.as_deref());
@@ -133,7 +133,7 @@ fn fill(
         }
     }
     store.finish(initial_cluster.members().applied())?;
-    directory.begin_log(&mut disk, initial_cluster)?;
+    directory.create_initial_wal(&mut disk, initial_cluster)?;
     // The start of each line matches etcdutl's output.
     let added = initial_cluster.records().iter().map(|member| {
         let urls = member.peer_urls.join(",");

@@ -28,7 +28,7 @@ fn load_keys(lab: &Lab, server: &Server) -> LabResult<()> {
 pub(super) fn ranges(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     load_keys(lab, &server)?;
-    let (keys, seconds, old) = (lab.scale.keys, lab.scale.seconds, lab.scale.old_writes);
+    let (keys, seconds, old) = (lab.scale.keys, lab.scale.seconds, lab.scale.revision_lag);
     let common = format!("--key-space-size {keys} {SIZES} --duration {seconds}s --no-load");
     let count = lab.generator.run(
         &server,
@@ -92,8 +92,8 @@ pub(super) fn memory(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     figures.extend(resident(&server, "after a full range"));
     push_total("cgroup MB, after a full range", figures);
     figures.push(figure("MB on disk", server.disk_bytes() as f64 / 1e6));
-    for (name, kill_hard) in [("clean stop", false), ("kill -9", true)] {
-        server.stop(kill_hard)?;
+    for (name, use_sigkill) in [("clean stop", false), ("kill -9", true)] {
+        server.stop(use_sigkill)?;
         let took = server.launch(cgroup.as_ref())?;
         figures.push(figure(
             &format!("ms to the first read after {name}"),

@@ -116,7 +116,7 @@ pub(crate) const ALL: [Row; 17] = [
             scale.garbage_bytes / stalls::SMALL_VALUE / LOAD_RATE
                 + 2 * (scale.stall_seconds + START_SECONDS)
         },
-        measure: stalls::while_compacted,
+        measure: stalls::during_compaction,
     },
     Row {
         title: "Idle server with 100 open connections",

@@ -62,7 +62,7 @@ pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     };
     let server = lab.server(kind)?;
     figures.extend(figures_of("no maintenance", &load(lab, &server)?)?);
-    make_garbage(lab, &server, GARBAGE_VALUE, 1_000)?;
+    write_history(lab, &server, GARBAGE_VALUE, 1_000)?;
     let mut unsupported = Vec::new();
     let mut record =
         |outcome: LabResult<()>| unsupported.extend(outcome.err().map(|e| e.to_string()));
@@ -121,16 +121,16 @@ fn once_during_load(
 }
 
 /// Row 15: put latency while many small values are compacted.
-pub(super) fn while_compacted(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
+pub(super) fn during_compaction(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
-    make_garbage(lab, &server, SMALL_VALUE, 100_000)?;
+    write_history(lab, &server, SMALL_VALUE, 100_000)?;
     let baseline = load(lab, &server)?;
     figures.extend(figures_of("no maintenance", &baseline)?);
     once_during_load(lab, &server, "compaction", figures, || compact(&server))
 }
 
 /// Overwrites `keys` keys with `value`-byte values until the history reaches the configured size.
-fn make_garbage(lab: &Lab, server: &Server, value: u64, keys: u64) -> LabResult<()> {
+fn write_history(lab: &Lab, server: &Server, value: u64, keys: u64) -> LabResult<()> {
     let total = (lab.scale.garbage_bytes / value).max(100);
     let workload = format!(
         "put --conns 10 --clients 100 --total {total} --val-size {value} \

@@ -69,7 +69,7 @@ pub(super) fn store(lab: &Lab, kind: Kind, keys: u64, figures: &mut Vec<Figure>)
 
 impl Store<'_> {
     fn run(&self, workload: &str) -> LabResult<RunResult> {
-        self.server.read_files();
+        self.server.cache_data_files();
         self.lab.generator.run(&self.server, workload)
     }
 

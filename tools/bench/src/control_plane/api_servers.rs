@@ -36,7 +36,7 @@ const WATCH_TAG: u32 = u32::MAX;
 const LEASE_TAG: u32 = u32::MAX - 1;
 
 /// The totals of the measured writes.
-pub(super) struct Tally {
+pub(super) struct WriteStats {
     /// Bytes of the keys and values that were put.
     pub(super) bytes: u64,
     /// The time from a write's scheduled send time to its response.
@@ -45,7 +45,7 @@ pub(super) struct Tally {
     pub(super) watch_lag: Histogram<u64>,
 }
 
-impl Tally {
+impl WriteStats {
     pub(super) fn new() -> BenchResult<Self> {
         let histogram = Histogram::new_with_max(3600 * SECOND, 3);
         let latency = histogram.map_err(|error| BenchError::Options(error.to_string()))?;
@@ -78,7 +78,7 @@ struct Write {
 pub(super) struct ApiServers {
     options: ControlPlaneOptions,
     objects: Arc<Objects>,
-    tally: Arc<Mutex<Tally>>,
+    stats: Arc<Mutex<WriteStats>>,
     stop: Arc<AtomicBool>,
     random: fastrand::Rng,
     /// The objects of each resource. Kubernetes events are written only once, so they are not tracked.
@@ -107,7 +107,7 @@ impl ApiServers {
         options: &ControlPlaneOptions,
         run: &RunOptions,
         objects: &Arc<Objects>,
-        tally: &Arc<Mutex<Tally>>,
+        stats: &Arc<Mutex<WriteStats>>,
         stop: &Arc<AtomicBool>,
     ) -> Self {
         let (nodes, others) = (options.node_count(), u32::from(!options.heartbeats_only));
@@ -116,7 +116,7 @@ impl ApiServers {
         Self {
             options: options.clone(),
             objects: Arc::clone(objects),
-            tally: Arc::clone(tally),
+            stats: Arc::clone(stats),
             stop: Arc::clone(stop),
             random: fastrand::Rng::with_seed(run.data.seed),
             known: counts.map(|count| vec![KnownObject::default(); count as usize]),
@@ -264,12 +264,12 @@ impl ApiServers {
             };
         }
         if let Some(watches) = &mut self.watches {
-            watches.note_write(resource, revision, now);
-            let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
-            tally
+            watches.record_write(resource, revision, now);
+            let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
+            stats
                 .latency
                 .saturating_record(now.saturating_sub(write.due));
-            tally.bytes += write.bytes;
+            stats.bytes += write.bytes;
         }
     }
 
@@ -324,15 +324,15 @@ impl Driver for ApiServers {
         } else if let Some(write) = self.writes.get_mut(tag as usize).and_then(Option::take) {
             self.acknowledge(write, payload, now);
         } else if let Some(watches) = self.watches.as_mut().filter(|_| tag == WATCH_TAG) {
-            let mut tally = self.tally.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner);
             let (resource, api_server) = (
                 connection / self.options.api_servers,
                 connection % self.options.api_servers,
             );
             let watch = api_server * Resource::ALL.len() + resource;
             let checked =
-                watches.receive((watch, payload), &self.objects, (&mut tally.watch_lag, now));
-            drop(tally);
+                watches.receive((watch, payload), &self.objects, (&mut stats.watch_lag, now));
+            drop(stats);
             checked.unwrap_or_else(|violation| self.fail(violation));
         }
     }

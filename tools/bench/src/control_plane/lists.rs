@@ -12,7 +12,7 @@ const PAGE_KEYS: i64 = 10_000;
 
 /// The totals of the lists so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Listed {
+pub(super) struct ListStats {
     pub(super) lists: u64,
     /// Lists that were abandoned because their revision was compacted.
     pub(super) compacted: u64,
@@ -21,8 +21,8 @@ pub(super) struct Listed {
     pub(super) bytes: u64,
 }
 
-impl Listed {
-    pub(super) fn add(&mut self, other: &Listed) {
+impl ListStats {
+    pub(super) fn add(&mut self, other: &ListStats) {
         self.lists += other.lists;
         self.keys += other.keys;
         self.bytes += other.bytes;
@@ -39,8 +39,8 @@ pub(super) struct Lister<'a> {
 /// The state of a list in progress.
 struct ListInProgress<'a> {
     objects: &'a Objects,
-    checked_one_in: u64,
-    listed: Listed,
+    verify_every: u64,
+    listed: ListStats,
     last_key: Vec<u8>,
     /// The `more` field of the last response.
     more: bool,
@@ -54,7 +54,7 @@ impl ListInProgress<'_> {
         for found in responses::range_keys(response) {
             if found.key <= self.last_key.as_slice() {
                 self.violation = Some(format!("{} is out of order", found.key.escape_ascii()));
-            } else if self.listed.keys.is_multiple_of(self.checked_one_in)
+            } else if self.listed.keys.is_multiple_of(self.verify_every)
                 && let Err(error) = self.objects.check(Resource::Pods, &found)
             {
                 self.violation = Some(error);
@@ -79,8 +79,8 @@ impl<'a> Lister<'a> {
         }
     }
 
-    /// Lists all pods. Checks their order and their count, and verifies one out of every `checked_one_in` values.
-    pub(super) fn list(&mut self, checked_one_in: u64) -> BenchResult<Listed> {
+    /// Lists all pods. Checks their order and their count, and verifies one out of every `verify_every` values.
+    pub(super) fn list(&mut self, verify_every: u64) -> BenchResult<ListStats> {
         let streams = match self.method {
             ListMethod::Both => self.lists % 2 == 1,
             method => method == ListMethod::Stream,
@@ -91,10 +91,10 @@ impl<'a> Lister<'a> {
         let (mut start, end) = self.objects.keys_of(Resource::Pods);
         let mut reading = ListInProgress {
             objects: self.objects,
-            checked_one_in,
-            listed: Listed {
+            verify_every,
+            listed: ListStats {
                 lists: 1,
-                ..Listed::default()
+                ..ListStats::default()
             },
             last_key: Vec::new(),
             more: true,
@@ -137,7 +137,8 @@ impl<'a> Lister<'a> {
         }
         let keys = reading.listed.keys.cast_signed();
         let miscounted = totals.iter().find(|total| **total != keys);
-        let miscounted = miscounted.map(|total| format!("a list of {keys} pods counted {total}"));
+        let miscounted =
+            miscounted.map(|total| format!("a list returned {keys} pods, but count is {total}"));
         match reading.violation.or(miscounted) {
             Some(violation) => Err(BenchError::Violation(violation)),
             None => Ok(reading.listed),

@@ -29,8 +29,8 @@ use crate::options::RunOptions;
 use crate::report::printer;
 use crate::servers::Servers;
 use crate::worker::Worker;
-use api_servers::{ApiServers, Tally};
-use lists::{Listed, Lister};
+use api_servers::{ApiServers, WriteStats};
+use lists::{ListStats, Lister};
 use objects::{Objects, Resource};
 use report::{Report, Usage};
 
@@ -98,8 +98,8 @@ fn write_load(
     objects: &Arc<Objects>,
     stop: &Arc<AtomicBool>,
 ) -> BenchResult<Report> {
-    let tally = Arc::new(Mutex::new(Tally::new()?));
-    let driver = ApiServers::new(options, run, objects, &tally, stop);
+    let stats = Arc::new(Mutex::new(WriteStats::new()?));
+    let driver = ApiServers::new(options, run, objects, &stats, stop);
     let connection_count = options.api_servers * Resource::ALL.len();
     let mut worker = Worker::new(servers.target.clone(), 0, connection_count, driver)?;
     worker.prepare(now() + nanos(run.timeout), &|| stop.load(Ordering::Relaxed))?;
@@ -131,9 +131,9 @@ fn write_load(
         return Err(BenchError::Partial("a thread has panicked".into()));
     };
     written.and(compacted)?;
-    let tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
+    let stats = stats.lock().unwrap_or_else(PoisonError::into_inner);
     let used = Usage::read(servers).since(&before);
-    let mut report = Report::of_writes(&tally, run.duration, &used, &listed?);
+    let mut report = Report::of_writes(&stats, run.duration, &used, &listed?);
     let status = servers.client()?.call(Method::Status, |_| {})?;
     report.add_sizes(&status, memory);
     Ok(report)
@@ -152,14 +152,14 @@ fn list_repeatedly(
     servers: &Servers,
     objects: &Objects,
     is_over: &AtomicBool,
-) -> BenchResult<Listed> {
+) -> BenchResult<ListStats> {
     /// Checking every value would take CPU time from the server.
-    const CHECKED_ONE_IN: u64 = 64;
+    const VERIFY_EVERY: u64 = 64;
     let mut lister = Lister::new(servers, objects, options.list);
-    let mut total = Listed::default();
+    let mut total = ListStats::default();
     let mut next = now() + nanos(options.list_every) / 2;
     while !options.heartbeats_only && sleep_until(next, is_over) {
-        match lister.list(CHECKED_ONE_IN) {
+        match lister.list(VERIFY_EVERY) {
             // The list's revision was compacted before the list finished. An API server also abandons such a list.
             Err(BenchError::Refused { status, .. }) if status.code == Code::OUT_OF_RANGE => {
                 total.compacted += 1;

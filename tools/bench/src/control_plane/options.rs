@@ -59,7 +59,7 @@ pub(crate) struct ControlPlaneOptions {
     /// Write pod updates only
     #[arg(long, requires = "nodes", conflicts_with = "heartbeats_only")]
     pub(super) pod_updates_only: bool,
-    /// Do not expect the server to report key versions (kine does not), and do not verify the bytes that depend on the version
+    /// Skip checks that depend on key versions, for servers such as kine that do not report them
     #[arg(long, requires = "nodes", conflicts_with = "incompressible")]
     pub(super) no_key_versions: bool,
 }
@@ -91,9 +91,9 @@ impl ControlPlaneOptions {
         {
             "--list-every and --compact-every must be longer than 0".into()
         } else if run.total.is_some() || run.search_p99.is_some() || run.rate.0.len() > 1 {
-            "--nodes needs --duration and at most one --rate".into()
+            "--nodes cannot be combined with --total, --search-p99 or multiple rates".into()
         } else if output.html.is_some() || output.hdr_log.is_some() {
-            "--nodes writes its result with --json only".into()
+            "--html and --hdr-log are not supported with --nodes; use --json".into()
         } else {
             return Ok(());
         };

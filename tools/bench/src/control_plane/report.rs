@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::api_servers::Tally;
-use super::lists::Listed;
+use super::api_servers::WriteStats;
+use super::lists::ListStats;
 use crate::messages::responses;
 use crate::process::ProcessSample;
 use crate::report::number::number;
@@ -50,35 +50,35 @@ pub(super) struct Report(BTreeMap<&'static str, f64>);
 
 impl Report {
     pub(super) fn of_writes(
-        tally: &Tally,
+        stats: &WriteStats,
         duration: Duration,
         used: &Usage,
-        listed: &Listed,
+        listed: &ListStats,
     ) -> Self {
-        let writes = tally.latency.len() as f64;
+        let writes = stats.latency.len() as f64;
         let milliseconds = |nanoseconds: u64| nanoseconds as f64 / 1e6;
         let mut figures = BTreeMap::from([
             ("writes", writes),
             ("writes_per_second", writes / duration.as_secs_f64()),
             (
                 "write_p50_ms",
-                milliseconds(tally.latency.value_at_quantile(0.5)),
+                milliseconds(stats.latency.value_at_quantile(0.5)),
             ),
             (
                 "write_p99_ms",
-                milliseconds(tally.latency.value_at_quantile(0.99)),
+                milliseconds(stats.latency.value_at_quantile(0.99)),
             ),
-            ("watch_events", tally.watch_lag.len() as f64),
+            ("watch_events", stats.watch_lag.len() as f64),
             (
                 "watch_lag_p99_ms",
-                milliseconds(tally.watch_lag.value_at_quantile(0.99)),
+                milliseconds(stats.watch_lag.value_at_quantile(0.99)),
             ),
             ("lists_during_writes", listed.lists as f64),
             ("lists_compacted", listed.compacted as f64),
         ]);
         if used.processes > 0 && writes > 0.0 {
             figures.insert("server_cpu_us_per_write", used.cpu_seconds * 1e6 / writes);
-            let amplification = used.written_bytes as f64 / tally.bytes as f64;
+            let amplification = used.written_bytes as f64 / stats.bytes as f64;
             figures.insert("device_bytes_per_byte", amplification);
         }
         Self(figures)
@@ -96,7 +96,7 @@ impl Report {
     }
 
     /// `used` is the servers' usage during the list, if they were otherwise idle.
-    pub(super) fn add_idle_list(&mut self, listed: &Listed, used: Option<Usage>) {
+    pub(super) fn add_idle_list(&mut self, listed: &ListStats, used: Option<Usage>) {
         let gigabytes = listed.bytes as f64 / 1e9;
         self.0.insert("pods_checked", listed.keys as f64);
         self.0.insert("pods_gb", gigabytes);

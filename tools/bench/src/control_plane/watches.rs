@@ -11,7 +11,7 @@ use crate::messages::responses::{self, KeyValue};
 const EVENTS: u32 = 11;
 
 /// The value is verified in one out of this many events.
-const CHECKED_ONE_IN: u64 = 64;
+const VERIFY_EVERY: u64 = 64;
 
 /// One API server's watch of one resource.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,7 +41,7 @@ impl Watches {
         }
     }
 
-    pub(super) fn note_write(&mut self, resource: Resource, revision: i64, now: Nanos) {
+    pub(super) fn record_write(&mut self, resource: Resource, revision: i64, now: Nanos) {
         self.writes[resource as usize] += 1;
         if let Ok(index) = usize::try_from(revision - self.first_revision) {
             self.acknowledged
@@ -82,7 +82,7 @@ impl Watches {
                 return Err(format!("event {revision} came after {}", watch.revision));
             }
             (watch.revision, watch.events) = (revision, watch.events + 1);
-            if watch.events % CHECKED_ONE_IN == 1 {
+            if watch.events % VERIFY_EVERY == 1 {
                 if is_put {
                     objects.check(resource, &current)?;
                 }

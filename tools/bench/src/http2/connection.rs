@@ -248,7 +248,7 @@ impl Connection {
         let message_length = (length - PREFIX) as u32;
         self.out[start + 1..start + PREFIX].copy_from_slice(&message_length.to_be_bytes());
         let Some(call) = self.calls.get_mut(&stream) else {
-            unreachable!("the call was just made")
+            unreachable!("the stream must have an open call")
         };
         let allowed = self.flow.window.min(call.send_window);
         if length > self.flow.frame_size

@@ -73,7 +73,7 @@ fn drive(connection: &mut Connection, bytes: &[u8], step: usize) -> Vec<String> 
         }
         buffer.drain(..offset);
     }
-    assert!(buffer.is_empty(), "bytes left over");
+    assert!(buffer.is_empty(), "input was left unparsed");
     seen
 }
 
@@ -168,7 +168,7 @@ fn request_headers_shrink_to_indexes_and_decode() {
         );
         lengths.push(block.len());
     }
-    assert_eq!(lengths[2], 8, "a repeated request costs one byte per field");
+    assert_eq!(lengths[2], 8, "repeated fields must take one byte each");
     assert_eq!(lengths[5], 8);
 }
 
@@ -199,7 +199,7 @@ fn a_new_token_replaces_the_old_one_within_the_table() {
             assert_eq!(seen, [token]);
             lengths.push(block.len());
         }
-        assert_eq!(lengths[2], 8, "the table is used again");
+        assert_eq!(lengths[2], 8, "indexing must resume with the new token");
     }
 }
 
@@ -222,7 +222,10 @@ fn a_small_peer_table_disables_indexing() {
         decoder.decode(block, |_, _| count += 1).unwrap();
         assert_eq!(count, 7);
     }
-    assert_eq!(blocks[0].1[0], 0x20, "the table is first set to zero");
+    assert_eq!(
+        blocks[0].1[0], 0x20,
+        "the table size must be set to 0 first"
+    );
 }
 
 #[test]
@@ -236,7 +239,7 @@ fn sending_respects_windows_and_frame_size() {
         .iter()
         .map(|(_, length)| length)
         .sum();
-    assert_eq!(sent, 65_535, "the connection window is used up exactly");
+    assert_eq!(sent, 65_535, "the data must fill the connection window");
     connection.output().clear();
     let update = |stream, by: u32| peer(&[(frame::WINDOW_UPDATE, 0, stream, &by.to_be_bytes())]);
     connection.next_event(&update(0, 50_000), &mut 0).unwrap();

@@ -80,7 +80,7 @@ impl FrameHeader {
     /// The encoded header.
     #[must_use]
     pub fn bytes(self) -> [u8; HEADER_LENGTH] {
-        debug_assert!(self.length < 1 << 24, "a frame length has 24 bits");
+        debug_assert!(self.length < 1 << 24, "frame length must fit in 24 bits");
         let [_, a, b, c] = (self.length as u32).to_be_bytes();
         let [w, x, y, z] = self.stream.to_be_bytes();
         [a, b, c, self.kind, self.flags, w, x, y, z]

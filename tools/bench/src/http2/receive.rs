@@ -8,7 +8,7 @@ use super::response::PREFIX;
 use super::status::{Code, Status};
 
 /// A receive window is replenished after this many bytes.
-const REPLENISH: u32 = RECEIVE_WINDOW / 4;
+const WINDOW_UPDATE_THRESHOLD: u32 = RECEIVE_WINDOW / 4;
 /// Maximum frame payload that we accept: the protocol's default and minimum.
 const MAX_FRAME: usize = 16_384;
 /// Maximum message size. etcd's clients accept any size; this limit only guards against corrupt lengths.
@@ -103,7 +103,7 @@ impl Connection {
             }
             frame::RST_STREAM => self.reset_by_peer(head, payload)?,
             frame::GOAWAY => return self.go_away(payload).map(Some),
-            frame::PUSH_PROMISE => return Err(ProtocolError::Frame("push was not allowed")),
+            frame::PUSH_PROMISE => return Err(ProtocolError::Frame("server push is disabled")),
             _ => {}
         }
         Ok(None)
@@ -170,13 +170,13 @@ impl Connection {
     fn count_received(&mut self, head: FrameHeader) {
         let length = head.length as u32;
         self.received += length;
-        if self.received >= REPLENISH {
+        if self.received >= WINDOW_UPDATE_THRESHOLD {
             let increment = std::mem::take(&mut self.received).to_be_bytes();
             frame::write(&mut self.out, frame::WINDOW_UPDATE, 0, 0, &increment);
         }
         if let Some(call) = self.calls.get_mut(&head.stream) {
             call.received += length;
-            if call.received >= REPLENISH && !head.has(frame::END_STREAM) {
+            if call.received >= WINDOW_UPDATE_THRESHOLD && !head.has(frame::END_STREAM) {
                 let increment = std::mem::take(&mut call.received).to_be_bytes();
                 frame::write(
                     &mut self.out,
@@ -210,7 +210,7 @@ impl Connection {
 
     fn continue_headers(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ProtocolError> {
         let Some(mut headers) = self.block.take() else {
-            unreachable!("check_head admits CONTINUATION only after HEADERS")
+            unreachable!("check_head must reject CONTINUATION without HEADERS")
         };
         if headers.stream != head.stream || headers.block.len() + payload.len() > MAX_HEADER_BLOCK {
             return Err(ProtocolError::Frame("bad CONTINUATION"));

@@ -130,7 +130,7 @@ impl MixSession {
     /// Creates `clients` clients that choose their operations from `entries`, which must not be empty.
     #[must_use]
     pub fn new(entries: Vec<Entry>, clients: usize, seed: u64) -> Self {
-        assert!(!entries.is_empty(), "a mix has at least one operation");
+        assert!(!entries.is_empty(), "a mix must have an operation");
         let total_weight = entries.iter().map(|entry| entry.weight).sum();
         Self {
             entries,

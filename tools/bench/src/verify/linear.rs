@@ -69,10 +69,10 @@ struct Search<'a> {
     operations: &'a [&'a Operation],
     /// Operations of unknown outcome.
     unknown: Vec<usize>,
-    placed: Vec<bool>,
+    linearized: Vec<bool>,
     /// Every completed operation below this index has been linearized.
     low: usize,
-    unplaced_answered: usize,
+    remaining_completed: usize,
     value: Option<&'a str>,
     visited: HashSet<(usize, Vec<u32>, Option<&'a str>)>,
     furthest: (usize, Option<(usize, Option<&'a str>)>),
@@ -87,9 +87,9 @@ impl<'a> Search<'a> {
             unknown: (0..operations.len())
                 .filter(|&index| operations[index].answer.is_none())
                 .collect(),
-            placed: vec![false; operations.len()],
+            linearized: vec![false; operations.len()],
             low: 0,
-            unplaced_answered: answered.count(),
+            remaining_completed: answered.count(),
             value: None,
             visited: HashSet::new(),
             furthest: (0, None),
@@ -102,7 +102,7 @@ impl<'a> Search<'a> {
         let mut candidate = 0;
         loop {
             self.advance_low();
-            if self.unplaced_answered == 0 {
+            if self.remaining_completed == 0 {
                 return Verdict::Linearizable;
             }
             if let Some((number, operation, value)) = self.next_step(candidate) {
@@ -147,7 +147,7 @@ impl<'a> Search<'a> {
             if operation.invoked > horizon {
                 break;
             }
-            if !self.placed[index]
+            if !self.linearized[index]
                 && operation.answer.is_some()
                 && let Some(value) = outcome(operation, self.value)
             {
@@ -161,7 +161,7 @@ impl<'a> Search<'a> {
             .skip(from.saturating_sub(count))
         {
             let operation = self.operations[index];
-            if !self.placed[index]
+            if !self.linearized[index]
                 && operation.invoked <= horizon
                 && let Some(value) = outcome(operation, self.value)
                 && value != self.value
@@ -174,7 +174,7 @@ impl<'a> Search<'a> {
 
     /// The earliest return time among the remaining operations. No operation invoked after it can be linearized next.
     fn horizon(&self) -> Nanos {
-        let first = self.first_unplaced();
+        let first = self.earliest_remaining();
         first
             .and_then(|index| self.operations[index].returned)
             .unwrap_or(Nanos::MAX)
@@ -182,13 +182,13 @@ impl<'a> Search<'a> {
 
     /// The remaining completed operation that returned first. The scan stops at operations invoked after that return, because a
     /// history can be long.
-    fn first_unplaced(&self) -> Option<usize> {
+    fn earliest_remaining(&self) -> Option<usize> {
         let mut first: Option<(usize, Nanos)> = None;
         for (index, operation) in self.operations.iter().enumerate().skip(self.low) {
             if first.is_some_and(|(_, returned)| operation.invoked > returned) {
                 break;
             }
-            if !self.placed[index]
+            if !self.linearized[index]
                 && operation.answer.is_some()
                 && let Some(returned) = operation.returned
                 && first.is_none_or(|(_, earliest)| returned < earliest)
@@ -200,22 +200,22 @@ impl<'a> Search<'a> {
     }
 
     fn linearize(&mut self, operation: usize, value: Option<&'a str>) {
-        self.placed[operation] = true;
-        self.unplaced_answered -= usize::from(self.operations[operation].answer.is_some());
+        self.linearized[operation] = true;
+        self.remaining_completed -= usize::from(self.operations[operation].answer.is_some());
         self.value = value;
         self.advance_low();
     }
 
     fn backtrack(&mut self, operation: usize, value: Option<&'a str>) {
-        self.placed[operation] = false;
-        self.unplaced_answered += usize::from(self.operations[operation].answer.is_some());
+        self.linearized[operation] = false;
+        self.remaining_completed += usize::from(self.operations[operation].answer.is_some());
         self.value = value;
         self.low = self.low.min(operation);
     }
 
     fn advance_low(&mut self) {
         while let Some(operation) = self.operations.get(self.low)
-            && (self.placed[self.low] || operation.answer.is_none())
+            && (self.linearized[self.low] || operation.answer.is_none())
         {
             self.low += 1;
         }
@@ -223,11 +223,11 @@ impl<'a> Search<'a> {
 
     /// A compact form of the set of linearized operations, plus the current value.
     fn state(&self) -> (usize, Vec<u32>, Option<&'a str>) {
-        let mut apart: Vec<u32> = Vec::new();
-        apart.extend(
+        let mut linearized_indexes: Vec<u32> = Vec::new();
+        linearized_indexes.extend(
             self.unknown
                 .iter()
-                .filter(|&&index| self.placed[index])
+                .filter(|&&index| self.linearized[index])
                 .map(|&i| i as u32),
         );
         let limit = self.horizon_hint();
@@ -235,11 +235,11 @@ impl<'a> Search<'a> {
             if self.operations[index].invoked > limit {
                 break;
             }
-            if self.placed[index] && self.operations[index].answer.is_some() {
-                apart.push(index as u32);
+            if self.linearized[index] && self.operations[index].answer.is_some() {
+                linearized_indexes.push(index as u32);
             }
         }
-        (self.low, apart, self.value)
+        (self.low, linearized_indexes, self.value)
     }
 
     /// No operation invoked after this time can have been linearized yet.
@@ -252,8 +252,8 @@ impl<'a> Search<'a> {
 
     fn record_progress(&mut self, depth: usize) {
         if depth >= self.furthest.0 {
-            let first_unplaced = self.first_unplaced();
-            self.furthest = (depth, first_unplaced.map(|index| (index, self.value)));
+            let earliest_remaining = self.earliest_remaining();
+            self.furthest = (depth, earliest_remaining.map(|index| (index, self.value)));
         }
     }
 

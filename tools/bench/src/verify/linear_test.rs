@@ -125,7 +125,7 @@ fn a_stale_read_is_a_violation() {
     assert_eq!(
         violating_operation(history),
         Some(3),
-        "a read saw the new value, a later one the old"
+        "reading the old value after the new one must be a violation"
     );
 }
 
@@ -175,9 +175,9 @@ fn two_swaps_of_one_value_cannot_both_succeed() {
 }
 
 /// Whether any order of the operations explains the history, determined by trying all of them.
-fn brute_force(operations: &[Operation], placed: &mut Vec<usize>, value: Option<&str>) -> bool {
+fn brute_force(operations: &[Operation], linearized: &mut Vec<usize>, value: Option<&str>) -> bool {
     let left: Vec<usize> = (0..operations.len())
-        .filter(|index| !placed.contains(index))
+        .filter(|index| !linearized.contains(index))
         .collect();
     if left.iter().all(|&index| operations[index].answer.is_none()) {
         return true;
@@ -202,11 +202,11 @@ fn brute_force(operations: &[Operation], placed: &mut Vec<usize>, value: Option<
                 value
             }
         };
-        placed.push(index);
-        if brute_force(operations, placed, next) {
+        linearized.push(index);
+        if brute_force(operations, linearized, next) {
             return true;
         }
-        placed.pop();
+        linearized.pop();
     }
     false
 }

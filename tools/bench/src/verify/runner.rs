@@ -404,7 +404,7 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
         let endpoint = &shared.target.endpoints[0];
         let Ok(mut client) = Client::connect(shared.target, endpoint, Duration::from_millis(200))
         else {
-            if shared.clients_done.load(Ordering::Relaxed) && gave_up(&mut done_at) {
+            if shared.clients_done.load(Ordering::Relaxed) && catch_up_timed_out(&mut done_at) {
                 break;
             }
             std::thread::sleep(RECONNECT_DELAY);
@@ -418,10 +418,10 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
                     return true;
                 }
                 caught_up = expected_writes_seen(shared, events);
-                !caught_up && !gave_up(&mut done_at)
+                !caught_up && !catch_up_timed_out(&mut done_at)
             },
         );
-        if ended.is_ok() || gave_up_already(done_at) {
+        if ended.is_ok() || catch_up_deadline_passed(done_at) {
             break;
         }
     }
@@ -454,11 +454,11 @@ fn expected_writes_seen(shared: &Shared<'_>, newest_event: i64) -> bool {
     newest_write.is_none_or(|newest| newest_event >= newest)
 }
 
-fn gave_up(done_at: &mut Option<Nanos>) -> bool {
+fn catch_up_timed_out(done_at: &mut Option<Nanos>) -> bool {
     let since = *done_at.get_or_insert_with(now);
     now() - since > nanos(CATCH_UP_TIMEOUT)
 }
 
-fn gave_up_already(done_at: Option<Nanos>) -> bool {
+fn catch_up_deadline_passed(done_at: Option<Nanos>) -> bool {
     done_at.is_some_and(|since| now() - since > nanos(CATCH_UP_TIMEOUT))
 }

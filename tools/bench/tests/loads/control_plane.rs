@@ -86,8 +86,8 @@ fn pod_updates_delete_nothing_and_values_are_checked_without_versions() {
         client.call(Method::Put, put).unwrap();
         bench(&etcd, "--no-load --no-key-versions").status.success()
     };
-    assert!(put_and_check(pod.value), "only the version has changed");
+    assert!(put_and_check(pod.value), "a new version alone must pass");
     let mut changed = pod.value.to_vec();
     changed[0] ^= 1;
-    assert!(!put_and_check(&changed), "a byte of the value has changed");
+    assert!(!put_and_check(&changed), "a changed value must fail");
 }

@@ -9,7 +9,7 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use reeve_bench::result::RunResult;
 use reeve_bench::target::TlsFiles;
 
-const AGAIN: &str = "requests retried after re-authentication";
+const RETRY_COUNTER: &str = "requests retried after re-authentication";
 
 fn bench(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_reeve-bench"))
@@ -46,7 +46,7 @@ fn an_expired_token_is_renewed_during_a_run() {
     let result = result.unwrap();
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (2000, 0), "{:?}", result.errors);
-    let again = result.counters[AGAIN];
+    let again = result.counters[RETRY_COUNTER];
     // Expect about seven times the number of requests in flight. The bound is loose, because on a busy machine concurrent logins
     // can invalidate each other's tokens.
     assert!((1..2000).contains(&again), "{again}");
@@ -65,7 +65,7 @@ fn an_expired_token_is_renewed_during_a_run() {
     let put = &result.operations[0];
     assert_eq!(put.count, 1500);
     assert_eq!(put.failures, 0, "{:?}", result.errors);
-    assert!(result.counters[AGAIN] > 0);
+    assert!(result.counters[RETRY_COUNTER] > 0);
 }
 
 #[test]
@@ -79,18 +79,18 @@ fn a_login_that_is_refused_later_ends_the_run() {
     let result = result.unwrap();
     assert!(
         result.operations[0].count > 200,
-        "the partial result is kept"
+        "the partial result must be kept"
     );
     assert!(
         result.seconds < 10.0,
-        "the run ended immediately: {}",
+        "the run must end early, but took {} s",
         result.seconds
     );
 }
 
 /// The files of a CA and of a certificate that it signed.
 struct Files {
-    authority: PathBuf,
+    ca: PathBuf,
     certificate: PathBuf,
     key: PathBuf,
 }
@@ -101,7 +101,7 @@ impl Files {
         let mut root = CertificateParams::new(vec![]).unwrap();
         root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let root_key = KeyPair::generate().unwrap();
-        let authority = root.self_signed(&root_key).unwrap();
+        let ca = root.self_signed(&root_key).unwrap();
         let issuer = Issuer::new(root, root_key);
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let key = KeyPair::generate().unwrap();
@@ -113,7 +113,7 @@ impl Files {
             path
         };
         Self {
-            authority: keep("ca.pem", authority.pem()),
+            ca: keep("ca.pem", ca.pem()),
             certificate: keep("cert.pem", certificate.pem()),
             key: keep("key.pem", key.serialize_pem()),
         }
@@ -129,14 +129,13 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
     let secret = folder.path().join("secret");
     std::fs::write(&secret, "signs tokens in this test").unwrap();
     let text = |path: &Path| path.to_str().unwrap().to_owned();
-    let [authority, certificate, key] =
-        [&files.authority, &files.certificate, &files.key].map(|path| text(path));
+    let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(|path| text(path));
     let secret = text(&secret);
     let token = format!("jwt,pub-key={secret},priv-key={secret},sign-method=HS256,ttl=2s");
     let flags = [
         "--client-cert-auth",
         "--trusted-ca-file",
-        &authority,
+        &ca,
         "--cert-file",
         &certificate,
         "--key-file",
@@ -147,7 +146,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         "--bcrypt-cost=4",
     ];
     let tls = TlsFiles {
-        cacert: Some(files.authority.clone()),
+        cacert: Some(files.ca.clone()),
         cert: Some(files.certificate.clone()),
         key: Some(files.key.clone()),
         skip_verify: false,
@@ -161,7 +160,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         "--endpoints",
         &endpoint,
         "--cacert",
-        &authority,
+        &ca,
         "--cert",
         &certificate,
         "--key",
@@ -193,7 +192,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
         let result = read_result(&json);
         assert_eq!(result.errors.len(), 0, "{:?}", result.errors);
-        assert!(result.counters[AGAIN] > 0, "{:?}", result.counters);
+        assert!(result.counters[RETRY_COUNTER] > 0, "{:?}", result.counters);
     }
     let output = bench(
         &[

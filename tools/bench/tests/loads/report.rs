@@ -52,7 +52,7 @@ fn the_report_has_no_external_references() {
     assert_eq!(text.matches("<svg").count(), text.matches("</svg>").count());
     assert!(
         text.matches("<svg").count() >= 4,
-        "rate, two latencies, percentiles"
+        "expected a rate chart, two latency charts and a percentile chart"
     );
 }
 
@@ -93,14 +93,14 @@ fn a_browser_without_network_renders_the_report() {
     let output = browse(&[&screenshot]);
     let bytes = std::fs::read(&picture).unwrap_or_else(|error| {
         panic!(
-            "no picture ({error}): {}",
+            "no screenshot ({error}): {}",
             String::from_utf8_lossy(&output.stderr)
         )
     });
     assert_eq!(bytes.get(..4), Some(&b"\x89PNG"[..]));
     assert!(
         bytes.len() > 30_000,
-        "the picture of {} bytes is nearly empty",
+        "the screenshot of {} bytes is nearly empty",
         bytes.len()
     );
     let dom = String::from_utf8_lossy(&browse(&["--dump-dom"]).stdout).into_owned();

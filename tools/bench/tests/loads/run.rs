@@ -220,7 +220,7 @@ fn watch_events_reach_every_watcher() {
     assert_eq!(
         result.operations[1].count,
         50 * 6,
-        "each put reaches each watcher"
+        "each put must reach each watcher"
     );
 }
 

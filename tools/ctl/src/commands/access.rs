@@ -1,6 +1,6 @@
 //! The `auth`, `user` and `role` commands.
 
-use super::{Context, interval, none, only};
+use super::{Context, interval, none, single_argument};
 use crate::failure::Failure;
 use crate::options::{AuthCommand, Format, RoleCommand, UserCommand, ask_password};
 use crate::output::{Text, print, role as write_role};
@@ -11,27 +11,27 @@ use reeve_api::etcdserverpb::{self as pb, auth_methods};
 const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 
 pub(super) async fn auth(context: &Context, command: AuthCommand) -> Result<(), Failure> {
-    let accepts_none = |words: &[String], name: &str| {
+    let accepts_none = |args: &[String], name: &str| {
         none(
-            words,
+            args,
             &format!("auth {name} command does not accept any arguments"),
         )
     };
     match command {
-        AuthCommand::Enable { words } => {
-            accepts_none(&words, "enable")?;
+        AuthCommand::Enable { args } => {
+            accepts_none(&args, "enable")?;
             enable(context).await?;
             print("Authentication Enabled");
         }
-        AuthCommand::Disable { words } => {
-            accepts_none(&words, "disable")?;
+        AuthCommand::Disable { args } => {
+            accepts_none(&args, "disable")?;
             let (client, _) = context.connect().await?;
             let request = pb::AuthDisableRequest::default();
             client.call(auth_methods::AUTH_DISABLE, &request).await?;
             print("Authentication Disabled");
         }
-        AuthCommand::Status { words } => {
-            accepts_none(&words, "status")?;
+        AuthCommand::Status { args } => {
+            accepts_none(&args, "status")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthStatusRequest::default();
             let response = client.call(auth_methods::AUTH_STATUS, &request).await?;
@@ -67,11 +67,11 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             interactive,
             new_user_password,
             no_password,
-            words,
-        } => add_user(context, interactive, new_user_password, no_password, &words).await,
-        UserCommand::Delete { words } => {
-            let name = only(
-                &words,
+            args,
+        } => add_user(context, interactive, new_user_password, no_password, &args).await,
+        UserCommand::Delete { args } => {
+            let name = single_argument(
+                &args,
                 "user delete command requires user name as its argument",
             )?;
             let (client, display) = context.connect().await?;
@@ -82,17 +82,17 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             let done = format!("User {name} deleted");
             display.show_message::<pb::AuthUserDeleteResponse>(&response, &done)
         }
-        UserCommand::Get { detail, words } => get_user(context, detail, &words).await,
-        UserCommand::List { words } => {
-            none(&words, "user list command requires no arguments")?;
+        UserCommand::Get { detail, args } => get_user(context, detail, &args).await,
+        UserCommand::List { args } => {
+            none(&args, "user list command requires no arguments")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthUserListRequest {};
             let response = client.call(auth_methods::USER_LIST, &request).await?;
             display.show_without_fields::<pb::AuthUserListResponse>(&response)
         }
-        UserCommand::Passwd { interactive, words } => {
-            let name = only(
-                &words,
+        UserCommand::Passwd { interactive, args } => {
+            let name = single_argument(
+                &args,
                 "user passwd command requires user name as its argument",
             )?;
             let request = pb::AuthUserChangePasswordRequest {
@@ -107,18 +107,18 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
             display
                 .show_message::<pb::AuthUserChangePasswordResponse>(&response, "Password updated")
         }
-        UserCommand::GrantRole { words } => {
+        UserCommand::GrantRole { args } => {
             let text = "user grant command requires user name and role name as its argument";
-            let [user, role] = two(&words, text)?;
+            let [user, role] = two(&args, text)?;
             let (client, display) = context.connect().await?;
             let done = format!("Role {role} is granted to user {user}");
             let request = pb::AuthUserGrantRoleRequest { user, role };
             let response = client.call(auth_methods::USER_GRANT_ROLE, &request).await?;
             display.show_message::<pb::AuthUserGrantRoleResponse>(&response, &done)
         }
-        UserCommand::RevokeRole { words } => {
+        UserCommand::RevokeRole { args } => {
             let text = "user revoke-role requires user name and role name as its argument";
-            let [name, role] = two(&words, text)?;
+            let [name, role] = two(&args, text)?;
             let (client, display) = context.connect().await?;
             let done = format!("Role {role} is revoked from user {name}");
             let request = pb::AuthUserRevokeRoleRequest { name, role };
@@ -170,7 +170,7 @@ async fn add_user(
     no_password: bool,
     args: &[String],
 ) -> Result<(), Failure> {
-    let word = only(args, "user add command requires user name as its argument")?;
+    let word = single_argument(args, "user add command requires user name as its argument")?;
     let (name, password) = match word.split_once(':') {
         _ if no_password => (word, String::new()),
         _ if !given.is_empty() => (word, given),
@@ -190,7 +190,7 @@ async fn add_user(
 }
 
 async fn get_user(context: &Context, detail: bool, args: &[String]) -> Result<(), Failure> {
-    let name = only(args, "user get command requires user name as its argument")?;
+    let name = single_argument(args, "user get command requires user name as its argument")?;
     let (client, display) = context.connect().await?;
     let request = pb::AuthUserGetRequest {
         name: name.to_owned(),
@@ -229,11 +229,9 @@ async fn show_role(
 
 pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), Failure> {
     match command {
-        RoleCommand::Add { words } => {
-            let name = only(
-                &words,
-                "role add command requires role name as its argument",
-            )?;
+        RoleCommand::Add { args } => {
+            let name =
+                single_argument(&args, "role add command requires role name as its argument")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthRoleAddRequest {
                 name: name.to_owned(),
@@ -242,9 +240,9 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             display
                 .show_message::<pb::AuthRoleAddResponse>(&response, &format!("Role {name} created"))
         }
-        RoleCommand::Delete { words } => {
-            let role = only(
-                &words,
+        RoleCommand::Delete { args } => {
+            let role = single_argument(
+                &args,
                 "role delete command requires role name as its argument",
             )?;
             let (client, display) = context.connect().await?;
@@ -255,16 +253,14 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             let done = format!("Role {role} deleted");
             display.show_message::<pb::AuthRoleDeleteResponse>(&response, &done)
         }
-        RoleCommand::Get { words } => {
-            let name = only(
-                &words,
-                "role get command requires role name as its argument",
-            )?;
+        RoleCommand::Get { args } => {
+            let name =
+                single_argument(&args, "role get command requires role name as its argument")?;
             let (client, display) = context.connect().await?;
             show_role(&client, &display, name.to_owned()).await
         }
-        RoleCommand::List { words } => {
-            none(&words, "role list command requires no arguments")?;
+        RoleCommand::List { args } => {
+            none(&args, "role list command requires no arguments")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthRoleListRequest {};
             let response = client.call(auth_methods::ROLE_LIST, &request).await?;
@@ -273,13 +269,13 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
         RoleCommand::GrantPermission {
             prefix,
             from_key,
-            words,
-        } => grant(context, &words, prefix, from_key).await,
+            args,
+        } => grant(context, &args, prefix, from_key).await,
         RoleCommand::RevokePermission {
             prefix,
             from_key,
-            words,
-        } => revoke(context, &words, prefix, from_key).await,
+            args,
+        } => revoke(context, &args, prefix, from_key).await,
     }
 }
 

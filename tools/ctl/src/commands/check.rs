@@ -125,13 +125,13 @@ async fn connect_if_prefix_unused(
 #[derive(Debug, Default)]
 struct Outcome {
     /// The latencies of successful writes, in seconds.
-    times: Vec<f64>,
+    latencies: Vec<f64>,
     errors: BTreeMap<String, u64>,
     took: Duration,
 }
 
 /// Returns when the next write is due, or `None` at the end.
-type Next<'a> = &'a dyn Fn() -> Option<Instant>;
+type WriteSchedule<'a> = &'a dyn Fn() -> Option<Instant>;
 
 /// Writes from concurrent clients, each on its own connection, until the schedule ends or a signal arrives.
 async fn run_writers(
@@ -139,7 +139,7 @@ async fn run_writers(
     check: &Check,
     clients: usize,
     (key_size, value_size): (usize, usize),
-    next: Next<'_>,
+    next: WriteSchedule<'_>,
 ) -> Result<Outcome, Failure> {
     let outcome = RefCell::new(Outcome::default());
     let count = Cell::new(0_u64);
@@ -157,7 +157,7 @@ async fn run_writers(
             let response = client.call(kv_methods::PUT, &request).await;
             let mut outcome = outcome.borrow_mut();
             match response {
-                Ok(_) => outcome.times.push(started.elapsed().as_secs_f64()),
+                Ok(_) => outcome.latencies.push(started.elapsed().as_secs_f64()),
                 Err(failure) => *outcome.errors.entry(failure.text).or_default() += 1,
             }
         }
@@ -211,7 +211,7 @@ fn evaluate(outcome: &Outcome, rate: u32) -> (Vec<String>, bool) {
         passed &= is_enough;
         lines.push(if is_enough { good } else { bad });
     };
-    let count = outcome.times.len() as f64;
+    let count = outcome.latencies.len() as f64;
     let per_second = count / outcome.took.as_secs_f64().max(f64::MIN_POSITIVE);
     let shown = per_second as u64 + 1;
     record(
@@ -219,14 +219,14 @@ fn evaluate(outcome: &Outcome, rate: u32) -> (Vec<String>, bool) {
         format!("PASS: Throughput is {shown} writes/s"),
         format!("FAIL: Throughput too low: {shown} writes/s"),
     );
-    let slowest = outcome.times.iter().copied().fold(0.0, f64::max);
+    let slowest = outcome.latencies.iter().copied().fold(0.0, f64::max);
     record(
         slowest <= MAX_LATENCY,
         format!("PASS: Slowest request took {slowest:.6}s"),
         format!("Slowest request took too long: {slowest:.6}s"),
     );
-    let mean = outcome.times.iter().sum::<f64>() / count.max(1.0);
-    let squares = outcome.times.iter().map(|time| (time - mean).powi(2));
+    let mean = outcome.latencies.iter().sum::<f64>() / count.max(1.0);
+    let squares = outcome.latencies.iter().map(|time| (time - mean).powi(2));
     let stddev = (squares.sum::<f64>() / count.max(1.0)).sqrt();
     record(
         stddev <= MAX_STDDEV,
@@ -323,8 +323,8 @@ mod tests {
 
     #[test]
     fn passes_only_within_throughput_and_latency_limits() {
-        let outcome = |times: Vec<f64>| Outcome {
-            times,
+        let outcome = |latencies: Vec<f64>| Outcome {
+            latencies,
             took: Duration::from_secs(1),
             ..Outcome::default()
         };
@@ -339,9 +339,9 @@ mod tests {
         assert_eq!(lines, expected);
         let (lines, passed) = evaluate(&outcome(vec![0.001; 135]), 150);
         assert!(!passed && lines[0].starts_with("FAIL: Throughput too low"));
-        let mut times = vec![0.001; 150];
-        times[7] = 0.6;
-        let (lines, passed) = evaluate(&outcome(times), 150);
+        let mut latencies = vec![0.001; 150];
+        latencies[7] = 0.6;
+        let (lines, passed) = evaluate(&outcome(latencies), 150);
         assert!(!passed && lines[1].contains("too long") && lines[3] == "FAIL");
         let mut failed = outcome(vec![0.001; 150]);
         failed.errors.insert("no".to_owned(), 2);

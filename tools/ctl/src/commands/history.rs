@@ -1,7 +1,7 @@
 //! `history`: prints the uncompacted versions of a key and the differences between them.
 
 use super::watch::WatchStream;
-use super::{Context, only};
+use super::{Context, single_argument};
 use crate::client::Client;
 use crate::colour::{Colour, Paint};
 use crate::failure::Failure;
@@ -27,7 +27,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 const CONTEXT_LINES: usize = 3;
 
 pub(super) async fn history(context: &Context, args: &[String]) -> Result<(), Failure> {
-    let key = only(args, "history needs one argument as key")?;
+    let key = single_argument(args, "history needs one argument as key")?;
     let key = Bytes::from(key.to_owned());
     let (client, display) = context.connect().await?;
     if !matches!(display.format, Format::Simple | Format::Json) {

@@ -142,7 +142,7 @@ impl Importer<'_> {
             let Some(put) = self.read(skip).await? else {
                 if self.records.number <= skip {
                     let text = format!(
-                        "there are only {} {}s",
+                        "cannot skip that far: there are only {} {}s",
                         self.records.number - 1,
                         self.records.unit()
                     );

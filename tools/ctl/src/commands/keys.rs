@@ -1,6 +1,6 @@
 //! The `get`, `put`, `del` and `compaction` commands.
 
-use super::{Context, interval, is_serializable, lease, lease_id, only, removal};
+use super::{Context, interval, is_serializable, lease, lease_id, removal, single_argument};
 use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::key_range::argument_bytes;
@@ -67,7 +67,7 @@ async fn streamed(
 
 /// Builds the range request from the flags.
 pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
-    let Some(key) = get.words.first() else {
+    let Some(key) = get.args.first() else {
         let text = "get command needs one argument as key and an optional argument as range_end";
         return Err(Failure::arguments(text));
     };
@@ -80,7 +80,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
     }
     let serializable = is_serializable(&get.consistency)?;
     let (key, mut range_end) = interval(key, get.prefix, get.from_key);
-    if let Some(end) = get.words.get(1) {
+    if let Some(end) = get.args.get(1) {
         if get.prefix || get.from_key {
             return Err(Failure::arguments(TOO_MANY));
         }
@@ -162,12 +162,12 @@ pub(super) async fn put(context: &Context, put: &Put) -> Result<(), Failure> {
 /// Builds the put request from the flags. The caller grants the lease for `--ttl`.
 pub(super) fn put_request(put: &Put) -> Result<pb::PutRequest, Failure> {
     let usage = "put command needs 1 argument and input from stdin or 2 arguments";
-    let key = put.words.first().ok_or_else(|| Failure::arguments(usage))?;
-    if put.ignore_value && put.words.len() > 1 {
+    let key = put.args.first().ok_or_else(|| Failure::arguments(usage))?;
+    if put.ignore_value && put.args.len() > 1 {
         let text = "put command needs only 1 argument when 'ignore-value' is set";
         return Err(Failure::arguments(text));
     }
-    let value = match put.words.get(1) {
+    let value = match put.args.get(1) {
         _ if put.ignore_value => Bytes::new(),
         Some(value) => argument_bytes(value),
         None => {
@@ -206,7 +206,7 @@ pub(super) async fn delete(context: &Context, delete: &Delete) -> Result<(), Fai
 }
 
 pub(super) fn delete_request(delete: &Delete) -> Result<pb::DeleteRangeRequest, Failure> {
-    let (key, end) = match &delete.words[..] {
+    let (key, end) = match &delete.args[..] {
         [key] => (key, None),
         [key, end] => (key, Some(end)),
         _ => {
@@ -244,7 +244,7 @@ pub(super) async fn compact(
     physical: bool,
     args: &[String],
 ) -> Result<(), Failure> {
-    let word = only(args, "compaction command needs 1 argument")?;
+    let word = single_argument(args, "compaction command needs 1 argument")?;
     let revision: i64 = word.parse().map_err(|_| {
         Failure::error(format!(
             "strconv.ParseInt: parsing {word:?}: invalid syntax"

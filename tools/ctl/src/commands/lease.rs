@@ -1,6 +1,6 @@
 //! The `lease` commands.
 
-use super::{Context, lease_id, only};
+use super::{Context, lease_id, single_argument};
 use crate::client::{Client, RawResponse};
 use crate::failure::Failure;
 use crate::go_json::OrderedObject;
@@ -17,9 +17,12 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), Failure> {
     match command {
-        LeaseCommand::Grant { words } => grant(context, &words).await,
-        LeaseCommand::Revoke { words } => {
-            let id = read_id(only(&words, "lease revoke command needs 1 argument")?)?;
+        LeaseCommand::Grant { args } => grant(context, &args).await,
+        LeaseCommand::Revoke { args } => {
+            let id = read_id(single_argument(
+                &args,
+                "lease revoke command needs 1 argument",
+            )?)?;
             let (client, display) = context.connect().await?;
             let request = pb::LeaseRevokeRequest { id };
             let response = client.call(lease_methods::LEASE_REVOKE, &request).await;
@@ -35,9 +38,9 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
                 &format!("lease {id:016x} revoked"),
             )
         }
-        LeaseCommand::Timetolive { keys, words } => time_to_live(context, keys, &words).await,
+        LeaseCommand::Timetolive { keys, args } => time_to_live(context, keys, &args).await,
         LeaseCommand::List { .. } => list(context).await,
-        LeaseCommand::KeepAlive { once, words } => keep_alive(context, once, &words).await,
+        LeaseCommand::KeepAlive { once, args } => keep_alive(context, once, &args).await,
     }
 }
 
@@ -101,7 +104,7 @@ pub(super) fn grant_message(granted: &pb::LeaseGrantResponse) -> String {
 }
 
 async fn grant(context: &Context, args: &[String]) -> Result<(), Failure> {
-    let word = only(args, "lease grant command needs TTL argument")?;
+    let word = single_argument(args, "lease grant command needs TTL argument")?;
     let ttl: i64 = word.parse().map_err(|_| {
         let reason = format!("strconv.ParseInt: parsing {word:?}: invalid syntax");
         Failure::arguments(format!("bad TTL ({reason})"))
@@ -123,7 +126,7 @@ async fn grant(context: &Context, args: &[String]) -> Result<(), Failure> {
 }
 
 async fn time_to_live(context: &Context, keys: bool, args: &[String]) -> Result<(), Failure> {
-    let word = only(args, "lease timetolive command needs lease ID as argument")?;
+    let word = single_argument(args, "lease timetolive command needs lease ID as argument")?;
     let request = pb::LeaseTimeToLiveRequest {
         id: read_id(word)?,
         keys,
@@ -194,7 +197,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
 }
 
 async fn keep_alive(context: &Context, once: bool, args: &[String]) -> Result<(), Failure> {
-    let word = only(args, "lease keep-alive command needs lease ID as argument")?;
+    let word = single_argument(args, "lease keep-alive command needs lease ID as argument")?;
     let id = read_id(word)?;
     let (client, display) = context.connect().await?;
     loop {

@@ -42,7 +42,7 @@ fn read(name: &str, text: Option<&str>, encoded: Option<&str>) -> Result<Bytes, 
                 bytes.map_err(|error| format!("{name}_base64 is not valid base64: {error}"))?;
             Ok(bytes.into())
         }
-        (None, None) => Err(format!("there is no {name}")),
+        (None, None) => Err(format!("missing {name}")),
         (Some(_), Some(_)) => Err(format!("{name} and {name}_base64 are mutually exclusive")),
     }
 }

@@ -1,20 +1,17 @@
 //! The `alarm`, `move-leader` and `downgrade` commands.
 
-use super::{Context, endpoint, none, only};
+use super::{Context, endpoint, none, single_argument};
 use crate::failure::Failure;
 use crate::options::{AlarmCommand, DowngradeCommand};
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_api::etcdserverpb::{alarm_request::AlarmAction, downgrade_request::DowngradeAction};
 
 pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<(), Failure> {
-    let (action, words, name) = match command {
-        AlarmCommand::Disarm { words } => (AlarmAction::Deactivate, words, "disarm"),
-        AlarmCommand::List { words } => (AlarmAction::Get, words, "list"),
+    let (action, args, name) = match command {
+        AlarmCommand::Disarm { args } => (AlarmAction::Deactivate, args, "disarm"),
+        AlarmCommand::List { args } => (AlarmAction::Get, args, "list"),
     };
-    none(
-        &words,
-        &format!("alarm {name} command accepts no arguments"),
-    )?;
+    none(&args, &format!("alarm {name} command accepts no arguments"))?;
     let (client, display) = context.connect().await?;
     let request = pb::AlarmRequest::default();
     let listed = client.call(maintenance_methods::ALARM, &request).await?;
@@ -38,7 +35,7 @@ pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<()
 }
 
 pub(super) async fn move_leader(context: &Context, args: &[String]) -> Result<(), Failure> {
-    let word = only(args, "move-leader command needs 1 argument")?;
+    let word = single_argument(args, "move-leader command needs 1 argument")?;
     let target = u64::from_str_radix(word, 16).map_err(|_| {
         Failure::arguments(format!(
             "strconv.ParseUint: parsing {word:?}: invalid syntax"
@@ -60,12 +57,12 @@ pub(super) async fn move_leader(context: &Context, args: &[String]) -> Result<()
 }
 
 pub(super) async fn downgrade(context: &Context, command: DowngradeCommand) -> Result<(), Failure> {
-    let (action, words, name) = match command {
-        DowngradeCommand::Validate { words } => (DowngradeAction::Validate, words, "validate"),
-        DowngradeCommand::Enable { words } => (DowngradeAction::Enable, words, "enable"),
+    let (action, args, name) = match command {
+        DowngradeCommand::Validate { args } => (DowngradeAction::Validate, args, "validate"),
+        DowngradeCommand::Enable { args } => (DowngradeAction::Enable, args, "enable"),
         DowngradeCommand::Cancel { .. } => (DowngradeAction::Cancel, vec![String::new()], "cancel"),
     };
-    let version = match &words[..] {
+    let version = match &args[..] {
         [] => return Err(Failure::arguments("TARGET_VERSION not provided")),
         [version] if version.is_empty() && action != DowngradeAction::Cancel => {
             return Err(Failure::arguments("target version not provided"));

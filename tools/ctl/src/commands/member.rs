@@ -1,6 +1,6 @@
 //! The `member` commands.
 
-use super::{Context, is_serializable, only};
+use super::{Context, is_serializable, single_argument};
 use crate::client::RawResponse;
 use crate::failure::Failure;
 use crate::go_json::{self, OrderedObject};
@@ -23,10 +23,10 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
         MemberCommand::Add {
             peer_urls,
             learner,
-            words,
-        } => add(context, &peer_urls, learner, &words).await,
-        MemberCommand::Remove { words } => {
-            let id = member_id(&words)?;
+            args,
+        } => add(context, &peer_urls, learner, &args).await,
+        MemberCommand::Remove { args } => {
+            let id = member_id(&args)?;
             let (client, display) = context.connect().await?;
             let request = pb::MemberRemoveRequest { id };
             let response = client
@@ -34,8 +34,8 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
                 .await?;
             print_change(&display, &response, id, "removed from")
         }
-        MemberCommand::Update { peer_urls, words } => {
-            let id = member_id(&words)?;
+        MemberCommand::Update { peer_urls, args } => {
+            let id = member_id(&args)?;
             let request = pb::MemberUpdateRequest {
                 id,
                 peer_ur_ls: urls(&peer_urls)?,
@@ -46,8 +46,8 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
                 .await?;
             print_change(&display, &response, id, "updated in")
         }
-        MemberCommand::Promote { words } => {
-            let id = member_id(&words)?;
+        MemberCommand::Promote { args } => {
+            let id = member_id(&args)?;
             let (client, display) = context.connect().await?;
             let request = pb::MemberPromoteRequest { id };
             let response = client
@@ -61,7 +61,7 @@ pub(super) async fn run(context: &Context, command: MemberCommand) -> Result<(),
 }
 
 fn member_id(args: &[String]) -> Result<u64, Failure> {
-    let word = only(args, "member ID is not provided")?;
+    let word = single_argument(args, "member ID is not provided")?;
     u64::from_str_radix(word, 16).map_err(|_| {
         let reason = format!("strconv.ParseUint: parsing {word:?}: invalid syntax");
         Failure::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex"))

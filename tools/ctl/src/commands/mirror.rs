@@ -17,7 +17,8 @@ use std::time::Duration;
 const BATCH: i64 = 1000;
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
-    let destination = super::only(&mirror.words, "make-mirror takes one destination argument")?;
+    let destination =
+        super::single_argument(&mirror.args, "make-mirror takes one destination argument")?;
     if mirror.no_dest_prefix && !mirror.dest_prefix.is_empty() {
         let text =
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one";

@@ -358,9 +358,9 @@ mod tests {
             ),
             (
                 format!("[{A},{{\"key\":\"c\"}}]"),
-                "record 2: there is no value",
+                "record 2: missing value",
             ),
-            (format!("{A}\r\n\r\n{{}}"), "line 3: there is no key"),
+            (format!("{A}\r\n\r\n{{}}"), "line 3: missing key"),
             (
                 ETCDCTL.replace("Yg==", "?"),
                 "record 2: the key is not base64",

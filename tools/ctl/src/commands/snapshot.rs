@@ -10,8 +10,8 @@ use reeve_cli::client::save_snapshot;
 use std::path::Path;
 
 pub(super) async fn run(context: &Context, command: SnapshotCommand) -> Result<(), Failure> {
-    let SnapshotCommand::Save { words } = command;
-    let path = super::only(&words, "snapshot save expects one argument <filename>")?;
+    let SnapshotCommand::Save { args } = command;
+    let path = super::single_argument(&args, "snapshot save expects one argument <filename>")?;
     let (client, _) = context.connect().await?;
     let client = client.without_timeout();
     let mut progress: Option<Progress> = None;

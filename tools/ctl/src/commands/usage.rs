@@ -41,7 +41,7 @@ impl Usage {
 }
 
 /// Aggregates keys that arrive in order, using memory only for the rows that are shown.
-struct Sums {
+struct UsageAggregator {
     groups: Groups,
     limit: usize,
     /// The group prefixes of the latest key, longest last. Keys arrive in order, so all other prefixes are complete.
@@ -52,9 +52,9 @@ struct Sums {
     total: Usage,
 }
 
-impl Sums {
+impl UsageAggregator {
     fn new(grouping: &Grouping) -> Self {
-        Sums {
+        UsageAggregator {
             groups: Groups::new(grouping),
             limit: usize::try_from(grouping.limit).unwrap_or(usize::MAX),
             open: Vec::new(),
@@ -126,7 +126,7 @@ pub(super) async fn usage(context: &Context, grouping: &Grouping) -> Result<(), 
     let range = interval(&grouping.prefix, true, false);
     let total = count(&client, range.clone()).await?;
     let progress = Progress::new("Reading", Unit::Keys, Some(total));
-    let mut sums = Sums::new(grouping);
+    let mut sums = UsageAggregator::new(grouping);
     // Read each page at the latest revision, so that a concurrent compaction cannot fail the command.
     let mut pages = Pages::new(&client, range, 0);
     loop {
@@ -193,7 +193,7 @@ mod tests {
     use super::*;
 
     fn sums(keys: &[&str], depth: u64, limit: u64) -> Report {
-        let mut sums = Sums::new(&Grouping {
+        let mut sums = UsageAggregator::new(&Grouping {
             depth,
             separator: '/',
             limit,

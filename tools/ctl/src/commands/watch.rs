@@ -64,7 +64,7 @@ fn ends_with_separator(words: impl Iterator<Item = OsString>) -> bool {
 
 /// Builds the watch request from the arguments, or else from the environment.
 fn request(watch: &Watch, env_range: &[OsString]) -> Result<pb::WatchCreateRequest, Failure> {
-    let words = match (env_range, &watch.words[..]) {
+    let words = match (env_range, &watch.args[..]) {
         ([], []) => return Err(Failure::arguments("bad number of arguments")),
         ([], words) => words,
         (env_range, []) => env_range,
@@ -109,7 +109,7 @@ fn progress() -> Bytes {
 /// A watch stream.
 pub(super) struct WatchStream {
     requests: UnboundedSender<Bytes>,
-    answers: Streaming<Bytes>,
+    responses: Streaming<Bytes>,
 }
 
 impl WatchStream {
@@ -118,8 +118,11 @@ impl WatchStream {
         let (requests, receiver) = unbounded_channel();
         let _ = requests.send(first);
         let stream = UnboundedReceiverStream::new(receiver);
-        let answers = client.stream(watch_methods::WATCH, stream).await?;
-        Ok(WatchStream { requests, answers })
+        let responses = client.stream(watch_methods::WATCH, stream).await?;
+        Ok(WatchStream {
+            requests,
+            responses,
+        })
     }
 
     /// Requests a progress notification, which the server sends after all events up to its revision.
@@ -128,7 +131,7 @@ impl WatchStream {
     }
 
     pub(super) async fn next(&mut self) -> Result<pb::WatchResponse, tonic::Status> {
-        let bytes = self.answers.message().await?;
+        let bytes = self.responses.message().await?;
         let bytes = bytes.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?;
         pb::WatchResponse::decode(bytes).map_err(|error| tonic::Status::internal(error.to_string()))
     }

@@ -143,7 +143,7 @@ impl Caller {
             };
             member.status = match self.status(&endpoint).await {
                 Ok(status) if !is_own(&status) => {
-                    Err(format!("{endpoint} leads to another member"))
+                    Err(format!("{endpoint} belongs to another member"))
                 }
                 status => status,
             };

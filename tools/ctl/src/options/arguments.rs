@@ -15,22 +15,22 @@ pub(crate) enum Command {
     Put(Put),
     /// Removes the specified key or range of keys [key, range_end)
     Del(Delete),
-    /// Txn processes all the requests in one transaction
+    /// Runs a transaction read from stdin
     Txn {
-        /// Input transaction in interactive mode
+        /// Prompt for each part of the transaction
         #[arg(short, long)]
         interactive: bool,
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Compacts the event history in etcd
     Compaction {
-        /// 'true' to wait for compaction to physically remove all old revisions
+        /// Wait until the old revisions are physically removed
         #[arg(long)]
         physical: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
-    /// Watches events stream on keys or prefixes
+    /// Watches keys or prefixes for changes
     Watch(Watch),
     /// Lease related commands
     Lease {
@@ -55,13 +55,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: AlarmCommand,
     },
-    /// Defragments the storage of the etcd members with given endpoints
+    /// Defragments the members at the given endpoints
     Defrag {
         /// Use all endpoints from the cluster member list
         #[arg(long)]
         cluster: bool,
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Manages etcd node snapshots
     Snapshot {
@@ -71,7 +71,7 @@ pub(crate) enum Command {
     /// Takes verified backups, once or on a schedule
     Backup(reeve_backup::Options),
     /// Transfers leadership to another etcd cluster member
-    MoveLeader { words: Vec<String> },
+    MoveLeader { args: Vec<String> },
     /// Downgrade related commands
     Downgrade {
         #[command(subcommand)]
@@ -94,21 +94,21 @@ pub(crate) enum Command {
     },
     /// Acquires a named lock
     Lock {
-        /// Timeout for session
+        /// TTL of the lock's lease, in seconds
         #[arg(long, default_value_t = 10)]
         ttl: i64,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Observes and participates in leader election
     Elect {
-        /// Observation mode
+        /// Observe the election without campaigning
         #[arg(short, long)]
         listen: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
-    /// Makes a mirror at the destination etcd cluster
+    /// Mirrors keys to another cluster
     MakeMirror(Mirror),
-    /// Commands for checking properties of the cluster
+    /// Checks the cluster's performance and memory usage
     Check {
         #[command(subcommand)]
         command: CheckCommand,
@@ -122,7 +122,7 @@ pub(crate) enum Command {
     /// Shows the write rate by prefix
     Top(Top),
     /// Shows the uncompacted versions of a key and the differences between them
-    History { words: Vec<String> },
+    History { args: Vec<String> },
     /// Checks all members for problems and suggests fixes
     Doctor(Doctor),
     /// Serves the web console for this cluster on 127.0.0.1
@@ -145,18 +145,18 @@ pub(crate) enum Command {
     /// Shows the global options
     Options {
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Prints the help of a command
     Help {
         /// The command and its subcommands
         #[arg(value_name = "COMMAND")]
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Prints the version
     Version {
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
 }
 
@@ -177,10 +177,10 @@ pub(crate) struct Get {
     /// Get keys with matching prefix
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// Get keys that are greater than or equal to the given key using byte compare
+    /// Get keys that are greater than or equal to the given key, in byte order
     #[arg(long)]
     pub(crate) from_key: bool,
-    /// Specify the kv revision
+    /// Revision to read at
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
     /// Get only the keys
@@ -208,7 +208,7 @@ pub(crate) struct Get {
     #[arg(long)]
     pub(crate) stream: bool,
     /// Key and optional range end
-    pub(crate) words: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -222,14 +222,14 @@ pub(crate) struct Put {
     /// Return the previous key-value pair before modification
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Updates the key using its current value
+    /// Keep the key's current value
     #[arg(long)]
     pub(crate) ignore_value: bool,
-    /// Updates the key using its current lease
+    /// Keep the key's current lease
     #[arg(long)]
     pub(crate) ignore_lease: bool,
     /// Key and value; the value is read from stdin if omitted
-    pub(crate) words: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -240,10 +240,10 @@ pub(crate) struct Delete {
     /// Return deleted key-value pairs
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Delete keys that are greater than or equal to the given key using byte compare
+    /// Delete keys that are greater than or equal to the given key, in byte order
     #[arg(long)]
     pub(crate) from_key: bool,
-    /// Delete range of keys
+    /// Delete a key range without the two-second warning
     #[arg(long)]
     pub(crate) range: bool,
     /// Only show the keys that would be deleted
@@ -253,7 +253,7 @@ pub(crate) struct Delete {
     #[arg(short, long)]
     pub(crate) yes: bool,
     /// Key and optional range end
-    pub(crate) words: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -261,20 +261,20 @@ pub(crate) struct Watch {
     /// Interactive mode
     #[arg(short, long)]
     pub(crate) interactive: bool,
-    /// Watch on a prefix if prefix is set
+    /// Watch all keys with the given prefix
     #[arg(long)]
     pub(crate) prefix: bool,
     /// Revision to start watching
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-    /// Get the previous key-value pair before the event happens
+    /// Include the previous key-value pair in each event
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Get periodic watch progress notification from server
+    /// Request periodic progress notifications
     #[arg(long)]
     pub(crate) progress_notify: bool,
     /// Key and optional range end
-    pub(crate) words: Vec<OsString>,
+    pub(crate) args: Vec<OsString>,
     /// Command to run for each event
     #[arg(last = true)]
     pub(crate) command: Vec<String>,
@@ -283,50 +283,50 @@ pub(crate) struct Watch {
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
     /// Creates leases
-    Grant { words: Vec<String> },
+    Grant { args: Vec<String> },
     /// Revokes leases
-    Revoke { words: Vec<String> },
+    Revoke { args: Vec<String> },
     /// Get lease information
     Timetolive {
         /// Get keys attached to this lease
         #[arg(long)]
         keys: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// List all active leases
     List {
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
-    /// Keeps leases alive (renew)
+    /// Keeps a lease alive by renewing it
     KeepAlive {
-        /// Resets the keep-alive time to its original value and exits immediately
+        /// Renew the lease once and exit
         #[arg(long)]
         once: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// Adds a member into the cluster
+    /// Adds a member to the cluster
     Add {
         /// Comma separated peer URLs for the new member
         #[arg(long, default_value = "")]
         peer_urls: String,
-        /// Indicates if the new member is raft learner
+        /// Add the member as a non-voting learner
         #[arg(long)]
         learner: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Removes a member from the cluster
-    Remove { words: Vec<String> },
+    Remove { args: Vec<String> },
     /// Updates a member in the cluster
     Update {
         /// Comma separated peer URLs for the updated member
         #[arg(long, default_value = "")]
         peer_urls: String,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Lists all members in the cluster
     List {
@@ -334,25 +334,25 @@ pub(crate) enum MemberCommand {
         #[arg(long, default_value = "l")]
         consistency: String,
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Replaces a member: adds a learner, waits for it to catch up, promotes it and removes the old member
     Replace(Replace),
     /// Promotes a non-voting member in the cluster
-    Promote { words: Vec<String> },
+    Promote { args: Vec<String> },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EndpointCommand {
-    /// Checks the healthiness of endpoints specified in `--endpoints` flag
+    /// Checks the health of each endpoint in --endpoints
     Health {
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
-    /// Prints out the status of endpoints specified in `--endpoints` flag
+    /// Prints the status of each endpoint in --endpoints
     Status {
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Prints the KV history hash for each endpoint in --endpoints
     Hashkv {
@@ -360,115 +360,115 @@ pub(crate) enum EndpointCommand {
         #[arg(long, default_value_t = 0)]
         rev: i64,
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmCommand {
     /// Disarms all alarms
-    Disarm { words: Vec<String> },
+    Disarm { args: Vec<String> },
     /// Lists all alarms
-    List { words: Vec<String> },
+    List { args: Vec<String> },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Stores an etcd node backend snapshot to a given file
-    Save { words: Vec<String> },
+    /// Saves a snapshot of a member's store to a file
+    Save { args: Vec<String> },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DowngradeCommand {
-    /// Validate downgrade capability before starting downgrade
-    Validate { words: Vec<String> },
-    /// Start a downgrade action to cluster
-    Enable { words: Vec<String> },
-    /// Cancel the ongoing downgrade action to cluster
+    /// Checks that the cluster can be downgraded to a version
+    Validate { args: Vec<String> },
+    /// Starts a cluster downgrade
+    Enable { args: Vec<String> },
+    /// Cancels the cluster downgrade
     Cancel {
         #[arg(hide = true)]
-        words: Vec<String>,
+        args: Vec<String>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuthCommand {
     /// Enables authentication
-    Enable { words: Vec<String> },
+    Enable { args: Vec<String> },
     /// Disables authentication
-    Disable { words: Vec<String> },
+    Disable { args: Vec<String> },
     /// Returns authentication status
-    Status { words: Vec<String> },
+    Status { args: Vec<String> },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Adds a new user
     Add {
-        /// Read password from stdin instead of interactive terminal
+        /// Prompt for the password; if false, read it from stdin
         #[arg(long, default_value = "true")]
         interactive: bool,
-        /// Supply password from the command line flag
+        /// Password of the new user
         #[arg(long, default_value = "")]
         new_user_password: String,
-        /// Create a user without password (CN based auth only)
+        /// Create a user without a password, who authenticates by certificate common name (CN)
         #[arg(long)]
         no_password: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Deletes a user
-    Delete { words: Vec<String> },
-    /// Gets detailed information of a user
+    Delete { args: Vec<String> },
+    /// Shows a user's roles
     Get {
         /// Show permissions of roles granted to the user
         #[arg(long)]
         detail: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Lists all users
-    List { words: Vec<String> },
-    /// Changes password of user
+    List { args: Vec<String> },
+    /// Changes a user's password
     Passwd {
-        /// If true, read password from stdin instead of interactive terminal
+        /// Prompt for the password; if false, read it from stdin
         #[arg(long, default_value = "true")]
         interactive: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
     /// Grants a role to a user
-    GrantRole { words: Vec<String> },
+    GrantRole { args: Vec<String> },
     /// Revokes a role from a user
-    RevokeRole { words: Vec<String> },
+    RevokeRole { args: Vec<String> },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// Adds a new role
-    Add { words: Vec<String> },
+    Add { args: Vec<String> },
     /// Deletes a role
-    Delete { words: Vec<String> },
-    /// Gets detailed information of a role
-    Get { words: Vec<String> },
+    Delete { args: Vec<String> },
+    /// Shows a role's permissions
+    Get { args: Vec<String> },
     /// Lists all roles
-    List { words: Vec<String> },
-    /// Grants a key to a role
+    List { args: Vec<String> },
+    /// Grants a role permission on a key or range
     GrantPermission {
         /// Grant a prefix permission
         #[arg(long)]
         prefix: bool,
-        /// Grant a permission of keys that are greater than or equal to the given key using byte compare
+        /// Grant the permission on keys that are greater than or equal to the given key, in byte order
         #[arg(long)]
         from_key: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
-    /// Revokes a key from a role
+    /// Revokes a role's permission on a key or range
     RevokePermission {
         /// Revoke a prefix permission
         #[arg(long)]
         prefix: bool,
-        /// Revoke a permission of keys that are greater than or equal to the given key using byte compare
+        /// Revoke the permission on keys that are greater than or equal to the given key, in byte order
         #[arg(long)]
         from_key: bool,
-        words: Vec<String>,
+        args: Vec<String>,
     },
 }
 
@@ -495,7 +495,7 @@ pub(crate) struct Check {
     #[arg(long)]
     pub(crate) auto_defrag: bool,
     #[arg(hide = true)]
-    pub(crate) words: Vec<String>,
+    pub(crate) args: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -503,25 +503,25 @@ pub(crate) struct Mirror {
     /// Key-value prefix to mirror
     #[arg(long, default_value = "")]
     pub(crate) prefix: String,
-    /// Specify the kv revision to start to mirror
+    /// Revision from which to start mirroring
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-    /// Maximum number of operations permitted in a transaction during syncing updates
+    /// Maximum number of operations per transaction when mirroring updates
     #[arg(long, default_value_t = 128)]
     pub(crate) max_txn_ops: usize,
-    /// Destination prefix to mirror a prefix to a different prefix in the destination cluster
+    /// Prefix that replaces --prefix in the destination cluster
     #[arg(long, default_value = "")]
     pub(crate) dest_prefix: String,
     /// Mirror key-values to the root of the destination cluster
     #[arg(long)]
     pub(crate) no_dest_prefix: bool,
-    /// Identify secure client using this TLS certificate file for the destination cluster
+    /// Path to the TLS client certificate for the destination cluster
     #[arg(long)]
     pub(crate) dest_cert: Option<String>,
-    /// Identify secure client using this TLS key file
+    /// Path to the client certificate's private key
     #[arg(long)]
     pub(crate) dest_key: Option<String>,
-    /// Verify certificates of TLS enabled secure servers using this CA bundle
+    /// Path to the CA bundle that verifies the destination's certificates
     #[arg(long)]
     pub(crate) dest_cacert: Option<String>,
     /// Disable transport security for client connections
@@ -536,6 +536,6 @@ pub(crate) struct Mirror {
     /// Interval between progress reports
     #[arg(long, default_value = "30s", hide = true)]
     pub(crate) report_interval: GoDuration,
-    /// The destination
-    pub(crate) words: Vec<String>,
+    /// Endpoint of the destination cluster
+    pub(crate) args: Vec<String>,
 }

@@ -35,7 +35,7 @@ struct Case {
     formats: Vec<&'static str>,
     is_first: bool,
     /// Whether the command runs until it is interrupted.
-    is_stopped: bool,
+    runs_until_interrupted: bool,
 }
 
 fn cases() -> Vec<Case> {
@@ -58,7 +58,7 @@ fn cases() -> Vec<Case> {
             while let Some((mark, rest)) = case.words.split_once(' ') {
                 match mark {
                     "first" => case.is_first = true,
-                    "stopped" => case.is_stopped = true,
+                    "stopped" => case.runs_until_interrupted = true,
                     "all" => case.formats.extend(FORMATS),
                     "hex" => case.formats.extend(HEXADECIMAL),
                     "table" => case.formats.push("-w table"),
@@ -155,7 +155,7 @@ impl MaskedOutput {
 
 /// Whether two protobuf responses are equal apart from revisions and IDs. The headers are compared without their revision. The rest
 /// can contain revisions and IDs too, so only its length is compared.
-fn are_alike(one: &[u8], other: &[u8]) -> bool {
+fn protobufs_match(one: &[u8], other: &[u8]) -> bool {
     let (one, other) = (message(one), message(other));
     one.0 == other.0 && one.1.abs_diff(other.1) <= 4
 }
@@ -201,7 +201,7 @@ impl Pair<'_> {
             let word = word.replace("$port", self.server.client.rsplit(':').next().unwrap());
             command.arg(word.replace("$id", &self.id));
         }
-        let response = if case.is_stopped {
+        let response = if case.runs_until_interrupted {
             run_until_quiet(command, self.min_lines)
         } else {
             run_command(command, case.input.as_bytes())
@@ -253,7 +253,7 @@ impl Pair<'_> {
         let etcdctl = self.etcdctl;
         let mut theirs = run(self, etcdctl, 0);
         let ours = run(self, own, line_count(&theirs.bytes));
-        if case.is_stopped && line_count(&ours.bytes) > line_count(&theirs.bytes) {
+        if case.runs_until_interrupted && line_count(&ours.bytes) > line_count(&theirs.bytes) {
             theirs = run(self, etcdctl, line_count(&ours.bytes));
         }
         if (&theirs.bytes, &theirs.stderr, theirs.code) == (&ours.bytes, &ours.stderr, ours.code) {
@@ -263,7 +263,7 @@ impl Pair<'_> {
             MaskedOutput::new(&theirs, &self.mask),
             MaskedOutput::new(&ours, &self.mask),
         );
-        if format.contains("protobuf") && are_alike(&theirs.bytes, &ours.bytes) {
+        if format.contains("protobuf") && protobufs_match(&theirs.bytes, &ours.bytes) {
             (theirs_shown.stdout, ours_shown.stdout) = Default::default();
         }
         if theirs_shown != ours_shown {

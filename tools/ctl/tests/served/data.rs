@@ -267,7 +267,7 @@ fn mv_does_not_lose_concurrent_writes() {
 }
 
 /// Runs a command on a pseudo-terminal with `typed` as its input.
-fn at_a_terminal(server: &Server, args: &[&str], typed: &str) -> (String, Option<i32>) {
+fn run_on_terminal(server: &Server, args: &[&str], typed: &str) -> (String, Option<i32>) {
     let inner = server.command(args);
     let mut outer = command("python3");
     let script =
@@ -293,20 +293,20 @@ fn large_deletions_on_a_terminal_need_confirmation() {
         assert!(shown.ends_with("\n101 keys would be deleted\n"), "{shown}");
 
         let delete = ["del", "k", "--prefix"];
-        let (output, code) = at_a_terminal(server, &delete, "n\n");
+        let (output, code) = run_on_terminal(server, &delete, "n\n");
         assert!(
             output.contains("101 keys will be deleted. Continue? [y/N]"),
             "{output}"
         );
         assert_eq!((code, server.ctl("export").lines().count()), (Some(1), 101));
-        let (output, code) = at_a_terminal(server, &delete, "y\n");
+        let (output, code) = run_on_terminal(server, &delete, "y\n");
         assert!(output.ends_with("101\r\n") && code == Some(0), "{output}");
 
         server.run_with_stdin(&["import"], lines(101).as_bytes());
-        let (output, _) = at_a_terminal(server, &["del", "k", "--prefix", "--yes"], "");
+        let (output, _) = run_on_terminal(server, &["del", "k", "--prefix", "--yes"], "");
         assert_eq!(output, "101\r\n");
         server.run_with_stdin(&["import"], lines(100).as_bytes());
-        let (output, _) = at_a_terminal(server, &delete, "");
+        let (output, _) = run_on_terminal(server, &delete, "");
         assert_eq!(output, "100\r\n");
         // Scripts are never prompted.
         server.run_with_stdin(&["import"], lines(101).as_bytes());

@@ -140,7 +140,7 @@ fn doctor_reports_expiring_certificates() {
     let certificate = write("certificate", about.signed_by(&key, &issuer).unwrap().pem());
     let key = write("key", key.serialize_pem());
     for program in programs() {
-        let server = Server::start_secured(&program, &ca, &certificate, &key);
+        let server = Server::start_with_tls(&program, &ca, &certificate, &key);
         let output = server.run(&["doctor"]);
         assert_eq!(output.code, Some(0), "{output:?}");
         assert!(

@@ -78,7 +78,7 @@ fn if_exists(name: &str, path: PathBuf) -> Option<PathBuf> {
     if path.is_file() {
         return Some(path);
     }
-    let text = format!("skipped with {name}: there is no {name}");
+    let text = format!("skipped with {name}: binary not found");
     assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
     println!("{text}");
     None
@@ -130,7 +130,7 @@ impl Server {
     }
 
     /// Like [`Server::start`], with TLS using a certificate signed by the given CA.
-    pub fn start_secured(program: &Program, ca: &Path, certificate: &Path, key: &Path) -> Server {
+    pub fn start_with_tls(program: &Program, ca: &Path, certificate: &Path, key: &Path) -> Server {
         let peer = free_url();
         let flags = [("cert", certificate), ("key", key)];
         let flags = flags.map(|(name, path)| format!("--{name}-file={}", path.display()));

@@ -25,17 +25,21 @@ fn read(program: &Path, path: &str, found: &mut Commands) {
     );
     let text = String::from_utf8(output.stdout).unwrap();
     found.insert(path.trim().to_owned(), flags(&text));
-    let mut are_commands = false;
+    let mut in_commands_section = false;
     for line in text.lines() {
         if !line.starts_with(' ') {
-            are_commands = line
+            in_commands_section = line
                 .trim_end_matches(':')
                 .to_lowercase()
                 .ends_with("commands");
             continue;
         }
         let name = line.split_whitespace().next().unwrap_or_default();
-        if are_commands && name != "help" && line.starts_with("  ") && !line.starts_with("   ") {
+        if in_commands_section
+            && name != "help"
+            && line.starts_with("  ")
+            && !line.starts_with("   ")
+        {
             read(program, &format!("{path} {name}"), found);
         }
     }
@@ -78,10 +82,10 @@ fn summary(program: &Path, path: &str) -> String {
     first.trim_end_matches('.').to_owned()
 }
 
-/// The commands and flags of `etcds` that `ours` lacks.
-fn missing(etcds: &Commands, ours: &Commands) -> Vec<String> {
+/// The commands and flags of `etcd_commands` that `ours` lacks.
+fn missing(etcd_commands: &Commands, ours: &Commands) -> Vec<String> {
     let mut missing = Vec::new();
-    for (path, flags) in etcds {
+    for (path, flags) in etcd_commands {
         match ours.get(path) {
             Some(own) => {
                 let lacking = flags.difference(own);
@@ -94,17 +98,17 @@ fn missing(etcds: &Commands, ours: &Commands) -> Vec<String> {
 }
 
 /// One row per command. Commands and flags that etcd's tool does not have are bold.
-fn table(program: &Path, etcds: &Commands, ours: &Commands) -> String {
-    let marked = |name: &str, is_etcds: bool| {
-        let bold = if is_etcds { "" } else { "**" };
+fn table(program: &Path, etcd_commands: &Commands, ours: &Commands) -> String {
+    let marked = |name: &str, is_in_etcd: bool| {
+        let bold = if is_in_etcd { "" } else { "**" };
         format!("{bold}`{name}`{bold}")
     };
     let mut text = "\n| Command | Description | Flags |\n| --- | --- | --- |\n".to_owned();
     for (path, flags) in ours {
-        let known = etcds.get(path);
+        let known = etcd_commands.get(path);
         let flags = flags.iter().map(|flag| {
-            let is_etcds = known.is_some_and(|known| known.contains(flag));
-            marked(&format!("--{flag}"), is_etcds)
+            let is_in_etcd = known.is_some_and(|known| known.contains(flag));
+            marked(&format!("--{flag}"), is_in_etcd)
         });
         let flags = flags.collect::<Vec<_>>().join(", ");
         let (name, summary) = if path.is_empty() {
@@ -124,9 +128,13 @@ fn the_tools_have_all_commands_and_flags_of_etcds_tools() {
         else {
             return;
         };
-        let (etcds, ours) = (commands(&etcd_program), commands(&program));
-        assert_eq!(missing(&etcds, &ours), Vec::<String>::new(), "{tool}");
-        let table = table(&program, &etcds, &ours);
+        let (etcd_commands, ours) = (commands(&etcd_program), commands(&program));
+        assert_eq!(
+            missing(&etcd_commands, &ours),
+            Vec::<String>::new(),
+            "{tool}"
+        );
+        let table = table(&program, &etcd_commands, &ours);
         let name = format!("docs/reference/{tool}.md");
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../..")

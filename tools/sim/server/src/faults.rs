@@ -69,9 +69,9 @@ impl Injector {
                 true
             }
             Fault::Partition | Fault::OneWayPartition | Fault::LinkReset | Fault::SlowLinks => {
-                self.disturb_links(fault, &machine).await
+                self.inject_network_fault(fault, &machine).await
             }
-            Fault::SlowDisk | Fault::FullDisk => self.strain_disk(fault, &machine).await,
+            Fault::SlowDisk | Fault::FullDisk => self.slow_or_fill_disk(fault, &machine).await,
             Fault::FailedWrite | Fault::LostWrite | Fault::MisdirectedWrite | Fault::DiskLoss => {
                 // These faults are counted when they take effect.
                 return self.break_disk(fault, &machine).await;
@@ -107,7 +107,7 @@ impl Injector {
         true
     }
 
-    async fn disturb_links(&self, fault: Fault, machine: &Machine) -> bool {
+    async fn inject_network_fault(&self, fault: Fault, machine: &Machine) -> bool {
         let (network, own) = (&self.world.network, machine.number);
         let machines = self.world.machines().into_iter();
         let mut peers: Vec<usize> = machines.map(|machine| machine.number).collect();
@@ -148,7 +148,7 @@ impl Injector {
         true
     }
 
-    async fn strain_disk(&self, fault: Fault, machine: &Machine) -> bool {
+    async fn slow_or_fill_disk(&self, fault: Fault, machine: &Machine) -> bool {
         let (faults, device) = (&machine.drive.faults, &machine.drive.device);
         if fault == Fault::SlowDisk {
             faults.latency.set(pick(&[100, 700]) * MILLISECOND);

@@ -24,7 +24,7 @@ pub enum Check {
     Work,
     /// The cluster serves requests while there are no faults, and recovers once faults stop.
     Availability,
-    /// A request fails only with an error that its circumstances explain.
+    /// Requests fail only with errors that the workload or the injected faults can cause.
     Error,
     /// A process stops only because of an injected fault, and never panics.
     Crash,

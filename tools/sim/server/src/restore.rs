@@ -19,14 +19,14 @@ pub(crate) struct Backup {
     revision: i64,
 }
 
-/// Takes a backup of an up-to-date founding member at a random time. Returns `None` if there is no such member in time.
+/// Takes a backup of an up-to-date initial member at a random time. Returns `None` if there is no such member in time.
 pub(crate) async fn take_backup(world: Rc<World>) -> Option<Backup> {
     sleep(between(0, world.options.duration / 2)).await;
     while world.is_active() {
         let (source, revision) = (world.random_machine(), world.revision());
         let is_intact = source.is_running() && !source.drive.faults.is_corrupt.get();
-        let is_founder = !source.bootstrap.founders.is_empty();
-        if is_intact && is_founder && source.revision.get() == revision {
+        let is_initial_member = !source.bootstrap.founders.is_empty();
+        if is_intact && is_initial_member && source.revision.get() == revision {
             let disk = source.drive.device.copy();
             return Some(Backup {
                 source,
@@ -56,10 +56,10 @@ pub(crate) async fn restore(world: &Rc<World>, backup: Backup) {
     ledger.borrow_mut().truncate(revision);
     ledger.borrow_mut().is_frozen = false;
     operator::add_member(world).await;
-    client.insist(|| put(world, ZONES[0])).await;
+    client.retry_until_success(|| put(world, ZONES[0])).await;
     for machine in world.machines() {
         let client = Client::new(world, User::Root).on(&machine);
-        client.insist(get_all).await;
+        client.retry_until_success(get_all).await;
     }
     report::count("restores");
 }

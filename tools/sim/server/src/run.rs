@@ -117,7 +117,7 @@ fn simulate(world: &std::rc::Rc<World>) {
     while !scenario.is_finished() && !report::has_failed() {
         assert!(
             scheduler::step(),
-            "every step of the scenario has a timeout"
+            "the scenario is blocked with no pending event or timeout"
         );
         world.schedule_woken();
     }

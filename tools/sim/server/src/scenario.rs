@@ -1,4 +1,4 @@
-//! The course of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
+//! The phases of one run: start the cluster, run the clients under faults, let the cluster recover, and check the final state.
 
 use crate::checks::{User, ZONES};
 use crate::clients::{Client, auth, demanding, get_all, kv, leases, operator, put, watches};
@@ -16,7 +16,7 @@ use std::rc::Rc;
 const RECOVERY_TIMEOUT: u64 = 30 * SECOND;
 /// The time for a step that needs no recovery. It exceeds the server's request timeout.
 const STEP_TIMEOUT: u64 = 10 * SECOND;
-/// How long after its TTL a lease may still exist: an election timeout, which a new leader adds, and one second.
+/// How long a lease may outlive its TTL: the election timeout by which a new leader extends it, plus one second.
 const EXPIRY_SLACK: u64 = 2 * SECOND;
 const POLL_INTERVAL: u64 = 200 * MILLISECOND;
 
@@ -107,7 +107,7 @@ pub(crate) async fn run(world: Rc<World>) {
 async fn start(world: &Rc<World>) {
     let options = &world.options;
     let upgrades = options.faults.contains(&Fault::Upgrade);
-    world.found_cluster(COMMAND_FORMAT - u64::from(upgrades));
+    world.bootstrap_cluster(COMMAND_FORMAT - u64::from(upgrades));
     if options.storage.has_auto_compaction {
         world.history.borrow_mut().compaction_requested = i64::MAX;
     }
@@ -169,7 +169,7 @@ fn start_watchers(world: &Rc<World>) -> Vec<Task<()>> {
 async fn use_every_member(world: &Rc<World>) {
     for machine in world.machines() {
         let client = Client::new(world, User::Root).on(&machine);
-        client.insist(|| put(world, ZONES[0])).await;
+        client.retry_until_success(|| put(world, ZONES[0])).await;
     }
 }
 
@@ -177,17 +177,17 @@ async fn use_every_member(world: &Rc<World>) {
 async fn read_every_member(world: &Rc<World>) {
     for machine in world.machines() {
         let client = Client::new(world, User::Root).on(&machine);
-        client.insist(get_all).await;
+        client.retry_until_success(get_all).await;
     }
 }
 
-/// Checks that the leader stays in office without faults, and that link resets cause no election storm.
+/// Checks that the leader does not change without faults, and that link resets cause no election storm.
 fn check_elections(world: &World, elections: u64, faults: u64) {
     report::count_many("elections", elections);
     if world.options.has(Trait::OnlyLinkResets) {
         report::count_many("link resets without other faults", faults);
         report::count_many("elections after link resets", elections);
-        // A follower whose handshake is reset takes the leader for dead, so a reset during a reconnection can cause an election.
+        // A follower whose handshake is reset assumes the leader is down, so a reset during a reconnection can cause an election.
         if elections > 1 {
             fail!(
                 Availability,

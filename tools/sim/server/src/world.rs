@@ -58,7 +58,7 @@ impl World {
     }
 
     /// Creates and starts the initial members.
-    pub(crate) fn found_cluster(&self, format: u64) {
+    pub(crate) fn bootstrap_cluster(&self, format: u64) {
         let record = |number: usize| MemberRecord {
             name: format!("m{number}"),
             peer_urls: vec![peer_url(number)],
@@ -135,7 +135,7 @@ impl World {
         self.history.borrow().ledger.borrow().revision()
     }
 
-    pub(crate) fn note_term(&self, header: Option<ResponseHeader>) {
+    pub(crate) fn record_term(&self, header: Option<ResponseHeader>) {
         let term = header.map_or(0, |header| header.raft_term);
         self.term.set(self.term.get().max(term));
     }

@@ -267,7 +267,8 @@ impl Staging {
 
     /// Creates the member's WAL and renames the directory into place.
     fn finish(&self, disk: &mut FileDisk) -> Result<(), Failure> {
-        self.directory.begin_log(disk, &self.initial_cluster)?;
+        self.directory
+            .create_initial_wal(disk, &self.initial_cluster)?;
         self.directory.commit()?;
         // A leftover record is harmless, because the server ignores it.
         let _ = MigrationRecord::remove(self.directory.member());

@@ -22,7 +22,7 @@ fn segment(data: &Path) -> PathBuf {
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
+#[allow(clippy::too_many_lines, reason = "a single scenario")]
 fn dump_reports_and_skips_corruption() {
     let Some(oracle) = Oracle::find() else { return };
     let directory = tempfile::tempdir().unwrap();

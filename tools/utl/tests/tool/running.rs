@@ -298,8 +298,8 @@ fn migrates_an_etcd_compacted_to_its_latest_revision() {
     let data = format!("--data-dir={}", path("reeve").display());
     let ended = reeveutl(&["migrate", &from, &data, "--cut-over"]);
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
-    let agreed = format!("at revision {last};");
-    assert!(ended.stdout.contains(&agreed), "{}", ended.stdout);
+    let expected = format!("at revision {last};");
+    assert!(ended.stdout.contains(&expected), "{}", ended.stdout);
 }
 
 /// Compares the history, the current keys, and the users and roles.

@@ -24,7 +24,7 @@ fn run(command: &mut Command) -> CommandOutput {
             command.env_remove(name);
         }
     }
-    let output = command.output().expect("the program runs");
+    let output = command.output().expect("the program must start");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     CommandOutput {
         stdout: text(&output.stdout),
@@ -54,8 +54,8 @@ impl Oracle {
     /// Finds the binaries. If one is missing, prints a skip notice and returns `None`, or panics if skipping is not allowed.
     pub fn find() -> Option<Oracle> {
         let own = Path::new(env!("CARGO_BIN_EXE_reeveutl"));
-        let beside = own.with_file_name("reeve");
-        let reeve = std::env::var_os("REEVE_BIN").map_or(beside, PathBuf::from);
+        let sibling = own.with_file_name("reeve");
+        let reeve = std::env::var_os("REEVE_BIN").map_or(sibling, PathBuf::from);
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("oracle");
         let folder = std::env::var_os("REEVE_ORACLE").map_or(folder, PathBuf::from);
         if reeve.is_file() && folder.join("etcdutl").is_file() {
@@ -132,7 +132,7 @@ impl Server {
             .arg("--strict-reconfig-check=false")
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        let process = command.spawn().expect("the server starts");
+        let process = command.spawn().expect("the server must start");
         Server {
             command,
             process,
@@ -151,7 +151,7 @@ impl Server {
             .any(|check| self.etcdctl_output(check).code == Some(0))
         {
             let ended = self.process.try_wait().unwrap();
-            assert!(ended.is_none(), "the server has ended: {ended:?}");
+            assert!(ended.is_none(), "the server exited: {ended:?}");
             assert!(Instant::now() < end, "the server did not become ready");
             sleep(Duration::from_millis(50));
         }
@@ -192,7 +192,11 @@ impl Server {
     /// Kills the server if it is still running, and restarts it with additional flags.
     pub fn restart(&mut self, flags: &[&str]) {
         self.kill();
-        self.process = self.command.args(flags).spawn().expect("the server starts");
+        self.process = self
+            .command
+            .args(flags)
+            .spawn()
+            .expect("the server must start");
         self.wait();
     }
 

@@ -17,7 +17,7 @@ use super::{Fault, Request, Shared, SharedWriter, reply, write_message};
 /// Age of a stale response, in reads of the same key.
 const STALE_BY: usize = 20;
 /// The fault affects one out of this many requests.
-const EVERY: u64 = 50;
+const FAULT_PERIOD: u64 = 50;
 
 /// The server behind the proxy.
 pub(crate) struct Upstream {
@@ -69,7 +69,7 @@ pub(super) fn forward(
     }
     let dropped = method == Method::Put
         && shared.fault == Fault::DroppedWrite
-        && shared.puts.fetch_add(1, Ordering::Relaxed) % EVERY == EVERY - 1;
+        && shared.puts.fetch_add(1, Ordering::Relaxed) % FAULT_PERIOD == FAULT_PERIOD - 1;
     if dropped {
         reply(out, stream, Ok(acknowledgement(upstream)));
         return;
@@ -77,7 +77,11 @@ pub(super) fn forward(
     let response = upstream.call(method, |out| out.extend_from_slice(body));
     match response {
         Ok(response) if method == Method::Range => {
-            reply(out, stream, Ok(perhaps_stale(body, response, shared)));
+            reply(
+                out,
+                stream,
+                Ok(maybe_stale_response(body, response, shared)),
+            );
         }
         Ok(response) => reply(out, stream, Ok(response)),
         Err(BenchError::Refused { status, .. }) => {
@@ -95,7 +99,7 @@ fn acknowledgement(upstream: &mut Client) -> Vec<u8> {
     response
 }
 
-fn perhaps_stale(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<u8> {
+fn maybe_stale_response(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<u8> {
     let serializable = number_of(body, 7) != 0;
     if shared.fault != Fault::StaleRead || serializable {
         return response;
@@ -105,7 +109,7 @@ fn perhaps_stale(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<u8> {
     let known = answered.entry(body.to_vec()).or_default();
     known.push_back(response.clone());
     let old = (known.len() > STALE_BY).then(|| known.pop_front().unwrap());
-    let due = shared.reads.fetch_add(1, Ordering::Relaxed) % EVERY == EVERY - 1;
+    let due = shared.reads.fetch_add(1, Ordering::Relaxed) % FAULT_PERIOD == FAULT_PERIOD - 1;
     old.filter(|_| due).unwrap_or(response)
 }
 

@@ -370,9 +370,9 @@ fn check_token(token: &str, shared: &Shared) -> Result<(), (u32, &'static str)> 
         return Err((3, "etcdserver: user name is empty"));
     }
     let newest = shared.logins.load(Ordering::Relaxed);
-    let forgets = matches!(shared.fault, Fault::ExpiresTokens | Fault::ChangesPassword);
+    let expires_tokens = matches!(shared.fault, Fault::ExpiresTokens | Fault::ChangesPassword);
     let made = shared.since_login.fetch_add(1, Ordering::Relaxed);
-    if token != format!("let-me-in-{newest}") || (forgets && made >= REQUESTS_PER_TOKEN) {
+    if token != format!("let-me-in-{newest}") || (expires_tokens && made >= REQUESTS_PER_TOKEN) {
         return Err((16, "etcdserver: invalid auth token"));
     }
     Ok(())

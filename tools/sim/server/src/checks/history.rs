@@ -3,7 +3,7 @@
 use super::leases::Leases;
 use super::ledger::Ledger;
 use super::model::{describe, evaluate};
-use super::permissions::{Need, Permissions, User, needs_of};
+use super::permissions::{Permissions, RequiredPermission, User, needs_of};
 use crate::report::{self, fail};
 use crate::scheduler::now;
 use reeve_api::etcdserverpb::request_op::Request;
@@ -85,8 +85,14 @@ impl History {
         }
     }
 
-    /// Checks that the user may have had `needs` at some time from `since` on.
-    pub(crate) fn check_permissions(&self, user: User, needs: &[Need], since: u64, what: &str) {
+    /// Checks that the user may have held the permissions in `needs` at some time from `since` on.
+    pub(crate) fn check_permissions(
+        &self,
+        user: User,
+        needs: &[RequiredPermission],
+        since: u64,
+        what: &str,
+    ) {
         if let Some((zone, permission)) = self.permissions.first_missing(user, needs, since) {
             let zone = char::from(zone);
             fail!(
@@ -97,7 +103,7 @@ impl History {
     }
 
     /// Records a request whose outcome is unknown.
-    pub(crate) fn unanswered(&mut self, invocation: Invocation, request: TxnRequest) {
+    pub(crate) fn record_in_doubt(&mut self, invocation: Invocation, request: TxnRequest) {
         if !requests(&request).all(|request| matches!(request, Request::RequestRange(_))) {
             report::count("writes in doubt");
             self.in_doubt.push((invocation, request));
@@ -105,7 +111,7 @@ impl History {
     }
 
     /// Checks a successful response.
-    pub(crate) fn answered(
+    pub(crate) fn check_response(
         &self,
         invocation: Invocation,
         request: &TxnRequest,
@@ -167,7 +173,9 @@ impl History {
             return Err(format!("\ngot {got}\nexpected {expected}"));
         }
         match ledger.get_mut(revision).filter(|_| has_written) {
-            Some(recorded) if recorded.is_explained => Err("another write has it too".to_owned()),
+            Some(recorded) if recorded.is_explained => {
+                Err("another write has the same revision".to_owned())
+            }
             Some(recorded) if recorded.events != expected.events => {
                 let (got, expected) = (describe(&recorded.events), describe(&expected.events));
                 Err(format!("its events are {got} instead of {expected}"))
@@ -196,7 +204,11 @@ impl History {
             }
             match ended_lease(&ledger, revision, events) {
                 Some(lease) => self.leases.ended(lease, recorded.applied_at),
-                None => fail!(Linearizability, "no request explains {}", describe(events)),
+                None => fail!(
+                    Linearizability,
+                    "no request could have caused {}",
+                    describe(events)
+                ),
             }
         }
     }
@@ -222,7 +234,7 @@ impl History {
     }
 }
 
-/// The lease whose keys, and no others, a revision deletes.
+/// If a revision deletes exactly the keys of one lease, returns that lease.
 fn ended_lease(ledger: &Ledger, revision: i64, events: &[Event]) -> Option<i64> {
     let lease = events.first()?.prev_kv.as_ref()?.lease;
     let is_attached = |event: &Event| {

@@ -1,4 +1,4 @@
-//! Checks that no lease ends before the time that its grant or a renewal has promised.
+//! Checks that no lease expires before the TTL from its grant or last renewal has elapsed.
 
 use crate::report::{self, fail};
 use crate::scheduler::{MILLISECOND, SECOND};

@@ -27,7 +27,7 @@ pub(super) struct Revision {
     pub(super) applied_at: u64,
     /// Its events, with `prev_kv`.
     pub(super) events: Vec<Event>,
-    /// Whether a request has been found that caused it.
+    /// Whether the revision has been matched to the request that caused it.
     pub(super) is_explained: bool,
 }
 
@@ -106,7 +106,8 @@ impl Ledger {
         event.prev_kv = versions.last().and_then(|(_, pair)| pair.clone());
         versions.push((revision, (event.r#type() == EventType::Put).then_some(pair)));
         let recorded = self.get_mut(revision);
-        let recorded = recorded.ok_or_else(|| format!("a revision before {revision} is empty"))?;
+        let recorded =
+            recorded.ok_or_else(|| format!("a revision before {revision} has no events"))?;
         recorded.events.push(event);
         Ok(())
     }

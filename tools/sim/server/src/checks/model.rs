@@ -50,7 +50,7 @@ pub(super) fn evaluate(ledger: &Ledger, base: i64, request: &pb::TxnRequest) -> 
         Request::RequestDeleteRange(delete) => {
             Response::ResponseDeleteRange(transaction.delete(delete))
         }
-        Request::RequestTxn(_) => unreachable!("the clients send no nested transactions"),
+        Request::RequestTxn(_) => unreachable!("clients must not send nested transactions"),
     });
     Outcome {
         succeeded,
@@ -79,7 +79,7 @@ impl Transaction<'_> {
             Some(TargetUnion::ModRevision(revision)) => pair.mod_revision.cmp(revision),
             Some(TargetUnion::CreateRevision(revision)) => pair.create_revision.cmp(revision),
             Some(TargetUnion::Version(version)) => pair.version.cmp(version),
-            other => unreachable!("the clients do not compare {other:?}"),
+            other => unreachable!("unsupported compare target {other:?}"),
         };
         match compare.result() {
             CompareResult::Equal => order.is_eq(),

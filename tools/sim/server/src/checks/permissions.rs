@@ -53,7 +53,7 @@ struct Timeline {
 }
 
 /// A zone, and the permissions that a request needs on it.
-pub(crate) type Need = (u8, u8);
+pub(crate) type RequiredPermission = (u8, u8);
 
 pub(crate) struct Permissions(BTreeMap<Grant, Timeline>);
 
@@ -94,7 +94,12 @@ impl Permissions {
     }
 
     /// The first of `needs` that `user` cannot have had at any time from `since` on.
-    pub(crate) fn first_missing(&self, user: User, needs: &[Need], since: u64) -> Option<Need> {
+    pub(crate) fn first_missing(
+        &self,
+        user: User,
+        needs: &[RequiredPermission],
+        since: u64,
+    ) -> Option<RequiredPermission> {
         needs.iter().copied().find(|&(zone, permission)| {
             let grants = [
                 Grant::AuthDisabled,
@@ -107,8 +112,8 @@ impl Permissions {
     }
 }
 
-/// The needs of one permission on a key range.
-pub(super) fn needs_of_range(start: &[u8], end: &[u8], permission: u8) -> Vec<Need> {
+/// Expands one permission on a key range into a requirement for each zone.
+pub(super) fn needs_of_range(start: &[u8], end: &[u8], permission: u8) -> Vec<RequiredPermission> {
     let last = match end {
         [] => start[0],
         [zone] => zone - 1,
@@ -117,8 +122,8 @@ pub(super) fn needs_of_range(start: &[u8], end: &[u8], permission: u8) -> Vec<Ne
     (start[0]..=last).map(|zone| (zone, permission)).collect()
 }
 
-/// The needs of a transaction. As in etcd, they include both branches.
-pub(super) fn needs_of(txn: &TxnRequest) -> Vec<Need> {
+/// The permissions that a transaction requires. As in etcd, both branches count.
+pub(super) fn needs_of(txn: &TxnRequest) -> Vec<RequiredPermission> {
     let mut needs = Vec::new();
     let mut add = |start: &[u8], end: &[u8], permission, is_needed| {
         if is_needed {
@@ -140,7 +145,7 @@ pub(super) fn needs_of(txn: &TxnRequest) -> Vec<Need> {
                 add(&delete.key, &delete.range_end, WRITE, true);
                 add(&delete.key, &delete.range_end, READ, delete.prev_kv);
             }
-            Request::RequestTxn(_) => unreachable!("the clients send no nested transactions"),
+            Request::RequestTxn(_) => unreachable!("clients must not send nested transactions"),
         }
     }
     needs

@@ -124,15 +124,15 @@ impl Watcher {
             (got.r#type, &got.kv) == (expected.r#type, &expected.kv)
                 && got.prev_kv.as_ref() == expected.prev_kv.as_ref().filter(|_| has_previous)
         };
-        let agreeing = events
+        let common_prefix = events
             .iter()
             .zip(&expected)
             .take_while(|pair| matches(*pair));
-        let agreeing = agreeing.count();
-        if agreeing < events.len().max(expected.len()) || last > header_revision {
-            let got = describe(&events[agreeing..]);
+        let common_prefix = common_prefix.count();
+        if common_prefix < events.len().max(expected.len()) || last > header_revision {
+            let got = describe(&events[common_prefix..]);
             let (expected, request) = (
-                describe(expected[agreeing..].iter().copied()),
+                describe(expected[common_prefix..].iter().copied()),
                 &self.request,
             );
             fail!(

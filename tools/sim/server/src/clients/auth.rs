@@ -1,8 +1,8 @@
 //! An administrator who changes permissions, and users who try to use permissions and tokens that they have just lost.
 
-use super::client::{Client, IoOutcome, PASSWORD};
+use super::client::{Client, ErrorOutcome, PASSWORD};
 use super::requests::{get, key, put, zone_range};
-use super::watches::{Watching, create_request};
+use super::watches::{WatchClient, create_request};
 use crate::checks::{Grant, READ, User, WRITE, ZONES};
 use crate::options::{Fault, TOKEN_TTL, Trait};
 use crate::platform::Machine;
@@ -19,11 +19,11 @@ use std::rc::Rc;
 const ALL: u8 = u8::MAX;
 
 impl Client {
-    /// Sends an auth change. Returns `None` if it has taken effect. All their responses have only a header.
-    async fn change(&self, path: &str, request: &impl Message) -> Option<IoOutcome> {
+    /// Sends an auth change, whose response has only a header. Returns `None` if the change has taken effect.
+    async fn change(&self, path: &str, request: &impl Message) -> Option<ErrorOutcome> {
         match self.call::<pb::AuthEnableResponse>(path, request).await {
             Err(failure) if !failure.message.contains("is not granted") => {
-                Some(self.judge(path, &failure, &["already exists"]))
+                Some(self.check_expected_error(path, &failure, &["already exists"]))
             }
             _ => None,
         }
@@ -154,7 +154,7 @@ pub(crate) async fn administer(world: Rc<World>) {
     let admin = Client::new(&world, User::Root);
     sleep(pick(&[0, 0, 1500]) * MILLISECOND).await;
     admin.enable_auth().await;
-    let visitor = scheduler::spawn(let_tokens_expire(Rc::clone(&world)));
+    let token_expiry = scheduler::spawn(let_tokens_expire(Rc::clone(&world)));
     while world.is_active() {
         let (user, zone) = (pick(&[User::Alice, User::Bob]), pick(&ZONES));
         match between(0, 3) {
@@ -168,7 +168,7 @@ pub(crate) async fn administer(world: Rc<World>) {
         }
         sleep(between(0, 600 * MILLISECOND)).await;
     }
-    visitor.await;
+    token_expiry.await;
 }
 
 /// A client of `user` on a random member, which already has a connection and a token.
@@ -201,7 +201,7 @@ async fn revoke_zone(admin: &Client, user: User, zone: u8) {
         0 => _ = client.execute(put(world, zone)).await,
         1 => _ = client.execute(get((key(zone, 0), Bytes::new()))).await,
         _ => {
-            let mut watching = Watching::new(client);
+            let mut watching = WatchClient::new(client);
             if let Ok(call) = watching.open().await {
                 watching.create(&call, create_request(zone_range(zone)));
                 admin.execute(put(world, zone)).await;
@@ -217,7 +217,7 @@ struct IdleToken {
     token: String,
     machine: Rc<Machine>,
     expires_at: u64,
-    /// The number of times that the machine had started when it last rejected the token.
+    /// The machine's start count when it last rejected the token.
     rejected_in_start: u64,
 }
 

@@ -1,6 +1,6 @@
 //! A gRPC client that logs in when necessary, and switches to another member after a failure.
 
-use super::connection::{Call, Connection, Failure, Reading};
+use super::connection::{Call, Connection, Failure, ReadPacing};
 use crate::checks::User;
 use crate::platform::{CLIENT_PORT, CLIENTS, Machine};
 use crate::report::{self, fail};
@@ -19,7 +19,7 @@ const RECONNECT_DELAY: u64 = 20 * MILLISECOND;
 
 /// What an error implies about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IoOutcome {
+pub(super) enum ErrorOutcome {
     /// The request had no effect.
     Rejected,
     /// The request may have taken effect, or may do so later.
@@ -30,8 +30,8 @@ pub(crate) struct Client {
     pub(super) world: Rc<World>,
     pub(super) user: User,
     /// The only machine that the client uses, if there is one.
-    home: Option<Rc<Machine>>,
-    reading: Reading,
+    pinned_machine: Option<Rc<Machine>>,
+    reading: ReadPacing,
     timeout: u64,
     connection: RefCell<Option<(Rc<Machine>, Rc<Connection>)>>,
     pub(super) token: RefCell<Option<String>>,
@@ -43,8 +43,8 @@ impl Client {
         Client {
             world: Rc::clone(world),
             user,
-            home: None,
-            reading: Reading {
+            pinned_machine: None,
+            reading: ReadPacing {
                 window: 4 << 20,
                 delay: 0,
             },
@@ -57,14 +57,17 @@ impl Client {
 
     /// Restricts the client to one machine.
     pub(crate) fn on(self, machine: &Rc<Machine>) -> Self {
-        let home = Some(Rc::clone(machine));
-        Client { home, ..self }
+        let pinned_machine = Some(Rc::clone(machine));
+        Client {
+            pinned_machine,
+            ..self
+        }
     }
 
     /// Makes the client read `window` bytes of a stream per `delay`.
     pub(super) fn slow(self, window: u32, delay: u64) -> Self {
         Client {
-            reading: Reading { window, delay },
+            reading: ReadPacing { window, delay },
             ..self.with_timeout(20 * SECOND)
         }
     }
@@ -90,7 +93,7 @@ impl Client {
         {
             return Ok(Rc::clone(connection));
         }
-        let machine = self.home.clone();
+        let machine = self.pinned_machine.clone();
         let machine = machine.unwrap_or_else(|| self.world.random_machine());
         let network = &self.world.network;
         let Some(Ok(socket)) = network.try_connect(CLIENTS, machine.number, CLIENT_PORT) else {
@@ -164,7 +167,7 @@ impl Client {
         outcome.inspect_err(|failure| self.recover(failure))
     }
 
-    /// Applies the client's timeout. It is slightly longer than the deadline that the server gets, so that the server enforces that.
+    /// Applies the client's timeout. It is slightly longer than the gRPC deadline, so that the server times out first.
     pub(super) async fn within_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -173,7 +176,7 @@ impl Client {
         outcome.unwrap_or_else(|| Err(Failure::new(Code::DeadlineExceeded, "client timeout")))
     }
 
-    /// Drops the token or the connection if `failure` shows that it is useless.
+    /// Drops the token or the connection if `failure` shows that it is no longer usable.
     pub(super) fn recover(&self, failure: &Failure) {
         if failure.message.contains("invalid auth token") {
             self.token.take();
@@ -182,8 +185,13 @@ impl Client {
         }
     }
 
-    /// Checks that the run explains an error. `expected` lists parts of the messages that are normal for this request.
-    pub(super) fn judge(&self, what: &str, failure: &Failure, expected: &[&str]) -> IoOutcome {
+    /// Fails the run on an unexpected error. `expected` lists substrings of the errors that are normal for this request.
+    pub(super) fn check_expected_error(
+        &self,
+        what: &str,
+        failure: &Failure,
+        expected: &[&str],
+    ) -> ErrorOutcome {
         let (world, message) = (&self.world, &failure.message);
         let is_any = |texts: &[&str]| texts.iter().any(|text| message.contains(text));
         let auth = [
@@ -194,13 +202,13 @@ impl Client {
         ];
         if world.needs_login.get() && is_any(&auth) {
             report::count("auth errors");
-            return IoOutcome::Rejected;
+            return ErrorOutcome::Rejected;
         }
         if is_any(expected)
             || is_any(&["not supported for learner"])
             || (world.had_full_disk.get() && is_any(&["database space exceeded"]))
         {
-            return IoOutcome::Rejected;
+            return ErrorOutcome::Rejected;
         }
         // The Lock service reports every error with the code `Unknown`.
         let is_corruption = failure.is(Code::DataLoss)
@@ -213,7 +221,7 @@ impl Client {
         } else {
             fail!(Error, "{what} failed with {failure:?}");
         }
-        IoOutcome::InDoubt
+        ErrorOutcome::InDoubt
     }
 }
 

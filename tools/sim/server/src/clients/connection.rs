@@ -272,7 +272,7 @@ impl State {
 
 /// How a client reads its responses.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ReadPacing {
     /// The receive window of each stream.
     pub(crate) window: u32,
     /// The delay before the window is replenished.
@@ -282,11 +282,11 @@ pub(crate) struct Reading {
 /// A connection. It closes when it and all its calls are dropped.
 pub(crate) struct Connection {
     state: Rc<RefCell<State>>,
-    reading: Cell<Reading>,
+    reading: Cell<ReadPacing>,
 }
 
 impl Connection {
-    pub(crate) fn new(network: &Rc<Network>, socket: SocketId, reading: Reading) -> Rc<Self> {
+    pub(crate) fn new(network: &Rc<Network>, socket: SocketId, reading: ReadPacing) -> Rc<Self> {
         let mut state = State {
             next_stream: 1,
             send_window: DEFAULT_WINDOW,
@@ -373,9 +373,9 @@ impl Call {
     }
 
     /// Makes a slow client read this call's connection without delays from now on.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn disable_read_delay(&self) {
         let reading = &self.connection.reading;
-        reading.set(Reading {
+        reading.set(ReadPacing {
             delay: 0,
             ..reading.get()
         });

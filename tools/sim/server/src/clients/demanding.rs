@@ -3,7 +3,7 @@
 use super::client::Client;
 use super::connection::{Call, Failure};
 use super::requests::{all_zones, get_all, key, put, put_request, range_request, txn, value};
-use super::watches::{self, Watching, create_request};
+use super::watches::{self, WatchClient, create_request};
 use crate::checks::{User, ZONES};
 use crate::random::{between, chance, pick};
 use crate::report;
@@ -78,7 +78,7 @@ pub(crate) async fn leave_unread(world: Rc<World>) {
 
 /// Writes and deletes the largest values of the run while a watcher does not read. The watcher then reads and checks its events.
 async fn write_past_a_stalled_watcher(world: &Rc<World>) {
-    let mut watching = Watching::new(slow_client(world));
+    let mut watching = WatchClient::new(slow_client(world));
     let Ok(call) = watching.open().await else {
         return;
     };

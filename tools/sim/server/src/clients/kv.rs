@@ -1,6 +1,6 @@
 //! Clients that read and write keys.
 
-use super::client::{Client, IoOutcome};
+use super::client::{Client, ErrorOutcome};
 use super::connection::Failure;
 use super::requests::{key, put_request, random_request, txn, value};
 use crate::checks::{Invocation, User, ZONES};
@@ -34,22 +34,27 @@ impl Client {
     pub(crate) async fn execute(&self, request: TxnRequest) -> Option<i64> {
         let world = &self.world;
         if let Err(failure) = self.log_in().await {
-            self.judge("a login", &failure, &[]);
+            self.check_expected_error("a login", &failure, &[]);
             return None;
         }
         let invocation = world.history.borrow().invoke(self.user);
         match self.send(&request).await {
             Ok(response) => {
                 let header = response.header.unwrap_or_default();
-                world.note_term(response.header);
+                world.record_term(response.header);
                 let history = world.history.borrow();
-                history.answered(invocation, &request, response);
+                history.check_response(invocation, &request, response);
                 return Some(header.revision);
             }
             Err(failure) => {
                 let expected = self.expected_errors(&invocation, &request);
-                if self.judge("a KV request", &failure, &expected) == IoOutcome::InDoubt {
-                    world.history.borrow_mut().unanswered(invocation, request);
+                if self.check_expected_error("a KV request", &failure, &expected)
+                    == ErrorOutcome::InDoubt
+                {
+                    world
+                        .history
+                        .borrow_mut()
+                        .record_in_doubt(invocation, request);
                 }
             }
         }
@@ -57,7 +62,7 @@ impl Client {
     }
 
     /// Repeats a request until it succeeds, and returns its revision. The caller limits the time.
-    pub(crate) async fn insist(&self, request: impl Fn() -> TxnRequest) -> i64 {
+    pub(crate) async fn retry_until_success(&self, request: impl Fn() -> TxnRequest) -> i64 {
         loop {
             if let Some(revision) = self.execute(request()).await {
                 return revision;
@@ -132,7 +137,7 @@ pub(crate) async fn preload(world: &Rc<World>) {
         for numbers in numbers.chunks(100) {
             let put = |number: &u64| put_request(key(zone, *number), value(world, 200));
             let puts = || txn(numbers.iter().map(put).map(Request::RequestPut));
-            client.insist(puts).await;
+            client.retry_until_success(puts).await;
         }
     }
 }

@@ -21,8 +21,8 @@ use std::rc::Rc;
 pub(crate) const MAX_TTL: u64 = 3;
 /// How often each lease is renewed: a third of the shortest TTL, as in etcd's client.
 const RENEWAL_INTERVAL: u64 = 660 * MILLISECOND;
-/// The leases of a holder that have a key attached. Further leases only add load to the keepalive stream.
-const LEASES_WITH_KEYS: usize = 10;
+/// Maximum number of leases per holder that get a key attached. Further leases only add load to the keepalive stream.
+const MAX_LEASES_WITH_KEYS: usize = 10;
 
 impl Client {
     async fn grant(&self) -> Option<i64> {
@@ -32,8 +32,9 @@ impl Client {
         };
         let sent_at = now();
         let outcome = self.call(lease_methods::LEASE_GRANT, &request).await;
-        let judge = |failure: &Failure| _ = self.judge("a lease grant", failure, &[]);
-        let response: pb::LeaseGrantResponse = outcome.inspect_err(judge).ok()?;
+        let check_error =
+            |failure: &Failure| _ = self.check_expected_error("a lease grant", failure, &[]);
+        let response: pb::LeaseGrantResponse = outcome.inspect_err(check_error).ok()?;
         let leases = &mut self.world.history.borrow_mut().leases;
         leases.renewed(response.id, sent_at, response.ttl);
         Some(response.id)
@@ -44,7 +45,7 @@ impl Client {
         let request = pb::LeaseRevokeRequest { id };
         let outcome = self.call::<pb::LeaseRevokeResponse>(lease_methods::LEASE_REVOKE, &request);
         if let Err(failure) = outcome.await {
-            self.judge("a lease revocation", &failure, &["lease not found"]);
+            self.check_expected_error("a lease revocation", &failure, &["lease not found"]);
         }
     }
 
@@ -53,7 +54,7 @@ impl Client {
         let request = pb::LeaseLeasesRequest {};
         let outcome = self.call::<pb::LeaseLeasesResponse>(lease_methods::LEASE_LEASES, &request);
         outcome.await.is_ok_and(|list| {
-            self.world.note_term(list.header);
+            self.world.record_term(list.header);
             list.leases.is_empty()
         })
     }
@@ -71,7 +72,7 @@ impl Holder {
             return;
         };
         self.kept.borrow_mut().insert(lease);
-        if self.kept.borrow().len() <= LEASES_WITH_KEYS {
+        if self.kept.borrow().len() <= MAX_LEASES_WITH_KEYS {
             // Keys from number 5000 on are not overwritten by the other clients.
             let key = key(
                 pick(&ZONES),
@@ -83,7 +84,7 @@ impl Holder {
         }
     }
 
-    /// Keeps the number of leases up, while it abandons some and revokes others.
+    /// Abandons or revokes random leases and grants replacements.
     async fn churn(self: Rc<Self>) {
         let world = Rc::clone(&self.client.world);
         while world.is_active() {
@@ -115,7 +116,7 @@ impl Holder {
             let waiting = sent.len();
             let responses = timeout(RENEWAL_INTERVAL, self.receive(&call, &mut sent)).await;
             responses.transpose()?;
-            // Switch to another member if this one is silent. Without faults it is only busy, and must still renew in time.
+            // Switch members if this one is silent, except in a fault-free run, where even a busy member must renew in time.
             if waiting > 0 && sent.len() == waiting && !client.world.options.is_fault_free() {
                 return Err(Failure::new(
                     Code::DeadlineExceeded,
@@ -163,7 +164,7 @@ pub(crate) async fn hold(world: Rc<World>) {
     let client = Client::new(&world, User::Root);
     while world.is_active() {
         if let Err(failure) = holder.renew(&client).await {
-            client.judge("a keepalive", &failure, &[]);
+            client.check_expected_error("a keepalive", &failure, &[]);
             client.recover(&failure);
             sleep(20 * MILLISECOND).await;
         }
@@ -183,7 +184,7 @@ pub(crate) async fn lock_repeatedly(world: Rc<World>) {
                     "deadline",
                     "compacted",
                 ];
-                client.judge("a lock", &failure, &expected);
+                client.check_expected_error("a lock", &failure, &expected);
             }
             client.revoke(lease).await;
         }

@@ -40,12 +40,14 @@ impl Client {
                 let needs = [(b'-', ADMINISTER)];
                 history.check_permissions(self.user, &needs, sent_at, "a compaction");
             }
-            Err(failure) => _ = self.judge("a compaction", &failure, &["has been compacted"]),
+            Err(failure) => {
+                _ = self.check_expected_error("a compaction", &failure, &["has been compacted"])
+            }
         }
     }
 
-    /// Sends a request whose response has no interesting content. Returns whether it succeeded.
-    async fn order(&self, path: &str, request: &impl Message) -> bool {
+    /// Sends a request and discards the response. Returns whether it succeeded.
+    async fn send_admin_request(&self, path: &str, request: &impl Message) -> bool {
         self.call::<()>(path, request).await.is_ok()
     }
 
@@ -77,7 +79,7 @@ pub(crate) async fn move_leader(world: &Rc<World>, leader: &Rc<Machine>) -> bool
     let client = Client::new(world, User::Root).on(leader);
     let request = pb::MoveLeaderRequest { target_id };
     client
-        .order(maintenance_methods::MOVE_LEADER, &request)
+        .send_admin_request(maintenance_methods::MOVE_LEADER, &request)
         .await
 }
 
@@ -85,7 +87,7 @@ pub(crate) async fn defragment(world: &Rc<World>, machine: &Rc<Machine>) -> bool
     let client = Client::new(world, User::Root).on(machine);
     let request = pb::DefragmentRequest {};
     client
-        .order(maintenance_methods::DEFRAGMENT, &request)
+        .send_admin_request(maintenance_methods::DEFRAGMENT, &request)
         .await
 }
 
@@ -105,7 +107,10 @@ pub(crate) async fn remove_member(world: &Rc<World>, id: u64) {
     let client = Client::new(world, User::Root);
     while client.members().await.iter().any(|member| member.id == id) {
         let request = pb::MemberRemoveRequest { id };
-        if !client.order(cluster_methods::MEMBER_REMOVE, &request).await {
+        if !client
+            .send_admin_request(cluster_methods::MEMBER_REMOVE, &request)
+            .await
+        {
             sleep(RETRY_DELAY).await;
         }
     }
@@ -124,7 +129,10 @@ pub(crate) async fn add_member(world: &Rc<World>) {
             peer_ur_ls: urls.clone(),
             is_learner: true,
         };
-        if !client.order(cluster_methods::MEMBER_ADD, &request).await {
+        if !client
+            .send_admin_request(cluster_methods::MEMBER_ADD, &request)
+            .await
+        {
             sleep(RETRY_DELAY).await;
         }
     };
@@ -144,7 +152,7 @@ pub(crate) async fn add_member(world: &Rc<World>) {
             let client = Client::new(world, User::Root).on(&leader);
             let request = pb::MemberPromoteRequest { id };
             client
-                .order(cluster_methods::MEMBER_PROMOTE, &request)
+                .send_admin_request(cluster_methods::MEMBER_PROMOTE, &request)
                 .await;
         }
     }
@@ -157,7 +165,10 @@ pub(crate) async fn update_peer_url(client: &Client, machine: &Machine) {
         id: machine.bootstrap.member,
         peer_ur_ls: vec![peer_url(machine.number)],
     };
-    while !client.order(cluster_methods::MEMBER_UPDATE, &request).await {
+    while !client
+        .send_admin_request(cluster_methods::MEMBER_UPDATE, &request)
+        .await
+    {
         sleep(RETRY_DELAY).await;
     }
 }

@@ -13,7 +13,7 @@ use reeve_random::SplitMix64;
 use std::sync::LazyLock;
 
 /// Incompressible bytes for values.
-static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+static RANDOM_BYTES: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut numbers = SplitMix64::new(1);
     let words = (0..LARGE_VALUE_BYTES / 8).map(|_| numbers.draw().to_le_bytes());
     words.collect::<Vec<_>>().concat()
@@ -59,7 +59,7 @@ fn few_keys(world: &World) -> (Bytes, Bytes) {
 pub(super) fn value(world: &World, bytes: usize) -> Bytes {
     let mut value = format!("{} ", world.unique_id()).into_bytes();
     if chance(70) {
-        value.extend_from_slice(&NOISE[..bytes]);
+        value.extend_from_slice(&RANDOM_BYTES[..bytes]);
     } else {
         value.extend_from_slice(&vec![0; bytes]);
     }

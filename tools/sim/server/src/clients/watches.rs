@@ -14,9 +14,9 @@ use reeve_api::etcdserverpb::{self as pb, watch_methods};
 use reeve_net::grpc::Code;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The number of watchers that a stream has at most.
+/// The maximum number of watchers per stream.
 const MAX_WATCHERS: usize = 4;
-/// The watch ID of a response that is for all watchers, or that rejects a watcher.
+/// The watch ID in broadcast responses and in rejections of a create request.
 const NO_WATCHER: i64 = -1;
 
 pub(super) fn send(call: &Call, request: RequestUnion) {
@@ -34,16 +34,16 @@ pub(super) fn create_request((key, range_end): (Bytes, Bytes)) -> pb::WatchCreat
 }
 
 /// A client and its watchers.
-pub(super) struct Watching {
+pub(super) struct WatchClient {
     client: Client,
     watchers: BTreeMap<i64, Watcher>,
     /// The watchers that the server has not confirmed or rejected yet, in the order of their requests.
     requested: VecDeque<i64>,
 }
 
-impl Watching {
+impl WatchClient {
     pub(super) fn new(client: Client) -> Self {
-        Watching {
+        WatchClient {
             client,
             watchers: BTreeMap::new(),
             requested: VecDeque::new(),
@@ -147,7 +147,7 @@ impl Watching {
             self.receive_for(&call, between(0, 400 * MILLISECOND))
                 .await?;
         }
-        call.hurry();
+        call.disable_read_delay();
         while !self.has_caught_up() {
             if machine.iter().any(|machine| machine.is_retired.get()) {
                 return Ok(false);
@@ -169,7 +169,7 @@ impl Watching {
 
 /// Watches until the end of the run. Returns once its watchers have received all events.
 pub(crate) async fn run(client: Client) {
-    let mut watching = Watching::new(client);
+    let mut watching = WatchClient::new(client);
     loop {
         match watching.use_stream().await {
             Ok(true) => return,
@@ -177,7 +177,9 @@ pub(crate) async fn run(client: Client) {
             Err(failure) => {
                 // A member ends a stream with this error even without faults, if permissions change while it creates a watcher.
                 let expected = ["has not applied the latest auth changes"];
-                watching.client.judge("a watch", &failure, &expected);
+                watching
+                    .client
+                    .check_expected_error("a watch", &failure, &expected);
                 watching.client.recover(&failure);
                 sleep(between(0, 200 * MILLISECOND)).await;
             }

@@ -38,7 +38,7 @@ pub(super) fn address_of(machine: usize) -> IpAddr {
 pub(super) fn machine_at(address: SocketAddr) -> usize {
     match address.ip() {
         IpAddr::V4(address) => usize::from(address.octets()[3]),
-        IpAddr::V6(_) => unreachable!("all machines have IPv4 addresses"),
+        IpAddr::V6(_) => unreachable!("machines must have IPv4 addresses"),
     }
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Machine {
     reactors: Vec<Reactor>,
     /// The time of the next scheduled disk completion.
     disk_at: Cell<u64>,
-    /// The clock gains one part in this many.
+    /// The clock runs fast by a fraction of 1 / `drift`.
     drift: u64,
     /// The most work that a task has done between two yield points, and the most heap memory that a process has used.
     peak_work: Cell<u64>,
