@@ -73,12 +73,12 @@ fn block(encoder: &mut Encoder<'_>, style: Style, call: u32) -> Vec<u8> {
 }
 
 /// The client's connection preface, with flow-control windows large enough never to be exhausted.
-fn hello() -> Vec<u8> {
+fn preface() -> Vec<u8> {
     let window = 1_u32 << 30;
-    let wide = [&[0, 4][..], &window.to_be_bytes()].concat();
+    let window_setting = [&[0, 4][..], &window.to_be_bytes()].concat();
     let parts = [
         PREFACE.to_vec(),
-        frame(4, 0, 0, &wide),
+        frame(4, 0, 0, &window_setting),
         frame(8, 0, 0, &window.to_be_bytes()),
     ];
     parts.concat()
@@ -102,7 +102,7 @@ fn calls(style: Style, payload: usize, per_read: u32) -> Vec<Vec<u8>> {
 
 fn connected() -> Connection {
     let mut connection = Connection::new(Config::default(), Duration::ZERO);
-    let received = connection.receive(Duration::ZERO, &hello(), &mut Vec::new());
+    let received = connection.receive(Duration::ZERO, &preface(), &mut Vec::new());
     assert_eq!(received, Ok(()));
     drain(&mut connection);
     connection
@@ -115,7 +115,8 @@ fn drain(connection: &mut Connection) {
     output.written(output.len());
 }
 
-/// Extracts the message of every request that `input` completed and calls `each` with its stream. Returns the number of requests.
+/// Extracts the message of every request whose final DATA frame is in `input`, and calls `each` with its stream. Returns the number
+/// of requests.
 fn complete(events: &mut Vec<Event>, input: &[u8], mut each: impl FnMut(StreamHandle)) -> u32 {
     let mut count = 0;
     for event in events.drain(..) {
@@ -149,7 +150,7 @@ fn unary(criterion: &mut Criterion) {
             let reads = calls(style, payload, per_read);
             let response = vec![1; payload];
             let mut events = Vec::new();
-            let name = format!("{name}, {payload} B, {per_read} a read");
+            let name = format!("{name}, {payload} B, {per_read} requests per read");
             group.bench_function(name, |bencher| {
                 bencher.iter_batched(
                     connected,

@@ -33,11 +33,11 @@ struct Server {
 impl Server {
     /// Starts the server, or returns `None` if it has not been built.
     fn start() -> Option<Self> {
-        let own = std::env::current_exe().unwrap();
+        let bench_binary = std::env::current_exe().unwrap();
         // This benchmark's binary is in `deps`, and the server's binary is in the parent directory.
-        let program: PathBuf = own.parent()?.parent()?.join("reeve");
+        let program: PathBuf = bench_binary.parent()?.parent()?.join("reeve");
         if !program.is_file() {
-            println!("skipped: there is no {}", program.display());
+            println!("skipped: {} does not exist", program.display());
             return None;
         }
         let directory = match std::env::var_os("REEVE_BENCH_DIRECTORY") {
@@ -179,15 +179,17 @@ fn unary(criterion: &mut Criterion, server: &Server) {
 fn fan_out(criterion: &mut Criterion, server: &Server) {
     let (connections, streams, per_stream) = SHAPE;
     let mut all: Vec<Watchers> = (0..connections).map(|_| Watchers::open(server)).collect();
-    let on_each = streams as usize * per_stream;
+    let per_connection = streams as usize * per_stream;
     let mut client = server.client();
     let mut group = criterion.benchmark_group("server");
-    group.throughput(Throughput::Elements((connections * on_each) as u64));
-    group.bench_function("put that 1,000 watchers are told of", |bencher| {
+    group.throughput(Throughput::Elements((connections * per_connection) as u64));
+    group.bench_function("put with 1,000 watchers", |bencher| {
         bencher.iter(|| {
             put(&mut client);
             for watchers in &mut all {
-                watchers.wait(on_each, |message| responses::watch_events(message).count());
+                watchers.wait(per_connection, |message| {
+                    responses::watch_events(message).count()
+                });
             }
         });
     });

@@ -156,7 +156,7 @@ fn write_blocks(criterion: &mut Criterion, backend: &str, access: Access) {
         options,
     };
     let (Outcome::Opened { file, .. }, _) = run(open) else {
-        unreachable!("an Open operation returns a file")
+        unreachable!("Open must return a file handle")
     };
     for offset in (0..BLOCKS * 4096).step_by(1 << 20) {
         run(Operation::Write {

@@ -77,24 +77,24 @@ impl Run {
             .unwrap();
         let published = &self.published;
         self.rig
-            .look(|reader| check_get(&reader.view(), published, &key))
+            .read_with_retry(|reader| check_get(&reader.view(), published, &key))
             .unwrap();
         self.rig
-            .look(|reader| check_walk(&reader.view(), published, &other, 5))
+            .read_with_retry(|reader| check_walk(&reader.view(), published, &other, 5))
             .unwrap();
         let (from, to) = (key.as_slice().min(&other), key.as_slice().max(&other));
         self.rig
-            .look(|reader| check_count(&reader.view(), published, from, Some(to)))
+            .read_with_retry(|reader| check_count(&reader.view(), published, from, Some(to)))
             .unwrap();
         for PinnedState { pinned, model } in &self.pins {
-            let look = |reader: &Reader| {
+            let lookup = |reader: &Reader| {
                 check_get(
                     &reader.view_pinned(pinned).expect("pin aborted"),
                     model,
                     &key,
                 )
             };
-            self.rig.look(look).unwrap();
+            self.rig.read_with_retry(lookup).unwrap();
         }
     }
 
@@ -268,8 +268,8 @@ fn an_unchanged_tree_survives_write_outs_of_other_trees() {
         let mut job = rig.store.begin_spill(plan).unwrap();
         blocking::run_job(&mut rig.disk, &mut job);
         rig.store.finish_write_out(job).unwrap();
-        let look = |reader: &Reader| Ok(reader.view().get(TreeId::Leases, b"lease")?.is_some());
-        assert!(rig.look(look).unwrap());
+        let lookup = |reader: &Reader| Ok(reader.view().get(TreeId::Leases, b"lease")?.is_some());
+        assert!(rig.read_with_retry(lookup).unwrap());
     }
     rig.checkpoint(2);
     let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();
@@ -306,8 +306,8 @@ fn a_collapsed_root_survives_write_outs_of_other_trees() {
             .unwrap();
         rig.store.publish();
         rig.spill();
-        let look = |reader: &Reader| Ok(reader.view().get(TreeId::Keys, &[15])?.is_some());
-        assert!(rig.look(look).unwrap());
+        let lookup = |reader: &Reader| Ok(reader.view().get(TreeId::Keys, &[15])?.is_some());
+        assert!(rig.read_with_retry(lookup).unwrap());
     }
     rig.checkpoint(1);
     let rig = Rig::open(&rig.device, CACHE_BYTES, |_| true).unwrap();

@@ -98,7 +98,7 @@ fn offset_of(rig: &Rig, bytes: &[u8]) -> usize {
 }
 
 fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
-    rig.look(|reader: &Reader| {
+    rig.read_with_retry(|reader: &Reader| {
         let view = reader.view();
         let found = view.get(TreeId::Keys, &key(number))?;
         Ok(found.map(|record| record.inline().to_vec()))
@@ -198,7 +198,7 @@ fn defragmentation_does_not_copy_corrupt_data() {
         assert!(defragment(&mut rig).unwrap() > 0);
         release_old_pages(&mut rig);
         assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-        let found = rig.look(|reader: &Reader| {
+        let found = rig.read_with_retry(|reader: &Reader| {
             let view = reader.view();
             let found = view.get(TreeId::Revisions, b"large")?.unwrap();
             Ok(found.blob()?.unwrap() == blob)

@@ -173,7 +173,7 @@ fn crash_startups(script: &Script, image: &SimulatedDevice, limit: u64, depth: u
             if depth > 1 {
                 images += crash_startups(script, &after_crash, limit, depth - 1);
             }
-            let found = script.open_as_it_was(&after_crash, limit);
+            let found = script.open_and_check(&after_crash, limit);
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
             assert!(found.is_some_and(|index| index >= oldest), "{found:?}");
         }
@@ -196,7 +196,7 @@ fn a_crash_during_startup_loses_no_checkpoint() {
                 images += crash_startups(&script, &image, u64::MAX, 2);
                 // Also start from the older checkpoint, as a node does if its WAL cannot be replayed from the newer one.
                 let oldest = script.rig.store.oldest_checkpoint().applied_index;
-                if script.open_as_it_was(&image.copy(), oldest).is_some() {
+                if script.open_and_check(&image.copy(), oldest).is_some() {
                     images += crash_startups(&script, &image, oldest, 2);
                 }
             }
@@ -232,7 +232,7 @@ fn kill_startups(script: &Script, image: &SimulatedDevice, limit: u64) -> u64 {
         }
         for after_crash in unreadable_among(&trial, &CrashOutcome::Lost) {
             images += 1;
-            assert!(script.open_as_it_was(&after_crash, limit).is_some());
+            assert!(script.open_and_check(&after_crash, limit).is_some());
         }
     }
     images
@@ -315,7 +315,7 @@ fn fail_one(number: u64, fault: Fault) -> bool {
         }
     }
     match end {
-        Ok(()) | Err(End::NoRoom) => {}
+        Ok(()) | Err(End::DiskFull) => {}
         Err(End::WriteOut) => {
             let plan = script.rig.plan();
             assert!(

@@ -16,7 +16,7 @@ use reeve_random::SplitMix64;
 
 const STORE_BYTES: usize = 4 << 20;
 
-/// Values that stay whole in their leaf, that continue in the next leaf, and that also have overflow pages.
+/// Value sizes for three layouts: within one leaf, split across leaves, and with overflow pages.
 const VALUE_BYTES: [usize; 4] = [300, 2200, 10_000, 30_000];
 
 /// A device with a checkpointed store of incompressible values.
@@ -49,7 +49,7 @@ fn device_with_values(value_bytes: usize) -> SimulatedDevice {
 /// Runs a scan on a newly opened store, and returns the number of page loads that it waited for. `step` returns true at the end.
 fn loads(device: &SimulatedDevice, mut step: impl FnMut(&ReadView<'_>) -> Outcome<bool>) -> u64 {
     let mut rig = Rig::open(device, u64::MAX, |_| true).unwrap();
-    while !rig.look(|reader| step(&reader.view())).unwrap() {}
+    while !rig.read_with_retry(|reader| step(&reader.view())).unwrap() {}
     rig.page_ins
 }
 
@@ -109,7 +109,7 @@ fn scans_load_at_least_five_pages_at_a_time() {
     for value_bytes in VALUE_BYTES {
         for (scan, loads) in loads_by_scan(&device_with_values(value_bytes)) {
             println!("{scan} of {value_bytes}-byte values: {loads} loads");
-            assert!(loads > 0, "the store was in memory");
+            assert!(loads > 0, "the scan must load pages from disk");
             too_many.extend((loads > limit).then_some((scan, value_bytes, loads)));
         }
     }

@@ -70,7 +70,7 @@ impl Member {
         }));
     }
 
-    /// The number of pages that become dirty through this many puts of scattered keys.
+    /// The number of pages dirtied by this many puts of scattered keys.
     fn pages_dirtied_by_puts(&mut self, puts: u64) -> u64 {
         self.checkpoint();
         (0..puts).for_each(|number| self.put_one(number * 7919 % KEYS));

@@ -7,8 +7,8 @@ const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
 
 /// The length of the checksummed fields. `META_BYTES` also includes the checksum.
-const SUMMED_BYTES: usize = 56;
-const META_BYTES: usize = SUMMED_BYTES + 8;
+const CHECKSUMMED_BYTES: usize = 56;
+const META_BYTES: usize = CHECKSUMMED_BYTES + 8;
 
 /// The number of bytes at the start of a meta page that are used.
 pub(crate) const HEAD_BYTES: usize = PAGE_HEADER_BYTES + META_BYTES;
@@ -52,23 +52,23 @@ impl Meta {
     /// Decodes a meta page from its first bytes.
     pub(crate) fn decode(page: &[u8]) -> Found {
         let meta = page.get(PAGE_HEADER_BYTES..HEAD_BYTES).unwrap_or_default();
-        let half = |at| u32_at(meta, at).unwrap_or(0);
-        let word = |at| u64_at(meta, at).unwrap_or(0);
-        if half(0) != MAGIC {
+        let read_u32 = |at| u32_at(meta, at).unwrap_or(0);
+        let read_u64 = |at| u64_at(meta, at).unwrap_or(0);
+        if read_u32(0) != MAGIC {
             return Found::Foreign;
         }
-        if half(4) != VERSION {
-            return Found::OtherVersion(half(4));
+        if read_u32(4) != VERSION {
+            return Found::OtherVersion(read_u32(4));
         }
-        if word(SUMMED_BYTES) != fnv(&meta[..SUMMED_BYTES]) {
+        if read_u64(CHECKSUMMED_BYTES) != fnv(&meta[..CHECKSUMMED_BYTES]) {
             return Found::Corrupt;
         }
         Found::Meta(Meta {
-            page_bytes: half(8),
-            root: word(16),
-            free: word(32),
-            pages: word(40),
-            transaction: word(48),
+            page_bytes: read_u32(8),
+            root: read_u64(16),
+            free: read_u64(32),
+            pages: read_u64(40),
+            transaction: read_u64(48),
         })
     }
 }

@@ -110,7 +110,7 @@ impl Page {
     }
 
     /// The child page of a branch element.
-    pub(crate) fn below(&self, index: usize) -> Result<u64, FileError> {
+    pub(crate) fn child_page(&self, index: usize) -> Result<u64, FileError> {
         let at = PAGE_HEADER_BYTES + index * ELEMENT_BYTES + 8;
         u64_at(&self.bytes, at).ok_or(self.outside())
     }

@@ -71,8 +71,8 @@ impl<'a, S: Source> Records<'a, S> {
             if page.is_leaf {
                 break;
             }
-            let below = page.below(*index - 1)?;
-            self.descend(below)?;
+            let child_page = page.child_page(*index - 1)?;
+            self.descend(child_page)?;
         }
         let Some((page, index)) = self.path.last() else {
             return Ok(None);
@@ -110,8 +110,8 @@ impl<'a, S: Source> Records<'a, S> {
             if page.is_leaf {
                 return Ok(Some(page.bytes()[page.leaf_element(last)?.key].to_vec()));
             }
-            let below = page.below(last)?;
-            self.descend(below)?;
+            let child_page = page.child_page(last)?;
+            self.descend(child_page)?;
         }
         Ok(None)
     }

@@ -215,6 +215,8 @@ fn a_planted_race_is_found() {
     });
     plant(None);
     let panic = found.expect_err("the planted bug was not found");
-    let message = panic.downcast_ref::<String>().expect("a String payload");
-    assert!(message.contains("was staged before"), "{message}");
+    let message = panic
+        .downcast_ref::<String>()
+        .expect("the panic payload should be a String");
+    assert!(message.contains("must be staged before"), "{message}");
 }

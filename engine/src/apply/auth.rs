@@ -23,7 +23,7 @@ impl CommandAuthorization {
         budget: &mut Budget,
     ) -> Outcome<Step<()>> {
         let Ok(Command { header, body }) = Command::parse(command) else {
-            unreachable!("the command was parsed when the task was created");
+            unreachable!("a command that parsed once must parse again");
         };
         let caller = Caller {
             user: header.user,
@@ -44,7 +44,7 @@ impl<W: Writer> Context<'_, W> {
         index: u64,
     ) -> Outcome<Step<Applied>> {
         let Ok(Body::Auth(command)) = Command::parse(command).map(|parsed| parsed.body) else {
-            unreachable!("the command was parsed when the task was created");
+            unreachable!("a command that parsed once must parse again");
         };
         let state = self.applier.auth;
         let changed = match change.step(self.store, state, &command, self.budget)? {

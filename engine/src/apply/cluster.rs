@@ -22,7 +22,7 @@ impl<W: Writer> Context<'_, W> {
             Ok(Body::Downgrade(downgrade)) => Ok(Applied::Downgrade(members::set_downgrade(
                 self.store, &downgrade,
             )?)),
-            _ => unreachable!("only commands about the members become this work"),
+            _ => unreachable!("expected a member attributes, cluster version or downgrade command"),
         };
         Ok(match applied {
             Ok(applied) => Step::Done(applied),

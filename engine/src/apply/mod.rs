@@ -89,7 +89,10 @@ impl Applier {
 
     /// Marks an entry as applied and adds it to the state digest. The node calls this directly for entries that hold no command.
     pub fn skip(&mut self, index: u64, term: u64) {
-        assert!(index > self.state.applied_index, "entries apply in order");
+        assert!(
+            index > self.state.applied_index,
+            "entries must apply in order"
+        );
         self.state.applied_index = index;
         self.state.applied_term = term;
         let mut digest = Mixer::new(self.state.digest.value);
@@ -161,7 +164,7 @@ impl<W: Writer> Context<'_, W> {
         let mut previous = wanted.then(KeyValues::default);
         let value = if self.has_packed_values {
             let value = StoredValue::from_packed(put.value);
-            value.unwrap_or_else(|| unreachable!("parsing the command has checked the header"))
+            value.unwrap_or_else(|| unreachable!("invalid packed value header in a parsed command"))
         } else {
             StoredValue::Plain(put.value)
         };
@@ -362,7 +365,7 @@ impl ApplyTask {
                 applier.skip(self.index, self.term);
             }
             Step::Refused(_) => {
-                assert!(self.changes == 0, "a refused command has changed something");
+                assert!(self.changes == 0, "a refused command must change nothing");
                 applier.skip(self.index, self.term);
             }
             Step::Yield => return Ok(step),

@@ -27,7 +27,7 @@ impl TxnWork {
             ..
         }) = Command::parse(command)
         else {
-            unreachable!("the command was parsed when the task was made");
+            unreachable!("a command that parsed once must parse again");
         };
         let progress = &mut self.progress;
         let before = context.applier.read_point(0);
@@ -44,7 +44,9 @@ impl TxnWork {
             match execute(operation, progress, &mut self.deletion, context)? {
                 Step::Done(result) => progress.results.push(result),
                 Step::Yield => return Ok(Step::Yield),
-                Step::Refused(refusal) => unreachable!("{refusal}, though it was checked"),
+                Step::Refused(refusal) => {
+                    unreachable!("a validated operation was refused: {refusal}")
+                }
             }
             progress.next += 1;
         }
@@ -86,7 +88,7 @@ fn execute<W: Writer>(
             succeeded: *succeeded,
             results: Vec::new(),
         })),
-        FlatOperation::Unset => unreachable!("the check has refused it"),
+        FlatOperation::Unset => unreachable!("an empty operation passed validation"),
     })
 }
 

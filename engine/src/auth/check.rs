@@ -253,7 +253,7 @@ impl<V: View> Authorizer<'_, V> {
             .permission_cache
             .of(self.view, self.state, self.caller.user)?;
         Ok(
-            match permissions.and_then(|granted| granted.reach(access, key)) {
+            match permissions.and_then(|granted| granted.span_end(access, key)) {
                 None => Err(AuthRefusal::Denied),
                 Some(SpanEnd::Everything) => Ok(true),
                 Some(SpanEnd::UpTo(end)) => {

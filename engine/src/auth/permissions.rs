@@ -68,11 +68,11 @@ impl Permissions {
     }
 
     /// The end of the contiguous permitted range that contains `key`, or `None` if the user lacks this access to `key`.
-    pub(super) fn reach(&self, access: AccessKind, key: &[u8]) -> Option<SpanEnd<'_>> {
+    pub(super) fn span_end(&self, access: AccessKind, key: &[u8]) -> Option<SpanEnd<'_>> {
         if self.is_root {
             Some(SpanEnd::Everything)
         } else {
-            self.of(access).reach(key)
+            self.of(access).span_end(key)
         }
     }
 

@@ -45,7 +45,7 @@ impl Spans {
 
     /// Whether the set contains every key in the range. As in etcd, an empty range is treated as its start key.
     pub(super) fn cover(&self, interval: &Interval<'_>) -> bool {
-        let Some(span) = self.around(interval.start()) else {
+        let Some(span) = self.span_containing(interval.start()) else {
             return false;
         };
         match *interval {
@@ -56,8 +56,8 @@ impl Spans {
     }
 
     /// The end of the span that contains `key`, or `None` if `key` is not in the set.
-    pub(super) fn reach(&self, key: &[u8]) -> Option<SpanEnd<'_>> {
-        let span = self.around(key)?;
+    pub(super) fn span_end(&self, key: &[u8]) -> Option<SpanEnd<'_>> {
+        let span = self.span_containing(key)?;
         Some(
             span.end
                 .as_deref()
@@ -66,7 +66,7 @@ impl Spans {
     }
 
     /// The span that holds a key.
-    fn around(&self, key: &[u8]) -> Option<&Span> {
+    fn span_containing(&self, key: &[u8]) -> Option<&Span> {
         let after = self.0.partition_point(|span| span.start.as_slice() <= key);
         let span = self.0.get(after.checked_sub(1)?)?;
         let is_inside = span.end.as_deref().is_none_or(|end| key < end);
@@ -74,7 +74,7 @@ impl Spans {
     }
 }
 
-/// The end of a span. See [`Spans::reach`].
+/// The end of a span. See [`Spans::span_end`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SpanEnd<'a> {
     /// The span ends before this key.

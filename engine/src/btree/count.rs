@@ -1,6 +1,6 @@
 //! Counts live records and leaves using the information in inner pages.
 //!
-//! A record is *live* if it was inserted with that flag. For example, the row of a key is live unless the key is deleted. Each
+//! Each record has a *live* flag, which is set on insertion. For example, the row of a key is live unless the key is deleted. Each
 //! reference in an inner page holds the number of live records in its subtree.
 
 use super::descent::{child, open};

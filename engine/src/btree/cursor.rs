@@ -1,6 +1,6 @@
 //! Cursors, which iterate over a tree in key order.
 //!
-//! The methods for *live* records skip those that were inserted without that flag, such as the rows of deleted keys.
+//! Each record has a *live* flag. The `*_live` methods skip records without it, such as tombstones.
 
 mod live_backward;
 
@@ -15,7 +15,7 @@ use crate::pages::{Outcome, Pages, Stop};
 const READ_AHEAD: usize = 8;
 
 /// The read-ahead for scans of a whole tree.
-const READ_FAR_AHEAD: usize = 64;
+const LONG_READ_AHEAD: usize = 64;
 
 /// A cursor's position within one page.
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +69,7 @@ impl<'v> Cursor<'v> {
     #[must_use]
     pub fn for_long_walks(self) -> Cursor<'v> {
         Cursor {
-            read_ahead: READ_FAR_AHEAD,
+            read_ahead: LONG_READ_AHEAD,
             ..self
         }
     }
@@ -84,7 +84,7 @@ impl<'v> Cursor<'v> {
         };
         let leaf = self.leaf(&levels)?;
         if leaf.index < leaf.node.count() {
-            return self.arrive(levels);
+            return self.set_position(levels);
         }
         self.step_right(levels)
     }
@@ -98,7 +98,7 @@ impl<'v> Cursor<'v> {
             return Ok(None);
         };
         if is_exact {
-            return self.arrive(levels);
+            return self.set_position(levels);
         }
         self.step_left(levels)
     }
@@ -120,7 +120,7 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn first(&mut self) -> Outcome<Option<Entry<'v>>> {
-        self.end(Side::First)
+        self.seek_edge(Side::First)
     }
 
     /// Moves to the last entry of the tree.
@@ -128,7 +128,7 @@ impl<'v> Cursor<'v> {
     /// # Errors
     /// As [`Cursor::seek`].
     pub fn last(&mut self) -> Outcome<Option<Entry<'v>>> {
-        self.end(Side::Last)
+        self.seek_edge(Side::Last)
     }
 
     /// Moves to the next entry, or to the first if the cursor is not positioned yet. Returns `None` at the end, and leaves the
@@ -217,12 +217,12 @@ impl<'v> Cursor<'v> {
 
     fn leaf(&self, levels: &Levels<'v>) -> Outcome<Level<'v>> {
         let Some(leaf) = levels[0] else {
-            unreachable!("a path ends in a leaf")
+            unreachable!("the cursor path has no leaf")
         };
         Ok(leaf)
     }
 
-    fn arrive(&mut self, levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
+    fn set_position(&mut self, levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         let leaf = self.leaf(&levels)?;
         let entry = Entry::of(&self.pages, &leaf.node, leaf.index);
         let entry = entry.ok_or_else(|| malformed(&leaf.node, "a cell is malformed"))?;
@@ -247,8 +247,8 @@ impl<'v> Cursor<'v> {
             let index = child_index(&node, key, &self.pages)?;
             let above = Level { node, index };
             levels[usize::from(level) + 1] = Some(above);
-            // A long scan seeks each time that it resumes. Any other seek may want only one entry.
-            node = if self.read_ahead == READ_FAR_AHEAD {
+            // Read ahead only for long scans, which seek again whenever they resume. Other seeks may be point lookups.
+            node = if self.read_ahead == LONG_READ_AHEAD {
                 self.open_child(&above, level.into())?
             } else {
                 open(&self.pages, &child(&node, index)?, self.tree, level)?
@@ -260,12 +260,12 @@ impl<'v> Cursor<'v> {
         Ok(Some((levels, found.is_ok())))
     }
 
-    fn end(&mut self, side: Side) -> Outcome<Option<Entry<'v>>> {
+    fn seek_edge(&mut self, side: Side) -> Outcome<Option<Entry<'v>>> {
         if self.root.is_empty() {
             return Ok(None);
         }
         let levels = self.descend_side([None; DEPTH_LIMIT], side)?;
-        self.arrive(levels)
+        self.set_position(levels)
     }
 
     /// The path to the first or last leaf of the tree.
@@ -276,14 +276,19 @@ impl<'v> Cursor<'v> {
             node,
             index: side_index(&node, side),
         });
-        self.complete(levels, usize::from(top), side)
+        self.extend_to_leaf(levels, usize::from(top), side)
     }
 
     /// Extends a path from level `from` down to a leaf, always taking the first or the last child.
-    fn complete(&self, mut levels: Levels<'v>, from: usize, side: Side) -> Outcome<Levels<'v>> {
+    fn extend_to_leaf(
+        &self,
+        mut levels: Levels<'v>,
+        from: usize,
+        side: Side,
+    ) -> Outcome<Levels<'v>> {
         for level in (0..from).rev() {
             let Some(above) = levels[level + 1] else {
-                unreachable!("the level above was entered")
+                unreachable!("the parent level is missing from the cursor path")
             };
             let node = self.open_child(&above, level)?;
             levels[level] = Some(Level {
@@ -317,7 +322,7 @@ impl<'v> Cursor<'v> {
                 return;
             };
             if !self.pages.is_present(reference.page) {
-                faults.push(self.pages.describe(&reference, 1));
+                faults.push(self.pages.fault_for(&reference, 1));
             }
         }
     }
@@ -325,12 +330,12 @@ impl<'v> Cursor<'v> {
     fn step_right(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         for level in 0..=usize::from(self.root.level) {
             let Some(position) = &mut levels[level] else {
-                unreachable!("a path has all levels")
+                unreachable!("a level is missing from the cursor path")
             };
             if position.index + 1 < position.node.count() {
                 position.index += 1;
-                let levels = self.complete(levels, level, Side::First)?;
-                return self.arrive(levels);
+                let levels = self.extend_to_leaf(levels, level, Side::First)?;
+                return self.set_position(levels);
             }
         }
         self.levels = self.descend_side(levels, Side::Last)?;
@@ -341,12 +346,12 @@ impl<'v> Cursor<'v> {
     fn step_left(&mut self, mut levels: Levels<'v>) -> Outcome<Option<Entry<'v>>> {
         for level in 0..=usize::from(self.root.level) {
             let Some(position) = &mut levels[level] else {
-                unreachable!("a path has all levels")
+                unreachable!("a level is missing from the cursor path")
             };
             if position.index > 0 {
                 position.index -= 1;
-                let levels = self.complete(levels, level, Side::Last)?;
-                return self.arrive(levels);
+                let levels = self.extend_to_leaf(levels, level, Side::Last)?;
+                return self.set_position(levels);
             }
         }
         self.levels = self.descend_side(levels, Side::First)?;
@@ -365,7 +370,7 @@ impl<'v> Cursor<'v> {
                     node: leaf.node,
                     index,
                 });
-                return self.arrive(levels);
+                return self.set_position(levels);
             }
             let Some(next) = self.next_live_leaf(levels)? else {
                 break;
@@ -384,7 +389,7 @@ impl<'v> Cursor<'v> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
             let Some(position) = levels[level] else {
-                unreachable!("a path has all levels")
+                unreachable!("a level is missing from the cursor path")
             };
             match next_live_child(&position)? {
                 None => level += 1,

@@ -34,14 +34,14 @@ pub struct DefragmentTask {
 type ReferenceLocation = (usize, usize);
 
 /// A run to be moved.
-struct HighRun {
+struct RunToMove {
     /// Where the reference to the run is stored.
     location: ReferenceLocation,
     reference: Reference,
     bytes: Vec<u8>,
 }
 
-/// One call of `lower` stops moving runs once it has moved this many run pages.
+/// One call of `move_down` stops moving runs once it has moved this many run pages.
 const RUN_PAGES: u32 = 64;
 
 /// The result of processing one leaf.
@@ -108,7 +108,7 @@ impl DefragmentTask {
             };
             let mut editor = store.editor(*tree);
             let next = editor.next_leaf(&self.key)?;
-            let lowered = editor.lower(&self.key, self.limits, &mut search_cache)?;
+            let lowered = editor.move_down(&self.key, self.limits, &mut search_cache)?;
             self.moved += u64::from(lowered.has_moved);
             left = left.saturating_sub(1 + lowered.run_pages);
             if !lowered.has_more {
@@ -147,7 +147,7 @@ impl Editor<'_> {
 
     /// Moves the leaf that covers `key`, its ancestors and the runs that they refer to, if they are beyond their limit and there is
     /// free space at a lower position.
-    fn lower(
+    fn move_down(
         &mut self,
         key: &[u8],
         limits: (PageNumber, PageNumber),
@@ -157,7 +157,7 @@ impl Editor<'_> {
             return Ok(LeafMoveResult::default());
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
-        let found = self.high_references(&path, limits, search_cache)?;
+        let found = self.runs_to_move(&path, limits, search_cache)?;
         let runs = self.copies(&found.high)?;
         let mut steps = path.steps[..=path.top].iter();
         let mut is_high = |page| {
@@ -198,12 +198,12 @@ impl Editor<'_> {
     }
 
     /// Copies the contents of these runs.
-    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<HighRun>> {
+    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<RunToMove>> {
         let (mut copies, mut missing) = (Vec::with_capacity(runs.len()), Vec::new());
         for (location, reference) in runs {
             let count = RunShape::of(reference).pages;
             match self.workspace.copy_run(reference, count) {
-                Ok(bytes) => copies.push(HighRun {
+                Ok(bytes) => copies.push(RunToMove {
                     location: *location,
                     reference: *reference,
                     bytes,
@@ -221,7 +221,7 @@ impl Editor<'_> {
     }
 
     /// Finds the runs that the pages on `path` refer to and that should move, up to about [`RUN_PAGES`] pages.
-    fn high_references(
+    fn runs_to_move(
         &self,
         path: &TreePath,
         limits: (PageNumber, PageNumber),

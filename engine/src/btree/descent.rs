@@ -145,7 +145,7 @@ pub(crate) fn find_path(
         ..TreePath::default()
     };
     let mut reference = root.reference;
-    let appends = TreeId::grows_at_its_end(tree);
+    let appends = TreeId::is_append_only(tree);
     for level in (0..=root.level).rev() {
         workspace.stage(&reference)?;
         let node = open_staged(workspace, &reference, tree, level)?;
@@ -179,7 +179,7 @@ pub(crate) fn open_staged<'a>(
     level: u8,
 ) -> Outcome<Node<'a>> {
     let Some(page) = workspace.staged(reference.page) else {
-        unreachable!("page {} was staged", reference.page)
+        unreachable!("page {} must be a staged tree page", reference.page)
     };
     checked_node(page, reference, tree, level)
 }

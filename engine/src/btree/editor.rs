@@ -5,7 +5,7 @@
 use super::descent::TreePath;
 use super::root::TreeRoot;
 use super::run::{self, RunOwner};
-use crate::pages::cell::{CellKey, LONG_KEY_HERE, RunShape};
+use crate::pages::cell::{CellKey, LONG_KEY_STORED_BYTES, RunShape};
 use crate::pages::header::{KIND_BLOB, KIND_KEY};
 use crate::pages::key_prefix::{KeyPrefix, MovedCell};
 use crate::pages::node_edit::NodeEdit;
@@ -87,9 +87,7 @@ impl Editor<'_> {
             self.change_reference(path, level, |reference| {
                 let amount = reference.amount.checked_add_signed(delta);
                 let Some(amount) = amount else {
-                    unreachable!(
-                        "the counts above a page include its own, which validation ensures"
-                    )
+                    unreachable!("the live record count of an ancestor page is out of range")
                 };
                 reference.amount = amount;
             });
@@ -133,7 +131,7 @@ impl Editor<'_> {
     pub(crate) fn create(&mut self, level: u8) -> PageNumber {
         let page = self.workspace.create();
         NodeEdit::format(self.workspace.edit(page), self.tree, level);
-        self.workspace.note_kind(page);
+        self.workspace.mark_if_settled(page);
         page
     }
 
@@ -164,7 +162,7 @@ impl Editor<'_> {
         }
         let run = self.create_run(KIND_KEY, &[], key);
         CellKey {
-            stored: &key[..LONG_KEY_HERE],
+            stored: &key[..LONG_KEY_STORED_BYTES],
             run: Some(run),
         }
     }
@@ -200,7 +198,7 @@ impl Editor<'_> {
     /// Frees the run, if there is one.
     pub(crate) fn free_run(&mut self, run: Option<Reference>) {
         if let Some(run) = run {
-            let created_stamp = self.workspace.born_not_before(run.page);
+            let created_stamp = self.workspace.min_created_stamp(run.page);
             let pages = u32::from(RunShape::of(&run).pages);
             self.workspace.free(run.page, pages, created_stamp);
         }

@@ -33,7 +33,7 @@ impl Editor<'_> {
         let parent = self.edit(above.page);
         let children = [parent.child(right - 1), parent.child(right)];
         let Some(old) = parent.node().inner_cell(right) else {
-            unreachable!("the cells of a valid page are valid")
+            unreachable!("malformed cell in a validated page")
         };
         let available = old.key.stored.len() + parent.node().free_bytes();
         if old.key.run.is_some() {
@@ -98,7 +98,7 @@ impl Editor<'_> {
     /// Performs the move and returns the references to the two leaves.
     fn apply_move(&mut self, planned: &Move, children: &[Reference; 2]) -> [Reference; 2] {
         let [Some(left), Some(right)] = planned.pages.each_ref().map(Node::new) else {
-            unreachable!("they were opened")
+            unreachable!("both leaves must be valid tree pages")
         };
         let cell = |at: usize| match at.checked_sub(left.count()) {
             None => left.moved_cell(at),
@@ -108,7 +108,7 @@ impl Editor<'_> {
         [(children[0], 0..middle), (children[1], middle..end)].map(|(child, cells)| {
             let page = self.workspace.writable(child.page);
             self.rebuild_leaf(page, cells, cell);
-            self.fresh(page)
+            self.new_reference(page)
         })
     }
 }

@@ -8,8 +8,8 @@ use super::search::{find, malformed};
 use super::split::{VirtualLeaf, plan_split};
 use super::{KEY_INLINE_LIMIT, RECORD_INLINE_LIMIT};
 use crate::pages::cell::{
-    CAPACITY, CELL_LIMIT, CellBlob, CellKey, LEAF_KEY, LONG_KEY_HERE, LeafCell, REFERENCE_BYTES,
-    SLOT_BYTES,
+    CAPACITY, CELL_LIMIT, CellBlob, CellKey, LEAF_KEY, LONG_KEY_STORED_BYTES, LeafCell,
+    REFERENCE_BYTES, SLOT_BYTES,
 };
 use crate::pages::key_prefix::MovedCell;
 use crate::pages::node::Node;
@@ -28,7 +28,7 @@ impl NewRecord<'_> {
     /// Bytes of the cell without its blob.
     fn bare_bytes(&self) -> usize {
         let key = if self.key.len() > KEY_INLINE_LIMIT {
-            LONG_KEY_HERE + REFERENCE_BYTES
+            LONG_KEY_STORED_BYTES + REFERENCE_BYTES
         } else {
             self.key.len()
         };
@@ -51,9 +51,9 @@ impl NewRecord<'_> {
     }
 
     /// The part of the key that the cell will store.
-    fn key_here(&self) -> &[u8] {
+    fn stored_key(&self) -> &[u8] {
         let length = if self.key.len() > KEY_INLINE_LIMIT {
-            LONG_KEY_HERE
+            LONG_KEY_STORED_BYTES
         } else {
             self.key.len()
         };
@@ -108,7 +108,7 @@ impl Editor<'_> {
     pub(crate) fn insert(&mut self, record: &NewRecord<'_>) -> Outcome<()> {
         assert!(
             record.inline.len() <= RECORD_INLINE_LIMIT,
-            "the inline part is bounded"
+            "the inline part exceeds RECORD_INLINE_LIMIT"
         );
         if self.root.is_empty() {
             let runs = self.runs(record, true, 0);
@@ -241,7 +241,7 @@ impl Editor<'_> {
                 self.redistribute(path, place, new, left, added_live);
             }
             None => {
-                let (mut leaf, key) = (self.edit(page), &record.key_here()[key_prefix..]);
+                let (mut leaf, key) = (self.edit(page), &record.stored_key()[key_prefix..]);
                 match replaced {
                     Some(_) => leaf.replace(index, key, &cell, record.live),
                     None => leaf.insert(index, key, &cell, record.live),
@@ -263,7 +263,7 @@ impl Editor<'_> {
     ) {
         let mut key = match key_run {
             Some(run) => CellKey {
-                stored: record.key_here(),
+                stored: record.stored_key(),
                 run: Some(run),
             },
             None => self.create_key(record.key),
@@ -283,13 +283,13 @@ impl Editor<'_> {
         new.encode(cell);
         assert!(
             key_prefix + cell.len() == record.cell_bytes(),
-            "the cell is as long as was planned"
+            "the encoded cell must have its planned length"
         );
     }
 }
 
 const _: () = assert!(
     LEAF_KEY + KEY_INLINE_LIMIT + RECORD_INLINE_LIMIT + 2 * REFERENCE_BYTES <= CELL_LIMIT,
-    "the longest cell fits"
+    "the longest cell must fit in CELL_LIMIT"
 );
 const _: () = assert!(SLOT_BYTES + CELL_LIMIT <= CAPACITY / 2);

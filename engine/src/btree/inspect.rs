@@ -82,16 +82,16 @@ impl TreeInspector {
         seen.cells = node.count();
         seen.generation = header::generation(node.page()).0;
         validate_tree_page(node.page()).map_err(|what| malformed(&node, what))?;
-        let broken = || malformed(&node, "a cell is malformed");
+        let corrupt = || malformed(&node, "a cell is malformed");
         if seen.level == 0 {
             for index in 0..node.count() {
-                let found = Entry::of(&pages, &node, index).ok_or_else(broken)?;
+                let found = Entry::of(&pages, &node, index).ok_or_else(corrupt)?;
                 record(&found, space);
             }
             return Ok(());
         }
         for index in (0..node.count()).rev() {
-            let child = node.inner_cell(index).ok_or_else(broken)?.child;
+            let child = node.inner_cell(index).ok_or_else(corrupt)?.child;
             self.waiting.push((child, seen.level - 1));
         }
         Ok(())
@@ -106,6 +106,6 @@ pub fn blocking_read<T>(space: &PageSpace, read: impl Fn() -> Outcome<T>) -> Res
     match space.with_pages(read) {
         Ok(found) => Ok(found),
         Err(Stop::Damage(damage)) => Err(*damage),
-        Err(stop) => unreachable!("reading a page cannot fail with {stop}"),
+        Err(stop) => unreachable!("unexpected error from a page read: {stop}"),
     }
 }

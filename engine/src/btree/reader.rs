@@ -78,7 +78,7 @@ impl Reader {
     pub fn view_pinned<'a>(&'a self, pinned: &'a Pinned) -> Option<ReadView<'a>> {
         assert!(
             Arc::ptr_eq(&self.shared, &pinned.shared),
-            "reader and pin are of one store"
+            "the pin belongs to another store"
         );
         // Enter the epoch before checking the pin, so that a concurrent abort cannot free pages under this view.
         let epoch = self.participant.pin();

@@ -10,21 +10,21 @@ use crate::pages::node::Node;
 use crate::pages::{Outcome, PageBytes, Reference, TreeId, header};
 
 /// The thresholds for merging pages.
-struct Merging {
+struct MergeThresholds {
     /// A page with fewer bytes than this looks for a neighbour to merge with.
     small: usize,
-    /// The maximum size of the merged page's cells.
+    /// The maximum total size of the merged page's cells.
     merged: usize,
 }
 
 /// The thresholds for most trees. They leave free space, so that the merged page does not split again soon.
-const LOOSE: Merging = Merging {
+const LOOSE: MergeThresholds = MergeThresholds {
     small: CAPACITY / 4,
     merged: CAPACITY / 4 * 3,
 };
 
 /// The thresholds for append-only trees. They fill pages completely, because free space would never be used.
-const TIGHT: Merging = Merging {
+const TIGHT: MergeThresholds = MergeThresholds {
     small: CAPACITY,
     merged: CAPACITY,
 };
@@ -59,7 +59,7 @@ impl Editor<'_> {
         self.add_live(&path, 0, -i64::from(was_live));
         self.free_run(key_run);
         self.free_run(blob_run);
-        if TreeId::grows_at_its_end(self.tree) {
+        if TreeId::is_append_only(self.tree) {
             self.fill_up(&path);
         }
         self.rebalance(&path, 0);
@@ -108,8 +108,8 @@ impl Editor<'_> {
         }
     }
 
-    fn merging(&self) -> Merging {
-        if TreeId::grows_at_its_end(self.tree) {
+    fn merging(&self) -> MergeThresholds {
+        if TreeId::is_append_only(self.tree) {
             TIGHT
         } else {
             LOOSE
@@ -164,7 +164,7 @@ impl Editor<'_> {
         let above = path.steps[level + 1];
         let count = self.edit(above.page).node().count();
         let (before, after) = (above.index, above.index + 1);
-        let pairs = if TreeId::grows_at_its_end(self.tree) && before > 0 {
+        let pairs = if TreeId::is_append_only(self.tree) && before > 0 {
             // In append-only trees, records are removed in key order. Merge only with the previous page, because the next one may
             // still shrink.
             [before, 0]
@@ -185,8 +185,8 @@ impl Editor<'_> {
         let above = path.steps[level + 1].page;
         let parent = self.edit(above);
         let (left_child, right_child) = (parent.child(right - 1), parent.child(right));
-        let Some(separator) = parent.node().inner_cell(right).map(own_key) else {
-            unreachable!("the cells of a valid page are valid")
+        let Some(separator) = parent.node().inner_cell(right).map(owned_key) else {
+            unreachable!("malformed cell in a validated page")
         };
         // Allow for the separator, which may move down into the merged page.
         let key_bytes = separator.stored.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
@@ -197,7 +197,7 @@ impl Editor<'_> {
             return false;
         };
         let (Some(left), Some(right_node)) = (Node::new(&left_page), Node::new(&right_page)) else {
-            unreachable!("the pair was opened")
+            unreachable!("both siblings must be valid tree pages")
         };
         let merged = self.workspace.writable(left_child.page);
         let created_stamp = header::created_stamp(&right_page);
@@ -284,13 +284,13 @@ impl Editor<'_> {
 
 /// An owned copy of a cell's key.
 #[derive(Debug)]
-struct OwnKey {
+struct OwnedKey {
     stored: Vec<u8>,
     run: Option<Reference>,
 }
 
-fn own_key(cell: InnerCell<'_>) -> OwnKey {
-    OwnKey {
+fn owned_key(cell: InnerCell<'_>) -> OwnedKey {
+    OwnedKey {
         stored: cell.key.stored.to_vec(),
         run: cell.key.run,
     }

@@ -10,7 +10,7 @@ use crate::pages::{Corruption, Outcome, Pages, Reference, Stop, TreeId};
 
 /// Skipping this many references to uncached pages takes about as long as verifying one page. Skipped references count against the
 /// budget, because a file may have a million uncached pages.
-const ABSENT_PER_PAGE: usize = 32;
+const SKIPS_PER_PAGE: usize = 32;
 
 /// Cycles through all trees and verifies each cached page against the checksum in its parent. It never reads from disk.
 ///
@@ -23,8 +23,8 @@ pub struct Scrub {
     tree: usize,
     /// The cell at which the scrub resumes, for each level.
     cells: [usize; DEPTH_LIMIT],
-    /// Work that an earlier step did beyond its limit, which later steps subtract from theirs. It occurs because a long value is
-    /// always verified as a whole.
+    /// Budget overrun of an earlier step, which is charged to later steps. A step can overrun because a long value is always
+    /// verified as a whole.
     excess: usize,
 }
 
@@ -32,7 +32,7 @@ pub struct Scrub {
 struct Step<'a> {
     pages: Pages<'a>,
     cells: &'a mut [usize; DEPTH_LIMIT],
-    /// The remaining budget. Verifying one page costs [`ABSENT_PER_PAGE`].
+    /// The remaining budget. Verifying one page costs [`SKIPS_PER_PAGE`].
     left: usize,
     excess: &'a mut usize,
 }
@@ -54,7 +54,7 @@ impl Scrub {
     /// # Errors
     /// A page is corrupt. The member must stop.
     pub fn step(&mut self, limit: usize) -> Result<bool, Corruption> {
-        let allowed = limit.max(1) * ABSENT_PER_PAGE;
+        let allowed = limit.max(1) * SKIPS_PER_PAGE;
         let left = allowed.saturating_sub(self.excess);
         self.excess = self.excess.saturating_sub(allowed);
         if left == 0 {
@@ -65,7 +65,7 @@ impl Scrub {
                 Ok(is_round) => return Ok(is_round),
                 Err(Stop::NeedPages(faults)) => self.reader.space().find_corruption(&faults)?,
                 Err(Stop::Damage(corruption)) => return Err(*corruption),
-                Err(stop) => unreachable!("reading a page cannot fail with {stop}"),
+                Err(stop) => unreachable!("unexpected error from a page read: {stop}"),
             }
         }
     }
@@ -122,7 +122,7 @@ impl Step<'_> {
         }
         // Only a leaf is charged as a whole page. Inner pages are charged little, because every step has to revisit them on the way
         // to its leaves.
-        self.spend(if level == 0 { ABSENT_PER_PAGE } else { 1 });
+        self.spend(if level == 0 { SKIPS_PER_PAGE } else { 1 });
         Ok(true)
     }
 
@@ -163,7 +163,7 @@ impl Step<'_> {
         let count = RunShape::of(reference).pages;
         let is_present = self.pages.inspect(reference, count)?.is_some();
         self.spend(if is_present {
-            usize::from(count) * ABSENT_PER_PAGE
+            usize::from(count) * SKIPS_PER_PAGE
         } else {
             1
         });

@@ -116,7 +116,7 @@ pub(crate) fn plan_split(
     }
     while into.pop_if(|byte| *byte == u8::MAX).is_some() {}
     let Some(last) = into.last_mut() else {
-        unreachable!("the new key is greater than all keys with the prefix")
+        unreachable!("the key prefix must have a successor")
     };
     *last += 1;
     Ok(cells.count() - 1)
@@ -145,7 +145,7 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
     }
     assert!(
         best.2 > 0,
-        "cells are at most half a page, so some split fits"
+        "found no split point at which both halves fit in a page"
     );
     best.2
 }
@@ -206,7 +206,7 @@ impl Editor<'_> {
         }
         let old = *self.workspace.edit(page);
         let Some(node) = Node::new(&old) else {
-            unreachable!("the page was validated during planning")
+            unreachable!("the page became invalid after planning")
         };
         let count = node.count() + usize::from(!replaces);
         let cell = |at: usize| {
@@ -232,17 +232,17 @@ impl Editor<'_> {
         let carry = PendingSeparator {
             stored: key.stored.to_vec(),
             run: key.run,
-            right: self.fresh(right),
+            right: self.new_reference(right),
         };
         self.scratch.separator = separator;
         self.carry_up(path, carry, added_live);
     }
 
     /// A reference to a page that was just created or modified.
-    pub(super) fn fresh(&mut self, page: PageNumber) -> Reference {
+    pub(super) fn new_reference(&mut self, page: PageNumber) -> Reference {
         let live = self.edit(page).node().live();
         let Some(amount) = live else {
-            unreachable!("counts of a valid page")
+            unreachable!("invalid live record count in a validated page")
         };
         Reference {
             page,
@@ -255,7 +255,7 @@ impl Editor<'_> {
     /// pages that were split are recounted.
     fn carry_up(&mut self, path: &TreePath, mut up: PendingSeparator, added_live: i64) {
         for level in 0..=path.top {
-            let left = self.fresh(path.steps[level].page);
+            let left = self.new_reference(path.steps[level].page);
             self.change_reference(path, level, |reference| *reference = left);
             if level == path.top {
                 return self.grow(left, &up);
@@ -293,7 +293,7 @@ impl Editor<'_> {
         self.edit(page)
             .rebuild(&[], inner_cells([&first[..], &second[..]]));
         self.root.level = level;
-        self.root.reference = self.fresh(page);
+        self.root.reference = self.new_reference(page);
     }
 
     /// Inserts a separator after the cell that `path` follows at `level`. If that page splits, returns the separator for its
@@ -343,7 +343,7 @@ impl Editor<'_> {
         is_ascending: bool,
     ) -> PendingSeparator {
         let Some(node) = Node::new(old) else {
-            unreachable!("the page was validated during planning")
+            unreachable!("the page became invalid after planning")
         };
         let mut cells: Vec<&[u8]> = (0..node.count())
             .map(|at| node.moved_cell(at).bytes)
@@ -356,7 +356,7 @@ impl Editor<'_> {
             middle(&cells)
         };
         let Some(first) = InnerCell::parse(cells[left]) else {
-            unreachable!("the cells of a valid page are valid")
+            unreachable!("malformed cell in a validated page")
         };
         // The key of the right page's first cell moves up.
         let mut bare = Vec::new();
@@ -377,7 +377,7 @@ impl Editor<'_> {
         PendingSeparator {
             stored: first.key.stored.to_vec(),
             run: first.key.run,
-            right: self.fresh(right),
+            right: self.new_reference(right),
         }
     }
 }

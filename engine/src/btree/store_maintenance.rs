@@ -77,7 +77,7 @@ impl Store {
     /// true once none are left. There may be tens of thousands of such pages, so releasing them all in [`Store::finish_write_out`]
     /// would stall clients.
     pub fn release_written(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
-        self.workspace.clean_some(job, images)
+        self.workspace.mark_clean_batch(job, images)
     }
 
     /// Completes a job that is [`Finished`](crate::pages::Progress::Finished).

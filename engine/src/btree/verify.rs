@@ -49,8 +49,8 @@ struct Bounds<'a> {
 
 impl Store {
     /// Checks key order, key bounds and record counts in all trees, including unpublished changes. Also checks that no page is used
-    /// twice or leaked. It blocks on disk reads and needs memory proportional to the number of pages, so it is meant for tests and
-    /// tools.
+    /// twice or leaked. It blocks on disk reads and needs memory proportional to the number of pages, so it suits tests, tools and
+    /// the startup check of a small store.
     ///
     /// # Errors
     /// The first corruption found.
@@ -117,7 +117,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    fn run(&mut self, reference: &Reference, kind: u8) -> Result<&'a [u8], Corruption> {
+    fn check_overflow(&mut self, reference: &Reference, kind: u8) -> Result<&'a [u8], Corruption> {
         let pages = RunShape::of(reference).pages;
         self.mark_seen(reference.page, u32::from(pages))?;
         self.stats.run_pages += u64::from(pages);
@@ -126,7 +126,7 @@ impl<'a> Walk<'a> {
 
     fn key(&mut self, key: &CellKey<'a>) -> Result<&'a [u8], Corruption> {
         match &key.run {
-            Some(reference) => self.run(reference, KIND_KEY),
+            Some(reference) => self.check_overflow(reference, KIND_KEY),
             None => Ok(key.stored),
         }
     }
@@ -194,7 +194,7 @@ impl<'a> Walk<'a> {
             }
             std::mem::swap(&mut key, &mut last);
             if let CellBlob::Run(reference) = &cell.blob {
-                self.run(reference, KIND_BLOB)?;
+                self.check_overflow(reference, KIND_BLOB)?;
             }
         }
         let live = u64::from(header::live(node.page()));

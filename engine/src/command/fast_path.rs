@@ -55,7 +55,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The value that a check has produced. If the check has failed, records that and returns `default`.
+    /// Unwraps the result of a check. If the check failed, sets `is_irregular` and returns `default`.
     #[inline]
     fn checked<T>(&self, value: Option<T>, default: T) -> T {
         value.unwrap_or_else(|| {
@@ -64,7 +64,7 @@ impl<'a> Input<'a> {
         })
     }
 
-    /// Opens the table that the offset at `at` points to. The caller has counted it.
+    /// Opens the table that the offset at `at` points to. The caller has already charged it to the table limit.
     #[inline]
     fn table(&self, at: usize) -> Table<'_, 'a> {
         let (start, vtable) = self.checked(self.locate_table(at), (0, &[]));

@@ -45,7 +45,7 @@ impl<'a> UnverifiedTable<'a> {
             .map_or(0, |byte| *byte)
     }
 
-    /// The position that an offset field points to.
+    /// The target position of an offset field.
     fn target(self, slot: u16) -> Option<usize> {
         offset(self.buffer, self.field_position(slot)?)
     }

@@ -29,7 +29,7 @@ pub enum DiskUnavailable {
 
 /// A disk backed by real files. Both backends give the same guarantees.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant)] // There is one of them.
+#[allow(clippy::large_enum_variant)] // There is only one instance, so its size does not matter.
 pub enum FileDisk {
     /// The io_uring backend.
     Ring(UringDisk),

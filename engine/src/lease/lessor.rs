@@ -51,7 +51,7 @@ struct Lease {
     remaining: i64,
     deadline_ms: u64,
     /// The time under which it is queued in `deadlines`, or [`FOREVER`] if it is not queued.
-    listed_ms: u64,
+    queued_ms: u64,
 }
 
 impl Lease {
@@ -127,7 +127,7 @@ impl Lessor {
     /// Records an applied lease revocation.
     pub fn revoked(&mut self, id: i64) {
         if let Some(lease) = self.leases.remove(&id) {
-            self.deadlines.remove(lease.listed_ms, id);
+            self.deadlines.remove(lease.queued_ms, id);
         }
     }
 
@@ -143,17 +143,17 @@ impl Lessor {
             ttl: row.ttl.max(self.options.minimum_ttl).min(MAX_TTL),
             remaining: row.remaining,
             deadline_ms: FOREVER,
-            listed_ms: FOREVER,
+            queued_ms: FOREVER,
         };
         if self.primary {
             lease.deadline_ms = now_ms.saturating_add(lease.lifetime_ms());
-            lease.listed_ms = lease.deadline_ms;
-            self.deadlines.insert(lease.listed_ms, id);
+            lease.queued_ms = lease.deadline_ms;
+            self.deadlines.insert(lease.queued_ms, id);
         }
         if let Some(before) = self.leases.insert(id, lease)
-            && before.listed_ms != lease.listed_ms
+            && before.queued_ms != lease.queued_ms
         {
-            self.deadlines.remove(before.listed_ms, id);
+            self.deadlines.remove(before.queued_ms, id);
         }
     }
 
@@ -200,8 +200,8 @@ impl Lessor {
         for (&id, lease) in &mut self.leases {
             let duration_ms = lease.lifetime_ms().saturating_add(extend_ms);
             lease.deadline_ms = now_ms.saturating_add(duration_ms);
-            lease.listed_ms = lease.deadline_ms;
-            self.deadlines.insert(lease.listed_ms, id);
+            lease.queued_ms = lease.deadline_ms;
+            self.deadlines.insert(lease.queued_ms, id);
         }
     }
 
@@ -225,12 +225,12 @@ impl Lessor {
                 continue;
             };
             let is_renewed = lease.deadline_ms > now_ms;
-            lease.listed_ms = if is_renewed {
+            lease.queued_ms = if is_renewed {
                 lease.deadline_ms
             } else {
                 now_ms.saturating_add(self.options.retry_ms.max(1))
             };
-            self.deadlines.insert(lease.listed_ms, id);
+            self.deadlines.insert(lease.queued_ms, id);
             if !is_renewed {
                 into.push(id);
                 found += 1;
@@ -242,8 +242,8 @@ impl Lessor {
     /// after those that have waited longer.
     pub fn retry_later(&mut self, id: i64, now_ms: u64) {
         if let Some(lease) = self.leases.get_mut(&id) {
-            self.deadlines.remove(lease.listed_ms, id);
-            lease.listed_ms = now_ms;
+            self.deadlines.remove(lease.queued_ms, id);
+            lease.queued_ms = now_ms;
             self.deadlines.insert(now_ms, id);
         }
     }

@@ -126,7 +126,7 @@ impl Count {
         budget: &mut Budget,
     ) -> Outcome<Step<i64>> {
         let Strategy::Changes { next, last, count } = &mut self.strategy else {
-            unreachable!("the way has been decided");
+            unreachable!("the strategy must be Strategy::Changes");
         };
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = cursor.seek_live(&next.key())?;
@@ -141,7 +141,7 @@ impl Count {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if !RevisionRow::is_plain_put(current_entry.record().inline()) {
+            if !RevisionRow::is_update(current_entry.record().inline()) {
                 *count += effect(spec, revision, current_entry.record())?;
             }
             *next = Revision::new(revision.main, revision.sub + 1);
@@ -173,7 +173,7 @@ fn count_now<V: View>(view: &V, interval: &Interval<'_>) -> Outcome<i64> {
         Interval::Range(from, to) if from >= to => return Ok(0),
         Interval::Range(from, to) => (from, Some(to)),
         Interval::From(from) => (from, None),
-        Interval::Key(_) => unreachable!("single keys are looked up"),
+        Interval::Key(_) => unreachable!("expected a key range, got a single key"),
     };
     let count = view.count_live(TreeId::Keys, from, to)?;
     Ok(i64::try_from(count).unwrap_or(i64::MAX))

@@ -63,7 +63,7 @@ impl<'a> Event<'a> {
         let pair = pair.and_then(|_| reader.length());
         let pair = pair.and_then(|length| reader.take(length));
         let Some(pair) = pair.and_then(KeyValue::decode) else {
-            unreachable!("the message was encoded by encode_event");
+            unreachable!("malformed event message");
         };
         pair
     }
@@ -183,7 +183,7 @@ pub struct Events {
     /// The start of the events of the main revision being written.
     revision_start: Mark,
     /// Whether recording is off because there are no watchers.
-    is_unwanted: bool,
+    is_disabled: bool,
     /// Whether an event was skipped while recording was off.
     has_gap: bool,
     /// Total size of the compressed events after decompression.
@@ -240,7 +240,7 @@ impl Events {
 
     /// Turns recording on or off. While it is off, events cost nothing and leave a gap.
     pub fn want(&mut self, is_wanted: bool) {
-        self.is_unwanted = !is_wanted;
+        self.is_disabled = !is_wanted;
     }
 
     /// Whether an event was skipped while recording was off, which makes the batch incomplete.
@@ -345,7 +345,7 @@ impl Events {
         (pair, value): (&KeyValue<'_>, StoredValue<'_>),
         previous: Option<Revision>,
     ) {
-        if self.is_unwanted {
+        if self.is_disabled {
             self.has_gap = true;
             return;
         }

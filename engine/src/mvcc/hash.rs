@@ -312,7 +312,7 @@ impl HashTask {
         budget: &mut Budget,
     ) -> Outcome<bool> {
         let Some(resume) = &mut self.resume else {
-            unreachable!("step has begun the tree");
+            unreachable!("hash_tree was called before step initialized the scan");
         };
         let mut cursor = view.cursor(tree).for_long_walks();
         let mut entry = cursor.seek(resume)?;
@@ -326,7 +326,7 @@ impl HashTask {
                 tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
             if !is_skipped
                 && (is_fully_compacted
-                    || outlasts_compaction(view, tree, key, record, state, &self.superseded)?)
+                    || row_survives_compaction(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)
                     .map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
@@ -374,7 +374,7 @@ fn hashed_form<'v, V: View>(
 }
 
 /// Whether a row will still exist after physical compaction has finished.
-fn outlasts_compaction<V: View>(
+fn row_survives_compaction<V: View>(
     view: &V,
     tree: TreeId,
     key: &[u8],

@@ -166,7 +166,7 @@ pub(super) fn check_slots(view: &impl View) -> Outcome<()> {
     while let Some(entry) = cursor.next()? {
         let mut row = entry.record().blob()?.unwrap_or_default();
         while let Some(&slot) = row.first() {
-            let found = find(row, slot).unwrap_or_else(|| panic!("a bad row"));
+            let found = find(row, slot).unwrap_or_else(|| panic!("malformed key metadata row"));
             (row, filled) = (found.after, filled + 1);
         }
     }

@@ -31,12 +31,12 @@ use crate::value::StoredValue;
 use std::borrow::Cow;
 
 const DELETED: u8 = 1;
-const VALUE_HERE: u8 = 2;
+const VALUE_IN_ROW: u8 = 2;
 const LEASED: u8 = 4;
 const HAS_SUB: u8 = 8;
 const HAS_SPINE: u8 = 16;
 const HAS_SLOT: u8 = 32;
-const KNOWN: u8 = DELETED | VALUE_HERE | LEASED | HAS_SUB | HAS_SPINE | HAS_SLOT;
+const KNOWN: u8 = DELETED | VALUE_IN_ROW | LEASED | HAS_SUB | HAS_SPINE | HAS_SLOT;
 
 /// The current state of a key. Create revision, version, lease and value are 0 or empty if deleted.
 #[derive(Clone, Copy, Debug)]
@@ -122,7 +122,7 @@ impl<'a> KeyRow<'a> {
             }
         };
         let value_length = if live { reader.varint()? } else { 0 };
-        let value = (flags & VALUE_HERE != 0).then_some(reader.rest());
+        let value = (flags & VALUE_IN_ROW != 0).then_some(reader.rest());
         let is_complete = match value {
             Some(value) => value.len() as u64 == value_length,
             None => reader.is_empty(),
@@ -186,7 +186,7 @@ impl NewKeyRow<'_> {
         let has_spine = self.rank > 1 || !self.older.is_empty();
         into.push(
             flag(self.pair.is_none(), DELETED)
-                | flag(inline_value.is_some(), VALUE_HERE)
+                | flag(inline_value.is_some(), VALUE_IN_ROW)
                 | flag(lease != 0, LEASED)
                 | flag(self.modified.sub != 0, HAS_SUB)
                 | flag(has_spine, HAS_SPINE)

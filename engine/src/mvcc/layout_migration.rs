@@ -89,14 +89,14 @@ impl LayoutMigrationTask {
         Self::default()
     }
 
-    /// Whether a migration is unfinished, or should start because the store has at least `least` keys.
+    /// Whether a migration is unfinished, or should start because the store has at least `min_keys` keys.
     ///
     /// # Errors
     /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
-    pub fn is_due(view: &impl View, least: u64) -> Outcome<bool> {
+    pub fn is_due(view: &impl View, min_keys: u64) -> Outcome<bool> {
         match Progress::load(view)? {
             Some(progress) => Ok(progress.next > 0),
-            None => Ok(view.count_live(TreeId::Keys, &[], None)? >= least),
+            None => Ok(view.count_live(TreeId::Keys, &[], None)? >= min_keys),
         }
     }
 

@@ -92,8 +92,8 @@ pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFaul
     }
 }
 
-/// Adds to `stop` the missing overflow pages of the records after the cursor for which `is_wanted` returns true, and the missing
-/// leaves that follow. A scan often first needs a leaf for the last piece of a value, and that lookup has no read-ahead of its own.
+/// Looks ahead of the cursor and adds missing pages to `stop`: leaves, and the overflow pages of records that pass `is_wanted`. A
+/// scan often first needs a leaf for the last piece of a value, and that lookup has no read-ahead of its own.
 pub(crate) fn with_blobs_ahead<'v>(
     mut cursor: Cursor<'v>,
     stop: Stop,

@@ -95,7 +95,7 @@ impl<'a> RevisionRow<'a> {
 
     /// Whether the change updated an existing key. Reads only the flags byte, and returns false if it is missing or has no valid
     /// kind.
-    pub(crate) fn is_plain_put(row: &[u8]) -> bool {
+    pub(crate) fn is_update(row: &[u8]) -> bool {
         let kind = row.first().map(|flags| flags & KIND);
         kind == Some(ChangeKind::Put as u8)
     }

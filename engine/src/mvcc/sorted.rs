@@ -25,19 +25,19 @@ const SURPLUS: usize = 1024;
 
 /// The sort field of a key-value. All key-values of one range use the same variant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum SortKey {
     Up(i64),
     Down(Reverse<i64>),
     ValueUp(Box<[u8]>),
     ValueDown(Reverse<Box<[u8]>>),
 }
 
-impl Rank {
+impl SortKey {
     /// Whether this may be only a prefix of the value.
     fn is_truncated(&self) -> bool {
         match self {
-            Rank::Up(_) | Rank::Down(_) => false,
-            Rank::ValueUp(prefix) | Rank::ValueDown(Reverse(prefix)) => {
+            SortKey::Up(_) | SortKey::Down(_) => false,
+            SortKey::ValueUp(prefix) | SortKey::ValueDown(Reverse(prefix)) => {
                 prefix.len() == PREFIX_BYTES
             }
         }
@@ -46,7 +46,7 @@ impl Rank {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    rank: Rank,
+    rank: SortKey,
     key: Box<[u8]>,
     modified: Revision,
 }
@@ -241,7 +241,7 @@ fn compare<V: View>(
     let second_value = found_version(view, second.modified, compacted)?.value(view)?;
     budget.take_bytes((first_value.len() + second_value.len()) as u64);
     let order = match first.rank {
-        Rank::ValueDown(_) => second_value.cmp(&first_value),
+        SortKey::ValueDown(_) => second_value.cmp(&first_value),
         _ => first_value.cmp(&second_value),
     };
     Ok(order.then_with(|| first.key.cmp(&second.key)))
@@ -251,7 +251,7 @@ fn rank<'v, V: View>(
     view: &'v V,
     request: &RangeRequest<'_>,
     version: &Version<'v>,
-) -> Outcome<Rank> {
+) -> Outcome<SortKey> {
     let number = match request.sort_target {
         SortTarget::Version => version.version,
         SortTarget::Create => version.create,
@@ -260,14 +260,14 @@ fn rank<'v, V: View>(
             let value = version.value(view)?;
             let value = value.get(..PREFIX_BYTES).unwrap_or(&value).into();
             return Ok(match request.sort_order {
-                SortOrder::Descend => Rank::ValueDown(Reverse(value)),
-                _ => Rank::ValueUp(value),
+                SortOrder::Descend => SortKey::ValueDown(Reverse(value)),
+                _ => SortKey::ValueUp(value),
             });
         }
         SortTarget::Key | SortTarget::Unknown => 0,
     };
     Ok(match request.sort_order {
-        SortOrder::Descend => Rank::Down(Reverse(number)),
-        _ => Rank::Up(number),
+        SortOrder::Descend => SortKey::Down(Reverse(number)),
+        _ => SortKey::Up(number),
     })
 }

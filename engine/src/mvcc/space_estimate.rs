@@ -217,8 +217,8 @@ impl SpaceEstimate {
     ) -> bool {
         let bodies = commands.into_iter().map(Command::parse);
         bodies.flatten().any(|command| match command.body {
-            Body::DeleteRange(delete) => deletes_much(view, &delete),
-            Body::Txn(txn) => txn_deletes_much(view, &txn),
+            Body::DeleteRange(delete) => is_large_delete(view, &delete),
+            Body::Txn(txn) => txn_has_large_delete(view, &txn),
             Body::LeaseRevoke(revoke) => {
                 let (from, to) = keys_of_lease(revoke.id);
                 let to = to.as_ref().map(|to| &to[..]);
@@ -237,7 +237,7 @@ impl SpaceEstimate {
             Ok(Body::LeaseGrant(_)) => self.store(PUT_BYTES),
             Ok(Body::LeaseRevoke(revoke)) => self.add_revoke(view, revoke.id)?,
             Ok(Body::Auth(change)) => {
-                if stores_something(&change) {
+                if grows_store(&change) {
                     self.set_purpose(SpacePurpose::Deletion);
                 }
                 self.bytes += command.len() as u64;
@@ -391,7 +391,7 @@ fn keys_of_lease(lease: i64) -> ([u8; 8], Option<[u8; 8]>) {
 }
 
 /// Whether an auth command makes the store grow.
-fn stores_something(change: &AuthCommand<'_>) -> bool {
+fn grows_store(change: &AuthCommand<'_>) -> bool {
     matches!(
         change,
         AuthCommand::UserAdd { .. }
@@ -409,7 +409,7 @@ fn is_many_leaves(leaves: Outcome<u64>) -> bool {
     }
 }
 
-fn deletes_much(view: &impl View, delete: &DeleteRange<'_>) -> bool {
+fn is_large_delete(view: &impl View, delete: &DeleteRange<'_>) -> bool {
     let (from, to) = match Interval::new(delete.key, delete.range_end) {
         Interval::Key(_) => return false,
         Interval::Range(from, to) => (from, Some(to)),
@@ -419,11 +419,11 @@ fn deletes_much(view: &impl View, delete: &DeleteRange<'_>) -> bool {
     !is_empty && is_many_leaves(view.count_leaves(TreeId::Keys, from, to, FEW_LEAVES + 1))
 }
 
-fn txn_deletes_much(view: &impl View, txn: &Txn<'_>) -> bool {
+fn txn_has_large_delete(view: &impl View, txn: &Txn<'_>) -> bool {
     let mut all = txn.success.iter().chain(&txn.failure);
     all.any(|operation| match operation {
-        Operation::DeleteRange(delete) => deletes_much(view, delete),
-        Operation::Txn(txn) => txn_deletes_much(view, txn),
+        Operation::DeleteRange(delete) => is_large_delete(view, delete),
+        Operation::Txn(txn) => txn_has_large_delete(view, txn),
         Operation::Put(_) | Operation::Range(_) | Operation::Unset => false,
     })
 }

@@ -23,7 +23,7 @@ const COMPACTION_KEY: &[u8] = b"compaction";
 /// The compacted revision of a store that was never compacted, both on disk and in responses.
 pub const NEVER_COMPACTED: i64 = -1;
 
-/// The position of one state of the store in the replicated history.
+/// The store's revisions, applied index and digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct State {
     /// The current revision; 1 for an empty store.

@@ -17,8 +17,8 @@ use roaring::RoaringTreemap;
 use std::collections::BTreeSet;
 
 /// Revisions whose main and sub parts are below these limits fit in the bitmap.
-const MAINS: i64 = 1 << 44;
-const SUBS: i64 = 1 << 20;
+const MAIN_LIMIT: i64 = 1 << 44;
+const SUB_LIMIT: i64 = 1 << 20;
 
 /// The set is built in slices (bounded steps), which must all see the same state of the store.
 #[derive(Debug, Default)]
@@ -93,9 +93,9 @@ impl SupersededSet {
 }
 
 fn mark(revision: Revision) -> Option<u64> {
-    let fits = (0..MAINS).contains(&revision.main) && (0..SUBS).contains(&revision.sub);
+    let fits = (0..MAIN_LIMIT).contains(&revision.main) && (0..SUB_LIMIT).contains(&revision.sub);
     fits.then(|| {
-        revision.sub.cast_unsigned() * MAINS.cast_unsigned() + revision.main.cast_unsigned()
+        revision.sub.cast_unsigned() * MAIN_LIMIT.cast_unsigned() + revision.main.cast_unsigned()
     })
 }
 
@@ -105,8 +105,8 @@ mod tests {
 
     #[test]
     fn distinct_revisions_do_not_collide() {
-        let mains = [1, 2, 65_536, MAINS - 1, MAINS, i64::MAX];
-        let subs = [0, 1, SUBS - 1, SUBS, i64::MAX];
+        let mains = [1, 2, 65_536, MAIN_LIMIT - 1, MAIN_LIMIT, i64::MAX];
+        let subs = [0, 1, SUB_LIMIT - 1, SUB_LIMIT, i64::MAX];
         let all: Vec<Revision> = mains
             .into_iter()
             .flat_map(|main| subs.map(|sub| Revision::new(main, sub)))

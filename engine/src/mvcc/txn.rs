@@ -301,7 +301,7 @@ impl<'r> ReadTxnTask<'r> {
     /// If the transaction is not [read-only](Txn::is_read_only).
     #[must_use]
     pub fn new(txn: &'r Txn<'r>) -> Self {
-        assert!(txn.is_read_only(), "the transaction writes");
+        assert!(txn.is_read_only(), "the transaction must be read-only");
         Self {
             txn,
             progress: TxnProgress::default(),
@@ -354,7 +354,7 @@ impl<'r> ReadTxnTask<'r> {
         let flat = progress.flatten(self.txn);
         while let Some(operation) = flat.get(progress.next) {
             let FlatOperation::Range(range) = operation else {
-                unreachable!("the transaction is read-only");
+                unreachable!("a read-only transaction must contain only ranges");
             };
             let step = progress.range(view, range, point, &mut self.response, budget)?;
             if self.response.is_exceeded() {

@@ -236,7 +236,7 @@ impl Allocator {
     }
 
     /// Records that growing the file failed. The flag is never cleared, because the disk may fill up again.
-    pub(crate) fn note_refusal(&mut self) {
+    pub(crate) fn record_growth_failure(&mut self) {
         self.was_refused = true;
     }
 
@@ -311,14 +311,17 @@ impl Allocator {
 
     /// Keeps the pages of `image` while its checkpoint is being written.
     pub(crate) fn begin_image(&mut self, image: Arc<Bitmap>) {
-        assert!(self.in_flight.is_none(), "one checkpoint at a time");
+        assert!(
+            self.in_flight.is_none(),
+            "another checkpoint is in progress"
+        );
         self.in_flight = Some(image);
     }
 
     /// Makes the in-flight image the current one, and frees the pages that only the oldest image kept.
     pub(crate) fn finish_image(&mut self) {
         let Some(newest) = self.in_flight.take() else {
-            unreachable!("finish_image follows begin_image")
+            unreachable!("finish_image was called without begin_image")
         };
         let oldest = std::mem::replace(
             &mut self.previous,
@@ -336,7 +339,7 @@ impl Allocator {
 
     /// Records that the file is being truncated to `pages` pages.
     pub(crate) fn end_file_at(&mut self, pages: u32) {
-        assert!(self.end <= pages, "allocated pages are never truncated");
+        assert!(self.end <= pages, "cannot truncate allocated pages");
         self.allocated = self.allocated.min(pages);
         self.recount_fixed_pages();
     }
@@ -403,7 +406,7 @@ mod tests {
         let mut allocator = scattered();
         let available = allocator.available();
         assert_eq!(allocator.take_run(2), None, "the file should grow instead");
-        allocator.note_refusal();
+        allocator.record_growth_failure();
         assert!(!allocator.has_runs(&[2, 2]) && !allocator.has_runs(&[3]));
         assert!(allocator.has_runs(&[2]) && allocator.has_runs(&[2]));
         assert_eq!(

@@ -106,10 +106,10 @@ impl Bitmap {
         Some(index as u32 * 64 + 63 - self.words[index].leading_zeros())
     }
 
-    /// The start of the first run of `length` consecutive pages at or after `from`. Examines at most `effort` candidates.
-    pub(crate) fn next_run(&self, from: u32, length: u32, effort: u32) -> Option<u32> {
+    /// The start of the first run of `length` consecutive pages at or after `from`. Examines at most `max_candidates` candidates.
+    pub(crate) fn next_run(&self, from: u32, length: u32, max_candidates: u32) -> Option<u32> {
         let mut start = self.next(from)?;
-        for _ in 0..effort {
+        for _ in 0..max_candidates {
             let end = self.run_end(start, length);
             if end - start >= length {
                 return Some(start);

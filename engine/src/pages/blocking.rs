@@ -18,7 +18,7 @@ pub fn perform(
         disk.wait(&mut completions);
     }
     let Some(Completion { result, buffer, .. }) = completions.pop() else {
-        unreachable!("the loop ends with a completion")
+        unreachable!("the wait ended without a completion")
     };
     Ok((result?, buffer))
 }
@@ -43,7 +43,7 @@ pub fn read(
         },
     )?;
     let (Outcome::Read { length }, Some(mut buffer)) = (outcome, buffer) else {
-        unreachable!("a read returns its buffer")
+        unreachable!("a read must return its buffer")
     };
     buffer.set_length(length);
     Ok(buffer)

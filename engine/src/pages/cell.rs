@@ -14,7 +14,7 @@
 //!
 //! Leaf cell: flags u8, stored key length u16, inline length u16, key, inline part. With `LONG_KEY`, a reference to the run that
 //! holds the whole key follows. Last comes a reference to the blob's run (`BLOB_RUN`), or the blob itself up to the end of the cell
-//! (`BLOB_HERE`). The stored key omits the leaf's key prefix.
+//! (`BLOB_IN_CELL`). The stored key omits the leaf's key prefix.
 
 use super::header::HEADER_BYTES;
 use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
@@ -31,7 +31,7 @@ pub(crate) const LEAF_KEY: usize = 5;
 /// Flag: the cell holds only the start of its key.
 pub(crate) const LONG_KEY: u8 = 1;
 /// Flag: the blob is stored in the cell.
-pub(crate) const BLOB_HERE: u8 = 2;
+pub(crate) const BLOB_IN_CELL: u8 = 2;
 /// Flag: the blob is stored in its own run.
 pub(crate) const BLOB_RUN: u8 = 4;
 
@@ -41,10 +41,10 @@ pub(crate) const CAPACITY: usize = PAGE_BYTES - HEADER_BYTES;
 pub(crate) const CELL_LIMIT: usize = CAPACITY / 2 - SLOT_BYTES;
 
 /// Bytes of a long key that are stored in the page, counting the page's key prefix.
-pub(crate) const LONG_KEY_HERE: usize = 256;
+pub(crate) const LONG_KEY_STORED_BYTES: usize = 256;
 /// The maximum sum of a page's key prefix length and head offset. A slot holds four key bytes (its head) from that position. The
 /// limit keeps them within the stored part of every key, so that heads sort like the whole keys.
-pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_HERE - 4;
+pub(crate) const PREFIX_LIMIT: usize = LONG_KEY_STORED_BYTES - 4;
 
 const AMOUNT_LIMIT: u64 = 1 << 48;
 
@@ -76,7 +76,7 @@ pub(crate) fn encode_reference(reference: &Reference) -> [u8; REFERENCE_BYTES] {
     let (generation, amount) = (reference.generation.0, reference.amount);
     assert!(
         generation < AMOUNT_LIMIT && amount < AMOUNT_LIMIT,
-        "stored in 48 bits"
+        "generation and amount must fit in 48 bits"
     );
     let mut bytes = [0; REFERENCE_BYTES];
     bytes[..4].copy_from_slice(&reference.page.0.to_le_bytes());
@@ -210,7 +210,7 @@ impl<'a> LeafCell<'a> {
         }
         let blob = match flags & !LONG_KEY {
             0 if rest.is_empty() => CellBlob::None,
-            BLOB_HERE => CellBlob::Here(rest),
+            BLOB_IN_CELL => CellBlob::Here(rest),
             BLOB_RUN if rest.len() == REFERENCE_BYTES => CellBlob::Run(split_reference(rest)?.0),
             _ => return None,
         };
@@ -225,7 +225,7 @@ impl<'a> LeafCell<'a> {
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         let blob_flag = match self.blob {
             CellBlob::None => 0,
-            CellBlob::Here(_) => BLOB_HERE,
+            CellBlob::Here(_) => BLOB_IN_CELL,
             CellBlob::Run(_) => BLOB_RUN,
         };
         into.push(blob_flag | if self.key.run.is_some() { LONG_KEY } else { 0 });

@@ -46,7 +46,7 @@ impl PageSpace {
         into: &mut PageBytes,
     ) -> Result<(), Corruption> {
         let end = fault.page.0.saturating_add(fault.count);
-        if end > self.cut_at.load(Ordering::Acquire) {
+        if end > self.truncated_at.load(Ordering::Acquire) {
             return Err(Corruption::malformed(
                 fault.page,
                 "past the end of the file",
@@ -98,7 +98,7 @@ impl PageSpace {
         let found = if self.is_dropped(fault.page, fault.count) {
             Recheck::Dropped
         } else if is_same().is_some() {
-            self.note_read(fault);
+            self.probe_cache_queries(fault);
             return Recheck::Same;
         } else {
             Recheck::Changed
@@ -123,9 +123,9 @@ impl PageSpace {
         !self.residency.is_cached(page, query)
     }
 
-    /// Tests whether page cache queries work, using pages that were just read and so must be cached. Once a query has reported such
+    /// Tests whether page cache queries work. Pages that were just read must be reported as cached. Once a query has reported such
     /// pages as cached, queries are trusted.
-    pub(super) fn note_read(&self, fault: &PageFault) {
+    pub(super) fn probe_cache_queries(&self, fault: &PageFault) {
         if !self.can_query_cache.load(Ordering::Relaxed)
             && let Some(source) = &self.source
             && source.is_cached(fault.page, fault.count)

@@ -11,11 +11,11 @@
 //! paces it by limiting the bytes written per step.
 
 use super::fill::fill_references;
-use super::frozen::Frozen;
+use super::frozen::FrozenPages;
 use super::header::{self, HEADER_BYTES};
 use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
 use super::meta::Meta;
-use super::used_map::{FixedPage, MapLocations};
+use super::used_map::{MapLocations, UsedMapPage};
 use super::written::WrittenPages;
 use crate::checksum::{Xxh3, xxh3_64};
 use crate::disk::{AlignedBuffer, BufferPool, Completion, Disk, DiskError, FileHandle, Operation};
@@ -27,9 +27,9 @@ const WRITE_BYTES: usize = 256 << 10;
 const WRITES_IN_FLIGHT: usize = 4;
 /// Maximum writes in flight after [`CheckpointJob::hurry`]. In a fragmented file each write is small, and the job can submit new
 /// writes only once per iteration of its caller's event loop.
-const HURRIED_WRITES_IN_FLIGHT: usize = 24;
+const URGENT_WRITES_IN_FLIGHT: usize = 24;
 /// Size limit of the job's buffer pool.
-const POOL_BYTES: usize = HURRIED_WRITES_IN_FLIGHT * WRITE_BYTES;
+const POOL_BYTES: usize = URGENT_WRITES_IN_FLIGHT * WRITE_BYTES;
 
 /// Page images looked up per step. This takes a fraction of a millisecond.
 const IMAGES_PER_STEP: usize = 1024;
@@ -50,39 +50,39 @@ pub enum Progress {
 enum Phase {
     Gathering,
     Pages,
-    FixedPages,
+    UsedMap,
     FinalSync,
     Meta,
     Done,
 }
 
-/// The parts that a checkpoint has and a plain write-out lacks.
+/// The state that only a checkpoint needs: its meta page and used-page map.
 #[derive(Debug)]
 pub(super) struct CheckpointParts {
     pub(super) meta: Meta,
     /// The meta page to overwrite.
     pub(super) slot: u32,
     pub(super) locations: MapLocations,
-    pub(super) fixed_pages: Vec<FixedPage>,
+    pub(super) fixed_pages: Vec<UsedMapPage>,
 }
 
 /// A running checkpoint, or a write-out of pages without a checkpoint.
 #[derive(Debug)]
 pub struct CheckpointJob {
-    pub(super) frozen: Frozen,
+    pub(super) frozen: FrozenPages,
     pub(super) generation: Generation,
     pub(super) checkpoint: Option<Box<CheckpointParts>>,
-    /// The job writes all pages that were dirty when it started, and not only a part of them.
+    /// Whether the job writes every page that was dirty when it started.
     pub(super) is_whole: bool,
     /// Checksums from earlier write-outs, for references to clean pages that do not hold their checksum yet.
-    pub(super) known: Vec<Arc<WrittenPages>>,
-    /// Checksums of the pages written, and of those looked up in `known`.
+    pub(super) earlier_checksums: Vec<Arc<WrittenPages>>,
+    /// Checksums of the pages written, and of those looked up in `earlier_checksums`.
     pub(super) written: WrittenPages,
     file: FileHandle,
     token: u64,
     sync_bytes: u64,
     phase: Phase,
-    /// Index of the next image or fixed page to write.
+    /// Index of the next image or used-page map page to write.
     next: usize,
     in_flight: usize,
     max_in_flight: usize,
@@ -95,8 +95,8 @@ pub struct CheckpointJob {
     buffers: BufferPool,
     pub(super) failure: Option<DiskError>,
     /// The store has taken the checksums in `written`.
-    pub(super) is_noted: bool,
-    /// Number of images that the store has marked clean, counted from the last one written.
+    pub(super) checksums_recorded: bool,
+    /// Number of images marked clean so far. The store marks them in reverse write order.
     pub(super) cleaned: usize,
 }
 
@@ -113,19 +113,19 @@ pub struct WritePlan {
 
 impl CheckpointJob {
     pub(super) fn new(
-        frozen: Frozen,
+        frozen: FrozenPages,
         generation: Generation,
         checkpoint: Option<CheckpointParts>,
         is_whole: bool,
         plan: WritePlan,
     ) -> CheckpointJob {
-        let known = super::space::lock(&frozen.space().written).snapshot();
+        let earlier_checksums = super::space::lock(&frozen.space().written).snapshot();
         CheckpointJob {
             frozen,
             generation,
             checkpoint: checkpoint.map(Box::new),
             is_whole,
-            known,
+            earlier_checksums,
             written: WrittenPages::default(),
             file: plan.file,
             token: plan.token,
@@ -140,7 +140,7 @@ impl CheckpointJob {
             written_bytes: 0,
             buffers: BufferPool::new(POOL_BYTES),
             failure: None,
-            is_noted: false,
+            checksums_recorded: false,
             cleaned: 0,
         }
     }
@@ -174,7 +174,7 @@ impl CheckpointJob {
 
     /// Allows more writes in flight, at the expense of other users of the disk.
     pub fn hurry(&mut self) {
-        self.max_in_flight = HURRIED_WRITES_IN_FLIGHT;
+        self.max_in_flight = URGENT_WRITES_IN_FLIGHT;
     }
 
     /// Advances the job: submits about `bytes` bytes of writes, and any fsync that is due.
@@ -189,8 +189,8 @@ impl CheckpointJob {
                 Phase::Done => return Progress::Waiting,
                 Phase::Gathering if self.frozen.gather(IMAGES_PER_STEP) => self.next_phase(),
                 Phase::Gathering => return Progress::Paced,
-                Phase::Pages | Phase::FixedPages if self.is_phase_over() => self.next_phase(),
-                Phase::Pages | Phase::FixedPages => {
+                Phase::Pages | Phase::UsedMap if self.is_phase_over() => self.next_phase(),
+                Phase::Pages | Phase::UsedMap => {
                     let needs_sync = self.unsynced >= self.sync_bytes;
                     if self.is_syncing || self.in_flight >= self.max_in_flight {
                         return Progress::Waiting;
@@ -231,8 +231,8 @@ impl CheckpointJob {
         self.next = 0;
         self.phase = match self.phase {
             Phase::Gathering => Phase::Pages,
-            Phase::Pages => Phase::FixedPages,
-            Phase::FixedPages => Phase::FinalSync,
+            Phase::Pages => Phase::UsedMap,
+            Phase::UsedMap => Phase::FinalSync,
             Phase::FinalSync if self.checkpoint.is_some() => Phase::Meta,
             Phase::FinalSync | Phase::Meta | Phase::Done => Phase::Done,
         };
@@ -241,7 +241,7 @@ impl CheckpointJob {
     fn write_some(&mut self, disk: &mut impl Disk) {
         let (first, buffer) = match self.phase {
             Phase::Pages => self.gather_pages(),
-            _ => self.gather_fixed(),
+            _ => self.gather_used_map(),
         };
         let bytes = buffer.len() as u64;
         self.allowance = self.allowance.saturating_sub(bytes);
@@ -291,18 +291,18 @@ impl CheckpointJob {
     fn finish_page(&mut self, target: &mut [u8]) {
         target.copy_from_slice(self.frozen.bytes(self.next));
         let Some(page) = target.first_chunk_mut::<PAGE_BYTES>() else {
-            unreachable!("an image has at least one page")
+            unreachable!("an image must have at least one page")
         };
         header::set_generation_raw(page, self.generation.0);
         let number = header::number(page);
         assert!(
             number == self.frozen.pages()[self.next].page,
-            "the header holds the page's number"
+            "the page number in the header does not match the page being written"
         );
         if header::is_tree_page(page) {
             fill_references(page, |reference| {
                 self.checksum_short_run(reference.page);
-                fill(reference, &mut self.written, &self.known);
+                fill(reference, &mut self.written, &self.earlier_checksums);
             });
         } else if self.written.contains_key(&number) {
             return;
@@ -311,8 +311,8 @@ impl CheckpointJob {
             .insert(number, (xxh3_64(target), self.generation));
     }
 
-    /// If `page` starts a short run that this job has yet to write, records the checksum that the run will have on disk. The run's
-    /// leaf needs it now.
+    /// If `page` is the first page of a short, unwritten overflow run, precomputes the run's checksum. Its leaf stores that
+    /// checksum and is written first.
     fn checksum_short_run(&mut self, page: PageNumber) {
         if self.written.contains_key(&page) {
             return;
@@ -330,9 +330,9 @@ impl CheckpointJob {
             .insert(page, (hasher.digest(), self.generation));
     }
 
-    fn gather_fixed(&mut self) -> (PageNumber, AlignedBuffer) {
+    fn gather_used_map(&mut self) -> (PageNumber, AlignedBuffer) {
         let Some(parts) = &self.checkpoint else {
-            unreachable!("only checkpoints have fixed pages")
+            unreachable!("only a checkpoint may write the used-page map")
         };
         let (number, page) = &parts.fixed_pages[self.next];
         let mut buffer = self.buffers.take(PAGE_BYTES);
@@ -343,18 +343,18 @@ impl CheckpointJob {
     }
 
     fn write_meta(&mut self, disk: &mut impl Disk) {
-        let (written, known) = (&mut self.written, &self.known);
+        let (written, earlier_checksums) = (&mut self.written, &self.earlier_checksums);
         let Some(parts) = &mut self.checkpoint else {
-            unreachable!("only checkpoints have a meta page")
+            unreachable!("only a checkpoint may write a meta page")
         };
         for (reference, _) in &mut parts.meta.roots {
             if reference.page != PageNumber::NONE && !reference.is_filled() {
-                fill(reference, written, known);
+                fill(reference, written, earlier_checksums);
             }
         }
         let mut buffer = AlignedBuffer::zeroed(PAGE_BYTES);
         let Some(page) = buffer.first_chunk_mut::<PAGE_BYTES>() else {
-            unreachable!("the buffer has the length of a page")
+            unreachable!("the buffer must be one page long")
         };
         parts.meta.encode(parts.slot, page);
         let offset = PageNumber(parts.slot).offset();
@@ -383,11 +383,11 @@ impl CheckpointJob {
     pub fn begin_again(&mut self) {
         assert!(
             self.is_out_of_space(),
-            "a job is retried only after a full disk"
+            "a job may restart only after a disk-full error"
         );
         assert!(
-            !self.is_noted && self.cleaned == 0,
-            "no page has been marked clean yet"
+            !self.checksums_recorded && self.cleaned == 0,
+            "cannot restart a job after pages were marked clean"
         );
         self.failure = None;
         // The images were gathered before the first write and are still valid.
@@ -407,7 +407,7 @@ impl CheckpointJob {
     pub fn on_completion(&mut self, completion: Completion) {
         assert!(
             completion.token == self.token && self.in_flight > 0,
-            "an operation of this job"
+            "the completion does not belong to this job"
         );
         self.in_flight -= 1;
         if let Some(buffer) = completion.buffer {
@@ -432,10 +432,16 @@ impl CheckpointJob {
 }
 
 /// Fills in a reference's checksum and generation, from this job's writes or from earlier write-outs.
-fn fill(reference: &mut Reference, written: &mut WrittenPages, known: &[Arc<WrittenPages>]) {
+fn fill(
+    reference: &mut Reference,
+    written: &mut WrittenPages,
+    earlier_checksums: &[Arc<WrittenPages>],
+) {
     let page = reference.page;
     let found = written.get(&page).copied().or_else(|| {
-        let found = known.iter().find_map(|map| map.get(&page).copied());
+        let found = earlier_checksums
+            .iter()
+            .find_map(|map| map.get(&page).copied());
         if let Some(found) = found {
             // Keep the checksum for the next job. A copy of the parent page that was made in the meantime may still lack it.
             written.insert(page, found);

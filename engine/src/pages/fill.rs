@@ -17,7 +17,7 @@ pub(crate) fn fill_references(page: &mut PageBytes, mut fill: impl FnMut(&mut Re
         let found = reference_offsets(page, index, &mut offsets);
         for at in &offsets[..found] {
             let Some(bytes) = page[*at..].first_chunk::<REFERENCE_BYTES>() else {
-                unreachable!("the cells of a valid page are within bounds")
+                unreachable!("out-of-bounds cell in a validated page")
             };
             let mut reference = decode_reference(bytes);
             if !reference.is_filled() {
@@ -78,7 +78,10 @@ fn reference_offsets(page: &PageBytes, index: usize, into: &mut [usize; 2]) -> u
     if node.level() > 0 {
         add(start + 1);
         if flags & LONG_KEY != 0 {
-            assert!(end - start >= INNER_KEY + REFERENCE_BYTES, "a valid cell");
+            assert!(
+                end - start >= INNER_KEY + REFERENCE_BYTES,
+                "the cell is too short"
+            );
             add(end - REFERENCE_BYTES);
         }
     } else {

@@ -35,10 +35,10 @@ const SHORT_RUN_PAGES: u16 = 8;
 
 /// The images of one write-out.
 ///
-/// [`Frozen::gather`] looks them up a limited number at a time, because there may be tens of thousands and clients wait while it
+/// [`FrozenPages::gather`] looks them up a limited number at a time, because there may be tens of thousands and clients wait while it
 /// runs.
 #[derive(Debug)]
-pub(super) struct Frozen {
+pub(super) struct FrozenPages {
     /// The images in write order, once all are gathered.
     pages: Vec<FrozenPage>,
     /// The indexes in `pages` of the images of [`LEAF_RANK`], which are sorted by page number.
@@ -55,7 +55,7 @@ pub(super) struct Frozen {
 
 // SAFETY: the images are immutable, because their stamp is sealed, and they do not move. The store keeps them in its table until
 // the job is returned, and `space` keeps the table alive.
-unsafe impl Send for Frozen {}
+unsafe impl Send for FrozenPages {}
 
 impl FrozenPage {
     /// # Safety
@@ -83,12 +83,12 @@ impl FrozenPage {
     }
 }
 
-impl Frozen {
+impl FrozenPages {
     /// # Safety
     /// Each page in `numbers` must have an image in the table of `space`. It must be born at or before a sealed stamp and stay in
     /// the table while this value lives.
-    pub(super) unsafe fn new(numbers: Bitmap, space: Arc<PageSpace>) -> Frozen {
-        Frozen {
+    pub(super) unsafe fn new(numbers: Bitmap, space: Arc<PageSpace>) -> FrozenPages {
+        FrozenPages {
             pages: Vec::new(),
             leaf_rank: 0..0,
             ranks: [const { Vec::new() }; RANKS],
@@ -106,7 +106,7 @@ impl Frozen {
     /// Looks up at most `limit` more images. Returns true when all are gathered.
     pub(super) fn gather(&mut self, limit: usize) -> bool {
         // SAFETY: a guard is needed only for images and chunks that may be removed from the table. These images stay in it; see
-        // `Frozen::new`.
+        // `FrozenPages::new`.
         let guard = unsafe { crossbeam_epoch::unprotected() };
         for _ in 0..limit {
             let Some(number) = self.next else {
@@ -116,7 +116,7 @@ impl Frozen {
                 return true;
             };
             let Some(found) = self.space.table.get(PageNumber(number), guard) else {
-                unreachable!("dirty page {number} has an image")
+                unreachable!("dirty page {number} has no image")
             };
             let count = found.pages() as u16;
             // SAFETY: the image is in the table, and images up to the sealed stamp are immutable.
@@ -151,7 +151,7 @@ impl Frozen {
     pub(super) fn bytes(&self, index: usize) -> &[u8] {
         let frozen = &self.pages[index];
         let length = usize::from(frozen.pages) * PAGE_BYTES;
-        // SAFETY: see `FrozenPage::new` and `Frozen::new`.
+        // SAFETY: see `FrozenPage::new` and `FrozenPages::new`.
         unsafe { std::slice::from_raw_parts(frozen.address.as_ptr(), length) }
     }
 }

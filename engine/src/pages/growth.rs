@@ -64,13 +64,15 @@ impl Workspace {
         let end = (request.offset + request.length) / PAGE_BYTES as u64;
         self.allocator.grow_to(end.min(u64::from(u32::MAX)) as u32);
         let allocated = self.allocator.allocated();
-        self.space().cut_at.fetch_max(allocated, Ordering::AcqRel);
+        self.space()
+            .truncated_at
+            .fetch_max(allocated, Ordering::AcqRel);
     }
 
     /// Records that growing the file failed. Returns whether it had failed before.
     pub(crate) fn space_refused(&mut self) -> bool {
         let was_refused = self.allocator.was_refused();
-        self.allocator.note_refusal();
+        self.allocator.record_growth_failure();
         was_refused
     }
 
@@ -109,11 +111,11 @@ impl Workspace {
             return None;
         }
         self.allocator.end_file_at(pages as u32);
-        // Taking the lock waits for running page checks, and `cut_at` stops new checks from reading past the end. Incrementing
+        // Taking the lock waits for running page checks, and `truncated_at` stops new checks from reading past the end. Incrementing
         // `write_outs` makes earlier page faults stale, so that a truncated page is not reported as corruption.
         let space = self.space();
         let paging = lock(&space.paging);
-        space.cut_at.store(pages as u32, Ordering::Release);
+        space.truncated_at.store(pages as u32, Ordering::Release);
         space.write_outs.fetch_add(1, Ordering::AcqRel);
         drop(paging);
         Some(pages * PAGE_BYTES as u64)

@@ -22,9 +22,9 @@ unsafe impl Send for Image {}
 unsafe impl Sync for Image {}
 
 fn layout(pages: u16) -> Layout {
-    assert!(pages > 0, "an image has at least one page");
+    assert!(pages > 0, "an image must have at least one page");
     let Ok(layout) = Layout::from_size_align(usize::from(pages) * PAGE_BYTES, ALIGNMENT) else {
-        unreachable!("65535 pages fit in the address space")
+        unreachable!("the image exceeds the address space")
     };
     layout
 }

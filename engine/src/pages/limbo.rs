@@ -19,7 +19,7 @@ pub(crate) struct FreedRun {
     pub(crate) created_stamp: u64,
     /// The first stamp whose root no longer reaches it.
     pub(crate) freed: u64,
-    /// Its position among the successive versions of a page, so that its buffer can be recycled (see `recycle`).
+    /// Its version in the page's copy-on-write chain, so that its buffer can be recycled (see `recycle`).
     pub(crate) chain_version: Option<ChainVersion>,
 }
 
@@ -96,7 +96,7 @@ impl Limbo {
             .is_some_and(|(ticket, _)| *ticket <= passed)
         {
             let Some((_, freed)) = self.epochs.pop_front() else {
-                unreachable!("the queue is not empty")
+                unreachable!("the queue must not be empty")
             };
             self.passed.push(freed);
         }

@@ -34,7 +34,7 @@ use thiserror::Error;
 const MAGIC: [u8; 8] = *b"reevepgs";
 /// The version of the file format.
 pub const FORMAT_VERSION: u32 = 1;
-/// Number of trees that the first release knows. It would drop the roots of the others.
+/// Number of trees that the first release knows. That release would drop the roots of the others.
 const FIRST_RELEASE_TREES: usize = TreeId::Dead as usize;
 /// Feature bit: the tree `dead` or `facts` is in use. The two trees share a bit because every release that accepts the bit knows
 /// both.
@@ -183,7 +183,7 @@ impl Meta {
     pub(crate) fn encode(&self, slot: u32, page: &mut PageBytes) {
         assert!(
             slot < 2 && self.directories.len() <= DIRECTORY_LIMIT,
-            "slot and directory count are within bounds"
+            "the meta slot or the directory count is out of range"
         );
         header::set_number_raw(page, slot);
         header::set_kind(page, header::KIND_META);

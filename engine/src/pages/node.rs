@@ -31,7 +31,7 @@ impl Slot {
     pub(crate) fn new(head: u32, offset: u16, length: u16, live: bool) -> Slot {
         assert!(
             length & LIVE == 0,
-            "a cell's length leaves the live bit free"
+            "the cell length overflows into the live bit"
         );
         let length = if live { length | LIVE } else { length };
         let mut bytes = [0; SLOT_BYTES];
@@ -153,7 +153,7 @@ impl<'a> Node<'a> {
     /// A cell of a valid page, prepared for copying to another page.
     pub(crate) fn moved_cell(&self, index: usize) -> MovedCell<'a> {
         let (Some(bytes), Some(slot)) = (self.cell(index), self.slot(index)) else {
-            unreachable!("the cells of a valid page are valid")
+            unreachable!("malformed cell in a validated page")
         };
         MovedCell {
             key_prefix: self.key_prefix(),

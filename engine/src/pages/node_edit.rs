@@ -28,7 +28,7 @@ impl<'a> NodeEdit<'a> {
     pub(crate) fn format(page: &'a mut PageBytes, tree: u8, level: u8) -> NodeEdit<'a> {
         assert!(
             level <= header::LEVEL_LIMIT,
-            "a tree this high has more keys than there are pages"
+            "the tree level exceeds LEVEL_LIMIT"
         );
         header::set_kind(page, level);
         header::set_tree(page, tree);
@@ -55,14 +55,14 @@ impl<'a> NodeEdit<'a> {
     /// A read-only view of the page.
     pub(crate) fn node(&self) -> Node<'_> {
         let Some(node) = Node::new(&self.page) else {
-            unreachable!("a page being changed is a valid tree page")
+            unreachable!("the edited page is not a valid tree page")
         };
         node
     }
 
     fn slot(&self, index: usize) -> Slot {
         let Some(slot) = self.node().slot(index) else {
-            unreachable!("cell {index} of {} exists", self.node().count())
+            unreachable!("cell {index} of {} does not exist", self.node().count())
         };
         slot
     }
@@ -95,7 +95,7 @@ impl<'a> NodeEdit<'a> {
         }
         assert!(
             needed <= usize::from(header::cells_start(&self.page)),
-            "the caller has checked that the cell fits"
+            "the cell does not fit in the page"
         );
     }
 
@@ -134,7 +134,7 @@ impl<'a> NodeEdit<'a> {
     /// Inserts a cell at `index`. `key` is the part of the key that the cell stores.
     pub(crate) fn insert(&mut self, index: usize, key: &[u8], cell: &[u8], live: bool) {
         let count = self.count();
-        assert!(index <= count, "the insert position is within bounds");
+        assert!(index <= count, "the insert position is out of bounds");
         self.make_gap(cell.len());
         let offset = self.write_cell(cell);
         let (from, to) = (Self::slot_at(index), Self::slot_at(count));
@@ -242,7 +242,7 @@ impl<'a> NodeEdit<'a> {
 
     /// Replaces the reference to a child.
     pub(crate) fn set_child(&mut self, index: usize, child: &Reference) {
-        assert!(self.node().level() > 0, "leaves have no children");
+        assert!(self.node().level() > 0, "cannot set a child of a leaf");
         let at = self.slot(index).offset() + 1;
         self.page
             .bytes(at..at + REFERENCE_BYTES)
@@ -253,7 +253,7 @@ impl<'a> NodeEdit<'a> {
     pub(crate) fn child(&self, index: usize) -> Reference {
         let cell = self.node().cell(index).and_then(InnerCell::parse);
         let Some(cell) = cell else {
-            unreachable!("an inner page being changed has valid cells")
+            unreachable!("malformed cell in the edited inner page")
         };
         cell.child
     }
@@ -274,7 +274,7 @@ impl<'a> NodeEdit<'a> {
             let length = cell.size_with_prefix(key_prefix.len()) - SLOT_BYTES;
             assert!(
                 Self::slot_at(index + 1) + length <= start,
-                "the caller has checked that the cells fit"
+                "the cells do not fit in the page"
             );
             start -= length;
             cell.write_with_prefix(key_prefix.len(), self.page.bytes(start..start + length));
@@ -290,7 +290,4 @@ impl<'a> NodeEdit<'a> {
     }
 }
 
-const _: () = assert!(
-    CAPACITY < 0x8000,
-    "offsets and lengths leave the highest bit free"
-);
+const _: () = assert!(CAPACITY < 0x8000, "offsets and lengths must fit in 15 bits");

@@ -97,9 +97,9 @@ pub fn create_page_file(
     }
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
-    let draft = PathBuf::from(name);
+    let temp_path = PathBuf::from(name);
     let options = OpenOptions::read_write().create();
-    let file = open_file(disk, &draft, options)?.0;
+    let file = open_file(disk, &temp_path, options)?.0;
     perform(disk, Operation::Truncate { file, length: 0 })?;
     let empty = EmptyFile::new(identity);
     // Allocate the whole range to avoid holes. Some copies of the used-page map are not written now, but later checkpoints write
@@ -129,7 +129,7 @@ pub fn create_page_file(
     perform(
         disk,
         Operation::Rename {
-            from: draft,
+            from: temp_path,
             to: path.to_path_buf(),
         },
     )?;
@@ -179,8 +179,9 @@ impl EmptyFile {
         for page in 0..zone::fixed_pages(0) {
             image.insert(page);
         }
-        let (none, nowhere) = (Bitmap::default(), MapLocations::default());
-        let (mut pages, locations) = write_maps(&image, Generation(1), (&none, &nowhere, &nowhere));
+        let (none, no_locations) = (Bitmap::default(), MapLocations::default());
+        let (mut pages, locations) =
+            write_maps(&image, Generation(1), (&none, &no_locations, &no_locations));
         let metas = [0, 1].map(|slot| {
             let summary = CheckpointSummary {
                 generation: Generation(1 + slot),
@@ -257,7 +258,7 @@ fn open_file(
         },
     )?;
     let Outcome::Opened { file, length, .. } = outcome else {
-        unreachable!("an open returns a handle")
+        unreachable!("Open must return a file handle")
     };
     Ok((file, length))
 }
@@ -372,7 +373,7 @@ impl<D: Disk> Opening<'_, D> {
     /// This leaves the chosen meta page untouched, which matters because it may be the only durable one. It also destroys the other
     /// checkpoint, which is necessary because that checkpoint's pages are now free. Otherwise it could look usable again later,
     /// once the WAL is longer or an unreadable page becomes readable.
-    fn renew_meta(
+    fn overwrite_other_meta(
         &mut self,
         meta: &mut Meta,
         slot: u32,
@@ -391,7 +392,7 @@ impl<D: Disk> Opening<'_, D> {
     /// pages have been reused.
     ///
     /// A power loss during the rewrite may leave the page unreadable, so the WAL must also be replayable from the other checkpoint.
-    fn confirm_meta(&mut self, slot: u32) -> Result<(), OpenError> {
+    fn make_meta_durable(&mut self, slot: u32) -> Result<(), OpenError> {
         let page = self.page(PageNumber(slot))?;
         self.write_meta(slot, &page)
     }
@@ -502,11 +503,11 @@ pub(crate) fn open_page_file(
         .filter(|other| other.summary.generation < generation && usable(&other.summary));
     let older_image = older.and_then(|older| Some((older.summary, opening.image(older).ok()?)));
     if older_image.is_some() {
-        opening.confirm_meta(slot)?;
+        opening.make_meta_durable(slot)?;
     } else {
         slot = 1 - slot;
         last_generation = Generation(last_generation.0 + 1);
-        opening.renew_meta(&mut meta, slot, last_generation)?;
+        opening.overwrite_other_meta(&mut meta, slot, last_generation)?;
     }
     let mut on_disk = OnDisk {
         current: meta.summary,

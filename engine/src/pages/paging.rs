@@ -22,9 +22,9 @@ const GAP_PAGES: u32 = 4;
 #[derive(Debug)]
 pub(super) struct Paging {
     participant: Participant,
-    /// Blocks that are marked as not resident but still mapped. They are unmapped once the readers that might use them have
-    /// finished, which is the grace period that the ticket identifies.
-    leaving: VecDeque<(u64, Vec<u32>)>,
+    /// Blocks that are marked as not resident but still mapped. Each batch is unmapped after the grace period of its ticket, when
+    /// no reader can still use it.
+    pending_unmaps: VecDeque<(u64, Vec<u32>)>,
     /// The latest ticket of each such block. A block may be reloaded and evicted again in the meantime.
     last_tickets: BTreeMap<u32, u64>,
     ticket: u64,
@@ -36,7 +36,7 @@ impl Paging {
     pub(super) fn new(participant: Participant) -> Paging {
         Paging {
             participant,
-            leaving: VecDeque::new(),
+            pending_unmaps: VecDeque::new(),
             last_tickets: BTreeMap::new(),
             ticket: 0,
             last_write: None,
@@ -91,7 +91,7 @@ impl PageSpace {
             _ => None,
         };
         for fault in wanted {
-            self.bring_in_one(fault, populated)?;
+            self.load_one(fault, populated)?;
         }
         self.enforce_budget(&mut lock(&self.paging));
         Ok(())
@@ -124,7 +124,7 @@ impl PageSpace {
         for fault in faults.iter().filter(|fault| self.is_wanted(fault)) {
             let cached = source.is_cached(fault.page, fault.count);
             if cached {
-                self.bring_in_one(fault, None)?;
+                self.load_one(fault, None)?;
             }
             all &= cached;
         }
@@ -148,7 +148,7 @@ impl PageSpace {
 
     /// Loads and verifies the pages of one fault. If the caller has already populated them, `populated` is the value that
     /// `evictions` had at that time.
-    fn bring_in_one(&self, fault: &PageFault, populated: Option<u64>) -> Result<(), Corruption> {
+    fn load_one(&self, fault: &PageFault, populated: Option<u64>) -> Result<(), Corruption> {
         let Some(source) = &self.source else {
             return Ok(());
         };
@@ -186,7 +186,7 @@ impl PageSpace {
         }
         checked?;
         self.residency.set_run(fault.page, fault.count, true);
-        self.note_read(fault);
+        self.probe_cache_queries(fault);
         Ok(())
     }
 
@@ -229,20 +229,20 @@ impl PageSpace {
             paging
                 .last_tickets
                 .extend(victims.iter().map(|block| (*block, ticket)));
-            paging.leaving.push_back((ticket, victims));
+            paging.pending_unmaps.push_back((ticket, victims));
         }
-        if paging.leaving.is_empty() {
+        if paging.pending_unmaps.is_empty() {
             return;
         }
         paging.participant.mark(paging.ticket);
         let passed = paging.participant.passed();
         while paging
-            .leaving
+            .pending_unmaps
             .front()
             .is_some_and(|(ticket, _)| *ticket <= passed)
         {
-            let Some((ticket, mut blocks)) = paging.leaving.pop_front() else {
-                unreachable!("the queue is not empty")
+            let Some((ticket, mut blocks)) = paging.pending_unmaps.pop_front() else {
+                unreachable!("the queue must not be empty")
             };
             blocks.retain(|block| paging.last_tickets.get(block) == Some(&ticket));
             for block in &blocks {

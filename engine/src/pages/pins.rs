@@ -70,7 +70,7 @@ impl Pins {
             return;
         };
         let Some(count) = self.stamps.get_mut(&pin.stamp) else {
-            unreachable!("each pin is counted at its stamp")
+            unreachable!("the pin's stamp has no reference count")
         };
         *count -= 1;
         if *count == 0 {

@@ -116,7 +116,7 @@ impl BufferRecycler {
         let image = match chain.spare.take() {
             Some((mut spare, version)) => {
                 chain.changed_since(version).copy(bytes, spare.page_mut());
-                debug_assert!(spare.page() == bytes, "every modification was tracked");
+                debug_assert!(spare.page() == bytes, "untracked page modification");
                 spare
             }
             None => pool.copy_of(bytes),

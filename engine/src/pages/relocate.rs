@@ -83,10 +83,10 @@ impl Workspace {
     pub(crate) fn move_run(&mut self, reference: &Reference, bytes: &[u8]) -> Outcome<Reference> {
         let count = (bytes.len() / PAGE_BYTES) as u16;
         self.check_space_with_runs(0, [u32::from(count), 0, 0], false)?;
-        let created_stamp = self.born_not_before(reference.page);
+        let created_stamp = self.min_created_stamp(reference.page);
         let page = self.create_run(count, |target| {
             let Some(first) = target.first_chunk() else {
-                unreachable!("a run has at least one page")
+                unreachable!("a run must have at least one page")
             };
             let (number, stamp) = (header::number_raw(first), header::created_stamp(first));
             target.copy_from_slice(bytes);

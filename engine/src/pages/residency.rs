@@ -32,7 +32,7 @@ pub(crate) const BLOCK_PAGES: u32 = (65536 / PAGE_BYTES) as u32;
 /// Size of a block.
 pub(crate) const BLOCK_BYTES: u64 = 65536;
 
-const _: () = assert!(64 % BLOCK_PAGES == 0, "a block's bits are in one word");
+const _: () = assert!(64 % BLOCK_PAGES == 0, "a block's bits must fit in one word");
 
 /// The clock algorithm's reference bit in a block's state: a page was accessed since the clock hand last passed. The bits below it
 /// form two sets with one bit per page, and both sets are cleared when verifications expire. The lower set marks verified pages,
@@ -184,7 +184,7 @@ impl Residency {
     }
 
     /// Marks `count` resident pages from `first` as verified.
-    pub(crate) fn note_checked(&self, first: PageNumber, count: u32) {
+    pub(crate) fn mark_checked(&self, first: PageNumber, count: u32) {
         for page in first.0..first.0 + count {
             let state = &self.states[(page / BLOCK_PAGES) as usize];
             state.fetch_or(checked_bit(page), Ordering::Relaxed);

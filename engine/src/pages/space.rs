@@ -43,7 +43,7 @@ pub struct PageSpace {
     pub(super) is_writing: AtomicBool,
     /// The page number at which the file was last truncated. No page from here on may be accessed. It is lowered only under the
     /// `paging` lock.
-    pub(super) cut_at: AtomicU32,
+    pub(super) truncated_at: AtomicU32,
 }
 
 /// Locks a mutex, ignoring poisoning. Updates under these locks are single steps, so a panic cannot leave the data inconsistent.
@@ -74,7 +74,7 @@ impl PageSpace {
             cache_bytes: AtomicU64::new(u64::MAX),
             write_outs: AtomicU64::new(0),
             is_writing: AtomicBool::new(false),
-            cut_at: AtomicU32::new(u32::MAX),
+            truncated_at: AtomicU32::new(u32::MAX),
             published: AtomicU64::new(published),
             evictions: AtomicU64::new(0),
             can_query_cache: AtomicBool::new(false),
@@ -142,7 +142,7 @@ impl<'a> Pages<'a> {
     pub(crate) fn of_published(space: &'a PageSpace, guard: &'a Guard, stamp: u64) -> Pages<'a> {
         assert!(
             stamp <= space.published.load(Ordering::Acquire),
-            "the stamp was published"
+            "the stamp has not been published"
         );
         Pages {
             space,
@@ -223,7 +223,7 @@ impl<'a> Pages<'a> {
         if !self.space.residency.has_run(page, count) {
             return Ok(None);
         }
-        let fault = self.describe(reference, count);
+        let fault = self.fault_for(reference, count);
         if fault.generation != Generation::NONE {
             match self.space.verify_again(&fault) {
                 Recheck::Same => {}
@@ -241,20 +241,20 @@ impl<'a> Pages<'a> {
         if presence == Presence::Absent {
             return false;
         }
-        let fault = self.describe(reference, count);
+        let fault = self.fault_for(reference, count);
         // The view is so old that the page's checksum is no longer known. Accept the page; a newer view will verify it.
         if fault.generation == Generation::NONE {
             return true;
         }
         let is_same = self.space.verify_again(&fault) == Recheck::Same;
         if is_same {
-            self.space.residency.note_checked(fault.page, fault.count);
+            self.space.residency.mark_checked(fault.page, fault.count);
         }
         is_same
     }
 
     /// Builds the page fault for `reference`.
-    pub(crate) fn describe(&self, reference: &Reference, count: u32) -> PageFault {
+    pub(crate) fn fault_for(&self, reference: &Reference, count: u32) -> PageFault {
         let (mut checksum, mut generation) = (reference.checksum, reference.generation);
         if !reference.is_filled() {
             (checksum, generation) = lock(&self.space.written)
@@ -284,6 +284,6 @@ impl<'a> Pages<'a> {
         if page == PageNumber::NONE || u64::from(page.0) + u64::from(count) > u64::from(range) {
             return Corruption::malformed(page, "reference to an invalid page number").into();
         }
-        Stop::NeedPages(vec![self.describe(reference, count)])
+        Stop::NeedPages(vec![self.fault_for(reference, count)])
     }
 }

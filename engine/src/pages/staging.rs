@@ -25,15 +25,15 @@ impl Workspace {
         // SAFETY: as in `Workspace::pages`; nothing is modified while `pages` is in use.
         let pages = unsafe { Pages::new(&self.space, self.participant.hold(), self.stamp) };
         let mut image = self.pool.copy_of(pages.page(reference)?);
-        let known = pages.describe(reference, 1);
+        let expected = pages.fault_for(reference, 1);
         let copy = image.page_mut();
-        let is_valid = compare(&known, xxh3_64(&copy[..]), copy).is_ok();
+        let is_valid = compare(&expected, xxh3_64(&copy[..]), copy).is_ok();
         if is_valid {
             self.staged.push((page, image));
             return Ok(());
         }
         self.pool.give_back(image);
-        if known.generation == Generation::NONE {
+        if expected.generation == Generation::NONE {
             return Err(Corruption::malformed(page, "its checksum is unknown").into());
         }
         // Force a reload, which diagnoses the corruption.
@@ -60,12 +60,12 @@ impl Workspace {
         if pages.has_image(page) {
             return Ok(copy);
         }
-        let known = pages.describe(reference, u32::from(count));
+        let expected = pages.fault_for(reference, u32::from(count));
         let first = copy.first_chunk();
-        if first.is_some_and(|first| compare(&known, xxh3_64(&copy), first).is_ok()) {
+        if first.is_some_and(|first| compare(&expected, xxh3_64(&copy), first).is_ok()) {
             return Ok(copy);
         }
-        if known.generation == Generation::NONE {
+        if expected.generation == Generation::NONE {
             return Err(Corruption::malformed(page, "its checksum is unknown").into());
         }
         // Force a reload, which diagnoses the corruption.

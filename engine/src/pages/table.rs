@@ -148,10 +148,7 @@ impl PageTable {
     /// # Safety
     /// The caller must be the only writer.
     pub(crate) unsafe fn insert(&self, page: PageNumber, created_stamp: u64, image: Image) {
-        assert!(
-            created_stamp < 1 << 48,
-            "2^48 batches take thousands of years"
-        );
+        assert!(created_stamp < 1 << 48, "the stamp must fit in 48 bits");
         let (directory_index, slot_index) =
             (page.0 as usize / CHUNK_SLOTS, page.0 as usize % CHUNK_SLOTS);
         assert!(
@@ -169,7 +166,7 @@ impl PageTable {
         let slot = &chunk.slots[slot_index];
         assert!(
             slot.bytes.load(Ordering::Relaxed).is_null(),
-            "page {page} has an image"
+            "page {page} already has an image"
         );
         let (bytes, pages) = image.into_raw();
         slot.metadata

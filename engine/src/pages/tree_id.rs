@@ -51,7 +51,7 @@ impl TreeId {
     }
 
     /// Whether the tree is append-only, so that its pages can be filled completely.
-    pub(crate) fn grows_at_its_end(number: u8) -> bool {
+    pub(crate) fn is_append_only(number: u8) -> bool {
         number == TreeId::Revisions as u8
     }
 }

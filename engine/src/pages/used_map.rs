@@ -26,21 +26,21 @@ pub(crate) struct MapLocations {
     pub(crate) directories: Vec<Option<MapLocation>>,
 }
 
-/// A fixed page to write, with its page number.
-pub(crate) type FixedPage = (PageNumber, Box<PageBytes>);
+/// A map or directory page to write, with its page number.
+pub(crate) type UsedMapPage = (PageNumber, Box<PageBytes>);
 
-/// Chooses one of the three copies of a map or directory page that neither of the last two checkpoints refers to.
+/// Each map or directory page has three copies. Chooses one that the last two checkpoints do not use.
 fn free_copy(current: Option<&Option<MapLocation>>, previous: Option<&Option<MapLocation>>) -> u8 {
     let taken = |copy: u8| {
-        let is = |known: Option<&Option<MapLocation>>| {
+        let uses_copy = |known: Option<&Option<MapLocation>>| {
             known
                 .and_then(Option::as_ref)
                 .is_some_and(|known| known.copy == copy)
         };
-        is(current) || is(previous)
+        uses_copy(current) || uses_copy(previous)
     };
     let Some(copy) = (0..COPIES).find(|copy| !taken(*copy)) else {
-        unreachable!("at most two of the three copies are in use")
+        unreachable!("one of the three copies must be free")
     };
     copy
 }
@@ -60,7 +60,7 @@ pub(crate) fn write_maps(
     image: &Bitmap,
     generation: Generation,
     (last_image, current, previous): (&Bitmap, &MapLocations, &MapLocations),
-) -> (Vec<FixedPage>, MapLocations) {
+) -> (Vec<UsedMapPage>, MapLocations) {
     let zones = image.last().map_or(0, |last| zone_of(last) + 1);
     let mut pages = Vec::new();
     let mut locations = MapLocations::default();
@@ -94,7 +94,7 @@ fn same_zone(image: &Bitmap, last_image: &Bitmap, zone: u32) -> bool {
 }
 
 fn write_directories(
-    pages: &mut Vec<FixedPage>,
+    pages: &mut Vec<UsedMapPage>,
     locations: &mut MapLocations,
     generation: Generation,
     current: &MapLocations,

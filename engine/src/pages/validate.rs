@@ -1,6 +1,6 @@
 //! Structural validation of tree pages read from the file.
 
-use super::cell::{CAPACITY, CellKey, LONG_KEY_HERE, PREFIX_LIMIT, SLOT_BYTES};
+use super::cell::{CAPACITY, CellKey, LONG_KEY_STORED_BYTES, PREFIX_LIMIT, SLOT_BYTES};
 use super::header::{self, HEADER_BYTES};
 use super::identity::{PAGE_BYTES, PageBytes};
 use super::key_prefix::KEY_PREFIX_LIMIT;
@@ -49,7 +49,9 @@ fn check_cell(node: &Node<'_>, index: usize, start: usize) -> Result<usize, &'st
         return Err("a slot's head does not match its key");
     }
     let stored = key_prefix + key.stored.len();
-    if key.run.is_some() && (stored != LONG_KEY_HERE || key.length() <= LONG_KEY_HERE) {
+    if key.run.is_some()
+        && (stored != LONG_KEY_STORED_BYTES || key.length() <= LONG_KEY_STORED_BYTES)
+    {
         return Err("a long key has an invalid length");
     }
     Ok(slot.length())
@@ -83,6 +85,6 @@ fn may_precede(before: &CellKey<'_>, after: &CellKey<'_>, key_prefix: usize) -> 
     }
     // Compare the parts of the keys that the page stores. If they are equal, the order depends on the overflow pages, which are not
     // read here.
-    let known = |key: &[u8]| key.len().min(LONG_KEY_HERE - key_prefix);
+    let known = |key: &[u8]| key.len().min(LONG_KEY_STORED_BYTES - key_prefix);
     before.stored[..known(before.stored)] <= after.stored[..known(after.stored)]
 }

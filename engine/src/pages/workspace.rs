@@ -31,8 +31,8 @@ const POOL_IMAGES: usize = 512;
 
 /// Pages and runs reclaimed per call. This takes about a millisecond.
 const RELEASE_LIMIT: usize = 8192;
-/// The number of batches of written images that one call frees. A batch has at most about a thousand images if the caller released
-/// its checkpoint's pages in steps.
+/// Batches of written images freed per call. A batch has at most about a thousand images if the caller released its checkpoint's
+/// pages in steps.
 const BATCH_LIMIT: usize = 8;
 
 /// The number of calls of [`Participant::mark`] that end a grace period if no reader is active.
@@ -61,7 +61,7 @@ pub(crate) struct Workspace {
     pub(super) stamp: u64,
     /// The stamp of the last published root.
     published: u64,
-    /// Pages freed since the last publication that published roots can still see.
+    /// Pages freed since the last publication. Published roots can still see them.
     freed: Vec<FreedRun>,
     /// Images of written pages, kept until their grace period ends.
     written: VecDeque<(u64, Vec<Image>)>,
@@ -70,8 +70,7 @@ pub(crate) struct Workspace {
     reserve: u64,
     /// Runs allocated in advance for the current operation.
     runs: Vec<(PageNumber, u32)>,
-    /// The number of free pages at the end of the file that the last operation needed, if it found no contiguous run. It is 0 once
-    /// an operation has succeeded.
+    /// Free pages needed at the end of the file after an operation found no contiguous run. Reset to 0 when an operation succeeds.
     wanted_at_end: u32,
     images: u64,
     /// Number of pages in the running write-out.
@@ -115,7 +114,7 @@ impl Workspace {
     pub(crate) fn set_cache_bytes(&mut self, bytes: u64) {
         assert!(
             self.images == 0,
-            "the cache size is set before any page is modified"
+            "the cache size must be set before any page is modified"
         );
         self.space.set_cache_bytes(bytes);
         self.recycler = BufferRecycler::new(bytes);
@@ -218,7 +217,7 @@ impl Workspace {
         self.check_space(pages + u64::from(in_runs), from_reserve)?;
         assert!(
             self.runs.is_empty(),
-            "the last operation has created its runs"
+            "the previous operation left preallocated runs unused"
         );
         for count in runs.into_iter().filter(|count| *count > 1) {
             let Some(first) = self.allocator.take_run(count) else {
@@ -247,7 +246,7 @@ impl Workspace {
 
     fn take(&mut self) -> PageNumber {
         let Some(page) = self.allocator.take() else {
-            unreachable!("space was checked before the operation began")
+            unreachable!("out of free pages after the space check passed")
         };
         page
     }
@@ -258,7 +257,7 @@ impl Workspace {
         }
         let index = self.runs.iter().position(|(_, taken)| *taken == count);
         let Some(index) = index else {
-            unreachable!("runs are allocated before the operation begins")
+            unreachable!("runs must be allocated before the operation begins")
         };
         self.runs.swap_remove(index).0
     }
@@ -288,7 +287,7 @@ impl Workspace {
     }
 
     /// Marks a new page as settled if its header, which the caller has just filled in, qualifies it.
-    pub(crate) fn note_kind(&mut self, page: PageNumber) {
+    pub(crate) fn mark_if_settled(&mut self, page: PageNumber) {
         if header::is_settled(self.edit(page)) {
             self.settled.insert(page.0);
         }
@@ -329,8 +328,11 @@ impl Workspace {
     /// Builds the image for `copy`, the successor of `page`.
     fn image_for(&mut self, page: PageNumber, copy: PageNumber) -> (Image, Option<ChainVersion>) {
         let Some(found) = self.space.table.get(page, self.participant.hold()) else {
-            let Some(image) = self.take_staged(page).filter(|_| !self.misses_swept(page)) else {
-                unreachable!("page {page} was staged before the operation began to change")
+            let Some(image) = self
+                .take_staged(page)
+                .filter(|_| !self.injects_eviction_bug(page))
+            else {
+                unreachable!("page {page} must be staged before it is copied")
             };
             return (image, None);
         };
@@ -344,7 +346,7 @@ impl Workspace {
     }
 
     /// Simulates the deliberate bug `SweptPageMissed`, which the interleaving tests must detect.
-    fn misses_swept(&self, page: PageNumber) -> bool {
+    fn injects_eviction_bug(&self, page: PageNumber) -> bool {
         is_planted(PlantedBug::SweptPageMissed)
             && self.space.residency.touch(page) == Presence::Absent
     }
@@ -381,13 +383,13 @@ impl Workspace {
         // readers reject it.
         let bytes = unsafe { self.space.table.edit(page, guard) };
         let Some(bytes) = bytes else {
-            unreachable!("it was just found")
+            unreachable!("the image is missing from the page table")
         };
         (bytes, self.recycler.changes_of(page))
     }
 
     /// A lower bound on the birth stamp of `page`, found without disk I/O.
-    pub(crate) fn born_not_before(&self, page: PageNumber) -> u64 {
+    pub(crate) fn min_created_stamp(&self, page: PageNumber) -> u64 {
         if let Some(found) = self.space.table.get(page, self.participant.hold()) {
             return found.created_stamp();
         }
@@ -568,7 +570,7 @@ impl Workspace {
                 break;
             }
             let Some((_, images)) = self.written.pop_front() else {
-                unreachable!("the queue is not empty")
+                unreachable!("the queue must not be empty")
             };
             for image in images {
                 self.images -= u64::from(image.pages());

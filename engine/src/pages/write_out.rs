@@ -6,7 +6,7 @@
 
 use super::bitmap::Bitmap;
 use super::checkpoint::{CheckpointJob, CheckpointParts, WritePlan};
-use super::frozen::{Frozen, FrozenPage};
+use super::frozen::{FrozenPage, FrozenPages};
 use super::identity::{Generation, PAGE_BYTES, Reference};
 use super::image::Image;
 use super::meta::{CheckpointSummary, Meta};
@@ -60,7 +60,7 @@ impl Workspace {
     /// Starts a checkpoint of the published state. `meta` holds its roots and Raft log position. Nothing may have changed since the
     /// publication.
     pub(crate) fn begin_checkpoint(&mut self, mut meta: Meta, plan: WritePlan) -> CheckpointJob {
-        assert!(self.is_published(), "a checkpoint is of a published state");
+        assert!(self.is_published(), "cannot checkpoint unpublished changes");
         let generation = self.next_generation();
         meta.summary.generation = generation;
         meta.summary.identity = self.on_disk.current.identity;
@@ -107,7 +107,7 @@ impl Workspace {
     }
 
     /// Freezes the images selected by `take`, and pins `stamp` to keep them.
-    fn freeze(&mut self, stamp: u64, take: fn(&mut Workspace) -> Bitmap) -> Frozen {
+    fn freeze(&mut self, stamp: u64, take: fn(&mut Workspace) -> Bitmap) -> FrozenPages {
         self.on_disk.job_pin = Some(self.pin_for_job(stamp));
         self.space().is_writing.store(true, Ordering::Release);
         {
@@ -119,7 +119,7 @@ impl Workspace {
         let dirty = take(self);
         // SAFETY: dirty pages have images, images up to the sealed stamp are immutable, and the pin keeps them until the job is
         // returned.
-        unsafe { Frozen::new(dirty, Arc::clone(self.space())) }
+        unsafe { FrozenPages::new(dirty, Arc::clone(self.space())) }
     }
 
     /// Fills in the checksum of a reference that is being moved out of its page, if the target has been written since that page was
@@ -129,23 +129,23 @@ impl Workspace {
         if reference.is_filled() || pages.has_image(reference.page) {
             return *reference;
         }
-        let known = pages.describe(reference, 1);
+        let expected = pages.fault_for(reference, 1);
         Reference {
-            checksum: known.checksum,
-            generation: known.generation,
+            checksum: expected.checksum,
+            generation: expected.generation,
             ..*reference
         }
     }
 
     /// Marks up to `limit` images of a finished job as clean. Returns true when all are clean.
-    pub(crate) fn clean_some(&mut self, job: &mut CheckpointJob, limit: usize) -> bool {
+    pub(crate) fn mark_clean_batch(&mut self, job: &mut CheckpointJob, limit: usize) -> bool {
         if job.failure.is_some() {
             return true;
         }
-        if !std::mem::replace(&mut job.is_noted, true) {
+        if !std::mem::replace(&mut job.checksums_recorded, true) {
             // Drop the job's references to the checksum maps of earlier write-outs, so that the new checksums can be merged into
             // those maps.
-            job.known.clear();
+            job.earlier_checksums.clear();
             self.note_written(std::mem::take(&mut job.written), job.is_whole);
         }
         // Process the pages in reverse write order, so that inner pages become resident first. They are accessed most often.
@@ -163,9 +163,9 @@ impl Workspace {
         &mut self,
         mut job: CheckpointJob,
     ) -> Result<WriteOutSummary, DiskError> {
-        while !self.clean_some(&mut job, usize::MAX) {}
+        while !self.mark_clean_batch(&mut job, usize::MAX) {}
         let Some(pin) = self.on_disk.job_pin.take() else {
-            unreachable!("a job is finished once")
+            unreachable!("a job must be finished only once")
         };
         self.space().is_writing.store(false, Ordering::Release);
         if let Some(failure) = job.failure {

@@ -39,7 +39,7 @@ impl WrittenMaps {
     ) {
         assert!(
             self.maps.back().is_none_or(|(last, _)| *last <= index),
-            "write-out indexes never decrease"
+            "write-out indexes must not decrease"
         );
         if is_whole {
             self.maps.retain(|(index, _)| wanted(*index));

@@ -91,5 +91,5 @@ pub(crate) fn is_fixed(page: u32) -> bool {
 
 const _: () = assert!(
     ZONE_PAGES.is_multiple_of(64),
-    "fixed pages are in one word of the map"
+    "a zone's fixed pages must be in one word of the map"
 );

@@ -17,7 +17,7 @@ use std::sync::Arc;
 const RECORDS_PER_STEP: usize = 256;
 
 /// The number of checkpoints written at the end. With two, both meta pages describe the whole snapshot.
-const LAST_CHECKPOINTS: u8 = 2;
+const FINAL_CHECKPOINTS: u8 = 2;
 
 /// The settings of a [`SnapshotBuilder`].
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ pub struct SnapshotBuilder {
     store: Option<Store>,
     job: Option<CheckpointJob>,
     /// Whether a disk operation or the job must complete first.
-    waits: bool,
+    is_waiting: bool,
     /// The space allocation in flight.
     allocation: Option<SpaceRequest>,
     input: BytesMut,
@@ -159,7 +159,7 @@ impl SnapshotBuilder {
             file: None,
             store: None,
             job: None,
-            waits: false,
+            is_waiting: false,
             allocation: None,
             input: BytesMut::new(),
             last: None,
@@ -222,7 +222,7 @@ impl SnapshotBuilder {
 
     /// Handles the completion of a disk operation with this builder's token.
     pub fn on_completion(&mut self, completion: Completion) {
-        self.waits = false;
+        self.is_waiting = false;
         if let Some(job) = &mut self.job {
             job.on_completion(completion);
             return;
@@ -248,7 +248,7 @@ impl SnapshotBuilder {
         disk: &mut impl Disk,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
     ) -> Result<Building, BuildError> {
-        if self.waits {
+        if self.is_waiting {
             return Ok(Building::Waiting);
         }
         if self.job.is_some() {
@@ -274,7 +274,7 @@ impl SnapshotBuilder {
         }
         let operation = self.next_operation(source)?;
         if let Some(operation) = operation {
-            self.waits = true;
+            self.is_waiting = true;
             disk.submit(self.token, operation);
             return Ok(Building::Waiting);
         }
@@ -305,7 +305,7 @@ impl SnapshotBuilder {
                 return Ok(self.file.take().map(|file| Operation::Close { file }));
             }
             Phase::Length | Phase::FirstPage(_) | Phase::FirstSync => {
-                return self.next_first_page(source);
+                return self.next_initial_write(source);
             }
             Phase::Build | Phase::Finish(_) | Phase::Durable | Phase::Gone => return Ok(None),
         };
@@ -314,12 +314,12 @@ impl SnapshotBuilder {
     }
 
     /// Returns the next operation that initializes the empty file.
-    fn next_first_page(
+    fn next_initial_write(
         &mut self,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
     ) -> Result<Option<Operation>, BuildError> {
         let (Some(file), Some(empty)) = (self.file, &self.empty) else {
-            unreachable!("the file was opened, and is empty until it is built")
+            unreachable!("the new page file must be open and still empty")
         };
         if self.phase == Phase::Length {
             self.phase = Phase::FirstPage(0);
@@ -360,7 +360,7 @@ impl SnapshotBuilder {
     /// Inserts buffered records into the trees.
     fn build(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
-            unreachable!("the file is there")
+            unreachable!("the new page file must be open")
         };
         store.unpin();
         for _ in 0..RECORDS_PER_STEP {
@@ -375,7 +375,7 @@ impl SnapshotBuilder {
                     offset,
                     length,
                 };
-                (self.allocation, self.waits) = (Some(request), true);
+                (self.allocation, self.is_waiting) = (Some(request), true);
                 disk.submit(self.token, operation);
                 return Ok(Building::Waiting);
             }
@@ -438,7 +438,7 @@ impl SnapshotBuilder {
             });
         }
         let Some(store) = &mut self.store else {
-            unreachable!("the file is there")
+            unreachable!("the new page file must be open")
         };
         match State::load(store) {
             Ok(state) if (state.applied_index, state.applied_term) == applied => {}
@@ -456,14 +456,14 @@ impl SnapshotBuilder {
                 return Ok(Building::Busy);
             }
         }
-        self.phase = Phase::Finish(LAST_CHECKPOINTS);
+        self.phase = Phase::Finish(FINAL_CHECKPOINTS);
         Ok(Building::Busy)
     }
 
     /// Only the final checkpoints record the applied index, because the file is unusable before then.
     fn begin_checkpoint(&mut self) {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
-            unreachable!("the file is there")
+            unreachable!("the new page file must be open")
         };
         let plan = WritePlan {
             file,
@@ -480,11 +480,11 @@ impl SnapshotBuilder {
 
     fn continue_job(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
         let Some(job) = &mut self.job else {
-            unreachable!("the caller has seen the job")
+            unreachable!("a write job must be in progress")
         };
         match job.step(disk, self.options.slice_bytes) {
             Progress::Waiting => {
-                self.waits = true;
+                self.is_waiting = true;
                 Ok(Building::Waiting)
             }
             Progress::Paced => Ok(Building::Busy),

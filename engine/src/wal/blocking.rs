@@ -31,9 +31,9 @@ impl<'a> Blocking<'a> {
         let mut completions = Vec::new();
         self.disk.wait(&mut completions);
         let Some(completion) = completions.pop() else {
-            unreachable!("a disk with an operation outstanding gives a completion")
+            unreachable!("the wait ended without a completion")
         };
-        assert!(completions.is_empty(), "one operation, one completion");
+        assert!(completions.is_empty(), "expected exactly one completion");
         completion
     }
 
@@ -125,7 +125,7 @@ impl<'a, 'd> BlockReader<'a, 'd> {
             self.unreadable.clear();
             let length = match completion.result {
                 Ok(Outcome::Read { length }) => length,
-                Ok(other) => unreachable!("a read ends with {other:?}"),
+                Ok(other) => unreachable!("unexpected Read result: {other:?}"),
                 Err(error) if error.is_unreadable() => self.read_block_by_block(&mut buffer)?,
                 Err(error) => return Err(error),
             };

@@ -20,7 +20,7 @@ pub(super) struct InFlight {
     file: FileHandle,
     offset: u64,
     /// The group's bytes while it is waiting to be written: initially, and after a write failed because the disk was full.
-    refused: Option<AlignedBuffer>,
+    pending_bytes: Option<AlignedBuffer>,
     /// Retry the write: space may be available now.
     pub(super) again: bool,
 }
@@ -31,7 +31,7 @@ impl InFlight {
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        self.refused.is_some()
+        self.pending_bytes.is_some()
     }
 }
 
@@ -87,7 +87,7 @@ impl Wal {
         let blocks = builder.blocks();
         assert!(
             self.segments.current().fits(blocks),
-            "the limits on records keep every group with its head within a segment, but this one \
+            "a group and its head record must fit in a segment, but this group \
              takes {blocks} blocks"
         );
         builder
@@ -120,7 +120,7 @@ impl Wal {
             is_first,
             file,
             offset,
-            refused: Some(buffer),
+            pending_bytes: Some(buffer),
             again: true,
         });
         self.write_again(disk);
@@ -134,7 +134,7 @@ impl Wal {
         };
         write.again = false;
         let (file, offset) = (write.file, write.offset);
-        if let Some(buffer) = write.refused.take() {
+        if let Some(buffer) = write.pending_bytes.take() {
             let operation = Operation::WriteDurable {
                 file,
                 offset,
@@ -151,11 +151,11 @@ impl Wal {
         };
         match (completion.result, &completion.buffer) {
             (Ok(Outcome::Durable), _) => {}
-            (Ok(other), _) => unreachable!("a durable write ends with {other:?}"),
+            (Ok(other), _) => unreachable!("unexpected WriteDurable result: {other:?}"),
             // On a copy-on-write file system an overwrite can hit a full disk, and the group must wait for space. A repeated fsync
             // could succeed without writing the data, so the whole group is written again.
             (Err(error), Some(_)) if error.is_no_space() => {
-                write.refused = completion.buffer;
+                write.pending_bytes = completion.buffer;
                 self.in_flight = Some(write);
                 return Ok(Some(Event::Space(Space::Full)));
             }
@@ -166,7 +166,7 @@ impl Wal {
         }
         assert!(
             write.number == self.durable_position.0 + 1,
-            "group {} is durable after group {}: groups become durable one by one",
+            "group {} became durable out of order, after group {}",
             write.number,
             self.durable_position.0
         );

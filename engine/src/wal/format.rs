@@ -222,11 +222,16 @@ impl SegmentIdentity {
                 "the segment identity's checksum does not match",
             ));
         }
-        let (version, must, cipher) = (get_u32(block, 16), get_u32(block, 20), get_u32(block, 24));
+        let (version, must_understand, cipher) =
+            (get_u32(block, 16), get_u32(block, 20), get_u32(block, 24));
         let block_bytes = get_u32(block, 28);
-        if version != VERSION || must != 0 || cipher != 0 || block_bytes as usize != BLOCK_BYTES {
+        if version != VERSION
+            || must_understand != 0
+            || cipher != 0
+            || block_bytes as usize != BLOCK_BYTES
+        {
             return Err(IdentityError::Newer(format!(
-                "its format is version {version}, must-understand bits {must:#x}, cipher {cipher}, \
+                "its format is version {version}, must-understand bits {must_understand:#x}, cipher {cipher}, \
                  block size {block_bytes}; this release knows version {VERSION}, no bits, no \
                  cipher, block size {BLOCK_BYTES}"
             )));

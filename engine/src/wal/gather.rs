@@ -137,7 +137,7 @@ impl GroupQueue {
             _ => None,
         };
         if let Some(kept) = kept {
-            self.lower_marks(kept);
+            self.lower_watermarks(kept);
         }
         log.apply(record, resets);
         Ok(Appended {
@@ -147,7 +147,7 @@ impl GroupQueue {
     }
 
     /// Caps the queued groups' watermarks at `index`, because the entries above it were superseded.
-    fn lower_marks(&mut self, index: u64) {
+    fn lower_watermarks(&mut self, index: u64) {
         for group in &mut self.queue {
             group.mark.last_index = group.mark.last_index.min(index);
         }
@@ -205,7 +205,7 @@ impl GroupQueue {
     }
 
     /// The watermark of the last queued group.
-    pub(super) fn last_mark(&mut self) -> Option<&mut Watermark> {
+    pub(super) fn last_watermark(&mut self) -> Option<&mut Watermark> {
         self.queue.back_mut().map(|group| &mut group.mark)
     }
 

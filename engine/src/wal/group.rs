@@ -9,7 +9,7 @@ use super::format::{
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 
 /// Initial buffer size of a group. It grows by doubling.
-const FIRST_CAPACITY: usize = 4 * BLOCK_BYTES;
+const INITIAL_CAPACITY: usize = 4 * BLOCK_BYTES;
 
 /// Maximum blocks preallocated when reading a group. Almost all groups are smaller.
 const RESERVED_BLOCKS: usize = 256;
@@ -29,7 +29,7 @@ impl GroupBuilder {
 
     /// A builder with capacity for `blocks` blocks.
     pub(super) fn with_blocks(blocks: usize, pool: &mut BufferPool) -> Self {
-        let mut buffer = pool.take(FIRST_CAPACITY.max(blocks * BLOCK_BYTES));
+        let mut buffer = pool.take(INITIAL_CAPACITY.max(blocks * BLOCK_BYTES));
         buffer.set_length(buffer.capacity());
         Self {
             buffer,

@@ -65,7 +65,7 @@ pub struct SegmentInspector {
     /// The offset and number of the group being reassembled.
     open: Option<(u64, u64)>,
     /// A group already reported as corrupt. Its remaining blocks are skipped.
-    lost: u64,
+    corrupt_group: u64,
     /// The previous block was corrupt too.
     in_corruption: bool,
     offset: u64,
@@ -87,7 +87,7 @@ impl SegmentInspector {
             seed,
             assembler: Assembler::new(seed, identity.segment, 0),
             open: None,
-            lost: 0,
+            corrupt_group: 0,
             in_corruption: false,
             offset: BLOCK_BYTES as u64,
         })
@@ -135,8 +135,8 @@ impl SegmentInspector {
             self.abort_group(&mut found);
             self.open = Some((offset, header.group));
         } else if self.open.is_none() {
-            if self.lost != header.group {
-                self.lost = header.group;
+            if self.corrupt_group != header.group {
+                self.corrupt_group = header.group;
                 let what = "the first blocks of this group are corrupt";
                 found.push(corrupt(offset, header.group, what));
             }
@@ -156,7 +156,7 @@ impl SegmentInspector {
             }
             Assembly::Broken(what) => {
                 self.open = None;
-                self.lost = header.group;
+                self.corrupt_group = header.group;
                 self.restart();
                 found.push(corrupt(offset, header.group, what));
             }
@@ -171,7 +171,7 @@ impl SegmentInspector {
     /// Reports the current group as incomplete, if there is one.
     fn abort_group(&mut self, found: &mut Vec<Inspected>) {
         if let Some((offset, group)) = self.open.take() {
-            self.lost = group;
+            self.corrupt_group = group;
             self.restart();
             found.push(corrupt(offset, group, "the group is incomplete"));
         }

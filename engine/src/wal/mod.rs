@@ -452,7 +452,7 @@ impl Wal {
         if self.groups.is_open() {
             return; // the open group records the new first index when it is closed
         }
-        match self.groups.last_mark().or(in_flight) {
+        match self.groups.last_watermark().or(in_flight) {
             Some(mark) => mark.first_index = first,
             None => self.retire_below = first,
         }
@@ -584,7 +584,7 @@ impl Wal {
     /// Background work: prepares the next segment and retires old ones.
     fn maintain(&mut self, disk: &mut dyn Disk) {
         if self.is_refused() {
-            self.preparation.cancel_stocking(disk);
+            self.preparation.cancel_preallocation(disk);
         }
         self.preparation.resume(self.flush_state(), disk);
         if !self.preparation.is_idle() {
@@ -607,7 +607,8 @@ impl Wal {
         } else {
             self.preparation.provide(next_id, disk);
             if !self.is_pending() {
-                self.preparation.stock_up(self.segments.len(), disk);
+                self.preparation
+                    .preallocate_spare(self.segments.len(), disk);
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use super::{Identity, largest_entry};
 
-/// The default segment length. It is the shortest length that fits the largest entry that any release sends. It is kept small
-/// because a WAL always has a few spare segments, which are a significant part of a small store's disk usage.
+/// The default segment length. It is just large enough for the maximum Raft entry size of any release. It is kept small because a
+/// WAL always has a few spare segments, which are a significant part of a small store's disk usage.
 pub const DEFAULT_SEGMENT_BYTES: u64 = 33 << 20;
 
 const _: () = assert!(largest_entry(DEFAULT_SEGMENT_BYTES) == largest_entry(MAXIMUM_SEGMENT_BYTES));
@@ -30,7 +30,8 @@ pub struct WalOptions {
     pub recovered_bytes: usize,
     /// Recovery does not cache entries below this index.
     pub recovered_from: u64,
-    /// The highest byte of the WAL's operation tokens, so that it can share a disk; see [`Wal::owns`](super::Wal::owns).
+    /// Tag in the high byte of each I/O token. It identifies the WAL's completions on a shared disk; see
+    /// [`Wal::owns`](super::Wal::owns).
     pub owner: u8,
 }
 

@@ -5,8 +5,8 @@
 //! - *Retire* a segment: rename it to `<id>.spare` and fsync the directory. A few such spare files are kept.
 //! - *Recycle* a spare file: overwrite its identity, rename it, and fsync the directory. Its old blocks stay, since each names the
 //!   segment that it was written for.
-//! - *Stock* a spare file: like making a segment, but under a spare name and only while no group is in flight. A new WAL thus gets
-//!   its files before the first client writes, which would otherwise compete with the zero-filling.
+//! - *Preallocate* a spare file: like making a segment, but under a spare name and only while no group is in flight. A new WAL
+//!   thus gets its files before the first client writes, which would otherwise compete with the zero-filling.
 //! - *Remove* a file: close it, unlink it, and fsync the directory.
 //!
 //! A full disk is not fatal: the job is rolled back if possible, and otherwise waits to be retried.
@@ -50,7 +50,7 @@ pub(super) struct Spare {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Make,
-    Stock,
+    Preallocate,
     Retire,
     Recycle,
     Remove,
@@ -61,24 +61,24 @@ enum Purpose {
 /// A job's current operation. A `Zero` step may still be waiting to start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    MoveAway,
-    FlushMove,
+    RenameToSpare,
+    SyncSpareName,
     Open,
     Allocate,
     Zero { from: u64 },
-    Identify,
+    WriteIdentity,
     Name,
-    FlushName,
+    SyncName,
     Close,
     Remove,
-    FlushRemoval,
+    SyncRemoval,
 }
 
 #[derive(Debug)]
 struct Job {
     purpose: Purpose,
     step: Step,
-    /// The ID of the segment being made or retired, or of the spare file being stocked.
+    /// The ID of the segment being made or retired, or of the spare file being preallocated.
     id: u64,
     /// The file's current path.
     path: PathBuf,
@@ -190,9 +190,9 @@ impl Preparation {
         }
     }
 
-    /// Removes the spare file that is being created in advance, if its job is paused because a group is in flight.
-    pub(super) fn cancel_stocking(&mut self, disk: &mut dyn Disk) {
-        let waits = |job: &&mut Job| job.purpose == Purpose::Stock && !job.started;
+    /// Removes the spare file being preallocated, if its job is paused because a group is in flight.
+    pub(super) fn cancel_preallocation(&mut self, disk: &mut dyn Disk) {
+        let waits = |job: &&mut Job| job.purpose == Purpose::Preallocate && !job.started;
         if let Some(job) = self.job.as_mut().filter(waits) {
             (job.purpose, job.step) = (Purpose::Remove, Step::Close);
             self.stock = 0;
@@ -232,7 +232,7 @@ impl Preparation {
     pub(super) fn retire(&mut self, segment: Segment, disk: &mut dyn Disk) {
         let keeps = segment.bytes == self.segment_bytes && self.spares.len() < KEPT_SPARES;
         let (purpose, step) = if keeps {
-            (Purpose::Retire, Step::MoveAway)
+            (Purpose::Retire, Step::RenameToSpare)
         } else {
             (Purpose::Remove, Step::Close)
         };
@@ -252,28 +252,34 @@ impl Preparation {
             return;
         }
         if let Some(Spare { path, file }) = self.spares.pop() {
-            self.begin(Purpose::Recycle, Step::Identify, id, path, Some(file), disk);
+            self.begin(
+                Purpose::Recycle,
+                Step::WriteIdentity,
+                id,
+                path,
+                Some(file),
+                disk,
+            );
         } else if !self.full {
             let path = self.directory.join(SPARE_NAME);
             self.begin(Purpose::Make, Step::Open, id, path, None, disk);
         }
     }
 
-    /// Starts stocking a spare file if no job is running and there are too few files. `segments` is the number in use.
-    pub(super) fn stock_up(&mut self, segments: usize, disk: &mut dyn Disk) {
+    /// Starts preallocating a spare file if no job is running and there are too few files. `segments` is the number in use.
+    pub(super) fn preallocate_spare(&mut self, segments: usize, disk: &mut dyn Disk) {
         let wanted = self.stock.saturating_sub(segments + 1).min(KEPT_SPARES);
         if self.job.is_some() || self.ready.is_none() || self.spares.len() >= wanted {
             return;
         }
-        // Spare files that are created in advance get IDs that no segment reaches, so their names cannot collide with those of
-        // retired segments.
+        // Preallocated spare files get IDs that no segment reaches, so their names cannot collide with those of retired segments.
         let mut id = u64::MAX;
         let name = |id| spare_path(&self.directory, id);
         while self.spares.iter().any(|spare| spare.path == name(id)) {
             id -= 1;
         }
         let path = self.directory.join(SPARE_NAME);
-        self.begin(Purpose::Stock, Step::Open, id, path, None, disk);
+        self.begin(Purpose::Preallocate, Step::Open, id, path, None, disk);
     }
 
     fn begin(
@@ -285,7 +291,7 @@ impl Preparation {
         file: Option<FileHandle>,
         disk: &mut dyn Disk,
     ) {
-        assert!(self.job.is_none(), "only one background job runs at a time");
+        assert!(self.job.is_none(), "another background job is running");
         self.job = Some(Job {
             purpose,
             step,
@@ -302,7 +308,7 @@ impl Preparation {
     /// Resumes a deferred step if pacing allows it.
     pub(super) fn resume(&mut self, flush_state: FlushState, disk: &mut dyn Disk) {
         let Some(job) = &self.job else { return };
-        let is_time = match job.step {
+        let is_due = match job.step {
             Step::Zero { .. } if self.ready.is_some() => !flush_state.flushing,
             // No segment can be retired until this job ends, and the in-flight group may be waiting for the space of such a
             // segment. So do not wait for the group.
@@ -314,7 +320,7 @@ impl Preparation {
             }
             _ => true,
         };
-        if !job.started && !job.refused && is_time {
+        if !job.started && !job.refused && is_due {
             self.start_step(disk);
         }
     }
@@ -324,11 +330,11 @@ impl Preparation {
         job.started = true;
         let path = job.path.clone();
         let operation = match (job.step, job.file) {
-            (Step::MoveAway, _) => Operation::Rename {
+            (Step::RenameToSpare, _) => Operation::Rename {
                 from: path,
                 to: spare_path(&self.directory, job.id),
             },
-            (Step::FlushMove | Step::FlushName | Step::FlushRemoval, _) => {
+            (Step::SyncSpareName | Step::SyncName | Step::SyncRemoval, _) => {
                 Operation::SyncDirectory {
                     path: self.directory.clone(),
                 }
@@ -342,7 +348,7 @@ impl Preparation {
                 to: segment_path(&self.directory, job.id),
             },
             (Step::Remove, _) => Operation::Remove { path },
-            (_, None) => unreachable!("this step works on an open file"),
+            (_, None) => unreachable!("this step requires an open file"),
             (Step::Close, Some(file)) => Operation::Close { file },
             (Step::Allocate, Some(file)) => Operation::Allocate {
                 file,
@@ -354,7 +360,7 @@ impl Preparation {
                 offset: from,
                 buffer: self.zeros.take_piece(self.segment_bytes - from),
             },
-            (Step::Identify, Some(file)) => {
+            (Step::WriteIdentity, Some(file)) => {
                 let mut buffer = AlignedBuffer::zeroed(BLOCK_BYTES);
                 let identity = SegmentIdentity {
                     identity: self.identity,
@@ -421,9 +427,9 @@ impl Preparation {
 
     fn next_step(&self, job: &mut Job) -> Option<Step> {
         Some(match job.step {
-            Step::MoveAway => {
+            Step::RenameToSpare => {
                 job.path = spare_path(&self.directory, job.id);
-                Step::FlushMove
+                Step::SyncSpareName
             }
             Step::Open => Step::Allocate,
             Step::Allocate => Step::Zero { from: 0 },
@@ -432,18 +438,18 @@ impl Preparation {
                 if from < self.segment_bytes {
                     Step::Zero { from }
                 } else {
-                    Step::Identify
+                    Step::WriteIdentity
                 }
             }
-            Step::Identify if job.purpose == Purpose::Stock => Step::MoveAway,
-            Step::Identify => Step::Name,
+            Step::WriteIdentity if job.purpose == Purpose::Preallocate => Step::RenameToSpare,
+            Step::WriteIdentity => Step::Name,
             Step::Name => {
                 job.path = segment_path(&self.directory, job.id);
-                Step::FlushName
+                Step::SyncName
             }
             Step::Close => Step::Remove,
-            Step::Remove => Step::FlushRemoval,
-            Step::FlushMove | Step::FlushName | Step::FlushRemoval => return None,
+            Step::Remove => Step::SyncRemoval,
+            Step::SyncSpareName | Step::SyncName | Step::SyncRemoval => return None,
         })
     }
 
@@ -476,8 +482,8 @@ impl Preparation {
                 });
                 Some(PreparationEvent::Ready)
             }
-            (Purpose::Retire | Purpose::Stock, Some(file)) => {
-                self.made += u64::from(purpose == Purpose::Stock);
+            (Purpose::Retire | Purpose::Preallocate, Some(file)) => {
+                self.made += u64::from(purpose == Purpose::Preallocate);
                 self.spares.push(Spare { path, file });
                 None
             }
@@ -496,14 +502,14 @@ impl Preparation {
     fn no_space(&mut self, mut job: Job, disk: &mut dyn Disk) -> Option<PreparationEvent> {
         self.stock = 0;
         (job.purpose, job.step) = match (job.purpose, job.step) {
-            (Purpose::Stock, Step::Open) => return None,
+            (Purpose::Preallocate, Step::Open) => return None,
             (Purpose::Make, Step::Open) => {
                 self.full = true;
                 return Some(PreparationEvent::Full);
             }
             // The rename failed, so the segment still has its old name and can be removed instead.
-            (Purpose::Retire, Step::MoveAway) => (Purpose::Remove, Step::Close),
-            (Purpose::Make | Purpose::Stock | Purpose::Recycle, _) => {
+            (Purpose::Retire, Step::RenameToSpare) => (Purpose::Remove, Step::Close),
+            (Purpose::Make | Purpose::Preallocate | Purpose::Recycle, _) => {
                 (Purpose::Discard, Step::Close)
             }
             // Segments must be removed in order, so this job has to wait rather than be skipped.

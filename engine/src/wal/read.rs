@@ -85,7 +85,7 @@ impl Reads {
         access: &mut Access<'_>,
     ) -> Ticket {
         let Some((segment, location)) = access.segments.locate(range.start) else {
-            unreachable!("a log has a segment")
+            unreachable!("the WAL must have at least one segment")
         };
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -133,7 +133,7 @@ impl Reads {
 impl Task {
     fn submit(&self, token: u64, access: &mut Access<'_>) {
         let Some(segment) = access.segments.get(self.segment) else {
-            unreachable!("a segment that is being read is not retired")
+            unreachable!("a segment was retired during a read")
         };
         let length = (segment.end - self.offset).min(CHUNK_BYTES) as usize;
         let mut buffer = access.pool.take(length);
@@ -165,7 +165,7 @@ impl Task {
         self.to = self.to.min(log.cached_from());
         let length = match &completion.result {
             Ok(Outcome::Read { length }) => *length,
-            Ok(other) => unreachable!("a read ends with {other:?}"),
+            Ok(other) => unreachable!("unexpected Read result: {other:?}"),
             Err(error) => return Err(ReadError::Disk(error.clone())),
         };
         let buffer = completion.buffer.as_deref().unwrap_or_default();
@@ -184,7 +184,7 @@ impl Task {
                 Assembly::Broken(what) => return Err(self.corruption(segments, what)),
                 Assembly::Complete(group) => {
                     self.assembler = Assembler::new(seed, self.segment, group.number + 1);
-                    self.pick(Records::new(group.records), log)
+                    self.collect_entries(Records::new(group.records), log)
                         .map_err(|what| self.corruption(segments, what))?;
                 }
             }
@@ -195,7 +195,7 @@ impl Task {
 
     /// Collects the wanted entries from a group (the records of one fsync). Superseded versions of an entry are recognized by their
     /// term.
-    fn pick(&mut self, records: Records, log: &Log) -> Result<(), &'static str> {
+    fn collect_entries(&mut self, records: Records, log: &Log) -> Result<(), &'static str> {
         for record in records {
             let entry = match record {
                 Ok(Decoded::Record {

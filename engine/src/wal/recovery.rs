@@ -118,7 +118,7 @@ fn list(blocking: &mut Blocking<'_>, directory: &Path) -> Result<Option<Director
         path: directory.to_path_buf(),
     }) {
         Ok(Outcome::Listed(names)) => names,
-        Ok(other) => unreachable!("a listing returned {other:?}"),
+        Ok(other) => unreachable!("unexpected List result: {other:?}"),
         Err(DiskError::NotFound { .. }) => return Ok(None),
         Err(error) => return Err(error.into()),
     };
@@ -351,7 +351,7 @@ fn adopt_spare(
         options,
     })?;
     let Outcome::Opened { file, length, .. } = opened else {
-        unreachable!("an open returns a file")
+        unreachable!("Open must return a file handle")
     };
     let spare = Spare {
         path: path.to_path_buf(),
@@ -464,7 +464,7 @@ fn first_segment(
     match (preparation.take_ready(), refused) {
         (Some(prepared), _) => Ok(prepared),
         (None, Some(error)) => Err(error.into()),
-        (None, None) => unreachable!("making a segment ends with it or with an error"),
+        (None, None) => unreachable!("segment creation produced neither a segment nor an error"),
     }
 }
 

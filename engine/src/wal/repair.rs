@@ -111,7 +111,7 @@ impl Repair<'_, '_> {
             blocking.run(Operation::Sync { file: segment.file })?;
             Ok(())
         })?;
-        let copied = self.keep_copy(&copy, next, end)?;
+        let copied = self.write_copy(&copy, next, end)?;
         self.write_again(segment, last, seed)?;
         if let Some(file) = copied {
             self.clear(file, FIRST_GROUP, FIRST_GROUP + copy.len() as u64)?;
@@ -122,7 +122,7 @@ impl Repair<'_, '_> {
 
     /// Durably writes the copy of the last group to the start of the next segment, and returns that file. Returns `None` if there
     /// is no space, in which case the group is rewritten without a copy.
-    fn keep_copy(
+    fn write_copy(
         &mut self,
         copy: &[u8],
         id: u64,
@@ -219,7 +219,7 @@ impl Repair<'_, '_> {
         });
         let (file, direct) = match opened {
             Ok(Outcome::Opened { file, direct, .. }) => (file, direct),
-            Ok(other) => unreachable!("an open ends with {other:?}"),
+            Ok(other) => unreachable!("unexpected Open result: {other:?}"),
             Err(error) if error.is_no_space() => return Ok(()),
             Err(error) => return Err(error.into()),
         };

@@ -64,8 +64,8 @@ pub(super) struct Scan {
     pub(super) sealed: bool,
     /// The last group, in the last segment that has one.
     pub(super) last_group: Option<LastGroup>,
-    /// Set if only a copy of the last group was found. It is the index of the segment file at whose end the original belongs. The
-    /// scan must be repeated after restoring it.
+    /// Set if only a copy of the last group was found. Holds the index of the original's segment file. The scan must be repeated
+    /// after the original is restored.
     pub(super) displaced: Option<usize>,
     /// Number of unreadable blocks after the last group.
     pub(super) unreadable: usize,
@@ -88,7 +88,7 @@ pub(super) fn open_segment(
         direct,
     } = opened
     else {
-        unreachable!("an open returns a file")
+        unreachable!("Open must return a file handle")
     };
     let found = SegmentFile {
         id,
@@ -145,10 +145,10 @@ fn check_identity(blocking: &mut Blocking<'_>, found: &SegmentFile) -> Result<Id
         return corrupt(0, what);
     }
     if identity.segment_bytes != found.bytes {
-        let (is, should) = (found.bytes, identity.segment_bytes);
+        let (actual_bytes, expected_bytes) = (found.bytes, identity.segment_bytes);
         return corrupt(
-            is.min(should),
-            format!("the file has {is} bytes instead of {should}"),
+            actual_bytes.min(expected_bytes),
+            format!("the file has {actual_bytes} bytes instead of {expected_bytes}"),
         );
     }
     Ok(identity.identity)

@@ -111,14 +111,14 @@ impl Segments {
 
     pub(super) fn current(&self) -> &Segment {
         let Some(segment) = self.list.back() else {
-            unreachable!("a log has a segment")
+            unreachable!("the WAL must have at least one segment")
         };
         segment
     }
 
     pub(super) fn current_mut(&mut self) -> &mut Segment {
         let Some(segment) = self.list.back_mut() else {
-            unreachable!("a log has a segment")
+            unreachable!("the WAL must have at least one segment")
         };
         segment
     }

@@ -6,12 +6,12 @@
 use crate::disk::{AlignedBuffer, BLOCK_BYTES};
 
 /// Maximum write size. Larger writes do not increase throughput.
-const LARGEST_PIECE: u64 = 1 << 20;
+const MAX_WRITE_BYTES: u64 = 1 << 20;
 
 /// A write of zeros is at least this many times the size of the last group commit.
 const GROUP_MULTIPLIER: u64 = 8;
 
-/// A write of zeros is also at least the total of the zeros written since the last group commit, divided by this number.
+/// Grows the writes while the WAL is idle: each is at least `zeroed_since_group / IDLE_DIVISOR` bytes.
 const IDLE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct Zeros {
     /// Size of the last group, or 0 before the first.
     group: u64,
     /// Bytes of zeros written since that group.
-    undisturbed: u64,
+    zeroed_since_group: u64,
     /// Size of the last write.
     piece: u64,
 }
@@ -28,7 +28,7 @@ pub(super) struct Zeros {
 impl Zeros {
     /// Records that the WAL wrote a group of `bytes` bytes.
     pub(super) fn note_group(&mut self, bytes: u64) {
-        (self.group, self.undisturbed) = (bytes, 0);
+        (self.group, self.zeroed_since_group) = (bytes, 0);
     }
 
     pub(super) fn last_group(&self) -> u64 {
@@ -38,14 +38,14 @@ impl Zeros {
     /// The buffer for the next write, when `left` bytes remain to be filled.
     pub(super) fn take_piece(&mut self, left: u64) -> AlignedBuffer {
         let wanted = match self.group {
-            0 => LARGEST_PIECE,
-            group => (group * GROUP_MULTIPLIER).max(self.undisturbed / IDLE_DIVISOR),
+            0 => MAX_WRITE_BYTES,
+            group => (group * GROUP_MULTIPLIER).max(self.zeroed_since_group / IDLE_DIVISOR),
         };
         let blocks = wanted.next_multiple_of(BLOCK_BYTES as u64);
-        self.piece = blocks.min(LARGEST_PIECE).min(left);
-        self.undisturbed += self.piece;
+        self.piece = blocks.min(MAX_WRITE_BYTES).min(left);
+        self.zeroed_since_group += self.piece;
         let buffer = self.buffer.take();
-        let mut buffer = buffer.unwrap_or_else(|| AlignedBuffer::zeroed(LARGEST_PIECE as usize));
+        let mut buffer = buffer.unwrap_or_else(|| AlignedBuffer::zeroed(MAX_WRITE_BYTES as usize));
         buffer.set_length(self.piece as usize);
         buffer
     }

@@ -17,7 +17,7 @@ pub fn try_blocking_read<T>(
         match read() {
             Ok(found) => return Ok(found),
             Err(Stop::NeedPages(faults)) => {
-                super::rig::check_known(&faults);
+                super::rig::assert_generations_known(&faults);
                 space.load_pages(&faults[..1])?;
             }
             Err(Stop::Damage(corruption)) => return Err(*corruption),

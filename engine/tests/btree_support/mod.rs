@@ -198,7 +198,7 @@ pub fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>)
     loop {
         match read() {
             Err(Stop::NeedPages(faults)) => {
-                rig::check_known(&faults);
+                rig::assert_generations_known(&faults);
                 space.load_pages(&faults).unwrap();
             }
             outcome => return outcome.unwrap(),

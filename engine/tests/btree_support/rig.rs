@@ -22,7 +22,7 @@ const RANGE_BYTES: u64 = 256 << 20;
 const ATTEMPTS: u64 = 2000;
 
 /// Checks that each page fault carries the page's expected generation, as it must if it comes from a new view.
-pub fn check_known(faults: &[PageFault]) {
+pub fn assert_generations_known(faults: &[PageFault]) {
     for fault in faults {
         assert!(
             fault.generation != Generation::NONE,
@@ -115,7 +115,7 @@ impl Rig {
             assert!(attempt < ATTEMPTS, "the write is stuck retrying");
             match act(&mut self.store) {
                 Err(Stop::NeedPages(faults)) => {
-                    check_known(&faults);
+                    assert_generations_known(&faults);
                     self.store.unpin();
                     self.page_ins += 1;
                     self.space.load_pages(&faults)?;
@@ -128,7 +128,7 @@ impl Rig {
                 outcome => return outcome,
             }
         }
-        unreachable!("attempts are bounded")
+        unreachable!("the retry loop must return or panic")
     }
 
     /// Allocates file space if the store requests any. Returns whether space was allocated.
@@ -150,19 +150,19 @@ impl Rig {
     }
 
     /// Retries a read of the published state, loading pages as it requests them.
-    pub fn look<T>(&mut self, mut act: impl FnMut(&Reader) -> Outcome<T>) -> Outcome<T> {
+    pub fn read_with_retry<T>(&mut self, mut act: impl FnMut(&Reader) -> Outcome<T>) -> Outcome<T> {
         for attempt in 0.. {
             assert!(attempt < ATTEMPTS, "the read is stuck retrying");
             match act(&self.reader) {
                 Err(Stop::NeedPages(faults)) => {
-                    check_known(&faults);
+                    assert_generations_known(&faults);
                     self.page_ins += 1;
                     self.space.load_pages(&faults)?;
                 }
                 outcome => return outcome,
             }
         }
-        unreachable!("attempts are bounded")
+        unreachable!("the retry loop must return or panic")
     }
 
     pub fn insert(&mut self, key: &[u8], value: &super::Value) -> Outcome<()> {

@@ -23,7 +23,7 @@ pub enum End {
     /// A write-out (a job that writes dirty pages to the file) has failed.
     WriteOut,
     /// The disk is full.
-    NoRoom,
+    DiskFull,
     /// A page of the file is corrupt.
     Damage(Corruption),
 }
@@ -149,7 +149,7 @@ impl Script {
             self.rig.disk.wait(&mut completions);
             for completion in completions {
                 match (completion.token, &mut self.job) {
-                    (ALLOCATION, _) if completion.result.is_err() => return Err(End::NoRoom),
+                    (ALLOCATION, _) if completion.result.is_err() => return Err(End::DiskFull),
                     (ALLOCATION, _) => {
                         self.rig.store.space_granted(request);
                         return Ok(());
@@ -199,7 +199,7 @@ impl Script {
         self.rig.disk.reap(&mut completions);
         for completion in completions {
             let Some((job, _)) = &mut self.job else {
-                unreachable!("a job is removed only when it has no I/O in flight")
+                unreachable!("got a completion without a job")
             };
             job.on_completion(completion);
         }
@@ -209,7 +209,7 @@ impl Script {
     fn finish(&mut self) -> Result<(), End> {
         let in_flight = self.in_flight();
         let Some((job, index)) = self.job.take() else {
-            unreachable!("finish is called only while a job exists")
+            unreachable!("finish was called without a job")
         };
         let Ok(WriteOutSummary { checkpoint, .. }) = self.rig.store.finish_write_out(job) else {
             self.maybe_durable = in_flight;
@@ -231,7 +231,7 @@ impl Script {
     /// complete one or the one in flight, and must have the expected contents. The previous checkpoint must also be usable.
     pub fn check_image(&self, device: &SimulatedDevice) -> u64 {
         let in_flight = self.in_flight();
-        let (index, copy) = (self.open_as_it_was(device, u64::MAX), device.copy());
+        let (index, copy) = (self.open_and_check(device, u64::MAX), device.copy());
         let index = index.expect("the newest checkpoint should open");
         assert!(
             index == self.newest || Some(index) == in_flight,
@@ -242,7 +242,7 @@ impl Script {
             return index;
         };
         let oldest = self.rig.store.oldest_checkpoint().applied_index;
-        match self.open_as_it_was(&copy, limit) {
+        match self.open_and_check(&copy, limit) {
             Some(before) if index == self.newest => assert_eq!(before, oldest),
             Some(before) => assert_eq!(before, self.newest),
             // The previous checkpoint is being overwritten, or there was none.
@@ -252,7 +252,7 @@ impl Script {
     }
 
     /// Opens the file at the newest checkpoint with an applied index of at most `limit`, if there is one, and checks its contents.
-    pub fn open_as_it_was(&self, device: &SimulatedDevice, limit: u64) -> Option<u64> {
+    pub fn open_and_check(&self, device: &SimulatedDevice, limit: u64) -> Option<u64> {
         let rig = match Rig::open(device, u64::MAX, |applied| applied <= limit) {
             Ok(rig) => rig,
             Err(OpenError::NotContinued { .. }) => return None,

@@ -61,7 +61,7 @@ pub fn forge(input: &[u8]) -> Vec<u8> {
     // A reference holds the checksum of its target, so process runs first, then leaves, then inner pages.
     order.sort_by_key(|number| file[number * PAGE_BYTES + KIND].wrapping_add(0x10));
     for number in &order {
-        complete_references(&mut file, *number, count);
+        fill_references(&mut file, *number, count);
     }
     let mut roots = [None; 7];
     for number in order {
@@ -80,7 +80,7 @@ pub fn forge(input: &[u8]) -> Vec<u8> {
             let mut reference = [0; 24];
             reference[..4].copy_from_slice(&(number as u32).to_le_bytes());
             reference[10..12].copy_from_slice(&(live as u16).to_le_bytes());
-            complete(&mut file, &mut reference, 1);
+            fill_reference(&mut file, &mut reference, 1);
             let root = &mut page(&mut file, 1)[ROOTS + tree * 32..];
             root[..24].copy_from_slice(&reference);
             root[24] = kind;
@@ -95,7 +95,7 @@ pub fn forge(input: &[u8]) -> Vec<u8> {
 }
 
 /// Fills in a reference's generation and checksum.
-fn complete(file: &mut [u8], reference: &mut [u8], pages: usize) {
+fn fill_reference(file: &mut [u8], reference: &mut [u8], pages: usize) {
     let number =
         u32::from_le_bytes([reference[0], reference[1], reference[2], reference[3]]) as usize;
     let Some(bytes) = file.get(number * PAGE_BYTES..(number + pages) * PAGE_BYTES) else {
@@ -108,7 +108,7 @@ fn complete(file: &mut [u8], reference: &mut [u8], pages: usize) {
 }
 
 /// Fills in all references in a tree page.
-fn complete_references(file: &mut [u8], number: usize, count: usize) {
+fn fill_references(file: &mut [u8], number: usize, count: usize) {
     let copy = page(file, number).to_vec();
     if copy[KIND] >= 16 {
         return;
@@ -136,7 +136,7 @@ fn complete_references(file: &mut [u8], number: usize, count: usize) {
             };
             let mut reference = reference.to_vec();
             let pages = if is_child { 1 } else { u16_at(&reference, 14) };
-            complete(file, &mut reference, pages.min(count));
+            fill_reference(file, &mut reference, pages.min(count));
             page(file, number)[position..position + 24].copy_from_slice(&reference);
         }
     }

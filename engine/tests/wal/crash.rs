@@ -475,7 +475,7 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
         appended: BTreeMap::new(),
     };
     let mut rng = Rng::new(5);
-    // Give the WAL idle time, because it creates its stock of spare files only while it is idle.
+    // Give the WAL idle time, because it preallocates spare files only while it is idle.
     let mut outcome = advance(&mut rig, 8 * stock as u64, &mut |_| {});
     for _ in 0..90 {
         if outcome.is_err() {

@@ -48,7 +48,11 @@ fn groups_wait_for_space_and_then_continue() {
     assert!(rig.wal.is_pending() && rig.wal.durable_index() < last);
     rig.wal.retry_space();
     rig.settle().unwrap();
-    assert_eq!(rig.wal.space(), Space::Full, "the disk is still full");
+    assert_eq!(
+        rig.wal.space(),
+        Space::Full,
+        "the disk should still be full"
+    );
     rig.device.set_capacity(u64::MAX);
     rig.settle().unwrap();
     assert!(rig.wal.is_pending(), "the WAL must not retry on its own");
@@ -167,7 +171,11 @@ fn a_group_waits_for_space_on_a_full_copy_on_write_disk() {
     assert_eq!(rig.wal.space(), Space::Full);
     rig.wal.retry_space();
     rig.settle().unwrap();
-    assert_eq!(rig.wal.space(), Space::Full, "the disk is still full");
+    assert_eq!(
+        rig.wal.space(),
+        Space::Full,
+        "the disk should still be full"
+    );
     // Every acknowledged record must survive a crash. Unacknowledged records may be lost.
     for image in rig.device.crash_images(100) {
         let (mut disk, recovered) = open(&image, options(SEGMENT));
@@ -234,7 +242,7 @@ fn with_spare_segments() -> WalOptions {
 #[test]
 fn preallocated_spares_avoid_file_creation_under_the_first_writes() {
     let mut rig = Rig::on(new_device(), with_spare_segments());
-    // Kill the process repeatedly while the WAL creates its initial stock of spare files.
+    // Kill the process repeatedly while the WAL preallocates its initial spare files.
     for turns in 0..30 {
         (0..turns).for_each(|_| rig.turn().unwrap());
         rig = rig.restarted(with_spare_segments());

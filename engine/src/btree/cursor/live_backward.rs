@@ -47,7 +47,7 @@ impl<'v> Cursor<'v> {
             let live = |index: &usize| leaf.node.slot(*index).is_some_and(|slot| slot.is_live());
             if let Some(index) = (0..end).rev().find(live) {
                 levels[0] = Some(Level { index, ..leaf });
-                return self.arrive(levels);
+                return self.set_position(levels);
             }
             let Some(previous) = self.previous_live_leaf(levels)? else {
                 break;
@@ -65,7 +65,7 @@ impl<'v> Cursor<'v> {
         let mut level = 1;
         while level <= usize::from(self.root.level) {
             let Some(position) = levels[level] else {
-                unreachable!("a path has all levels")
+                unreachable!("a level is missing from the cursor path")
             };
             let Some(index) = previous_live_child(&position)? else {
                 level += 1;

@@ -87,9 +87,11 @@ impl Change {
                 if first >= end {
                     return;
                 }
-                let (here, there) = ((first - *offset) as usize, (first - newer_offset) as usize);
+                let (target_start, source_start) =
+                    ((first - *offset) as usize, (first - newer_offset) as usize);
                 let length = (end - first) as usize;
-                patched[here..here + length].copy_from_slice(&newer_bytes[there..there + length]);
+                patched[target_start..target_start + length]
+                    .copy_from_slice(&newer_bytes[source_start..source_start + length]);
             }
             Self::Length { length, .. } => {
                 patched.truncate(length.saturating_sub(*offset) as usize);

@@ -75,7 +75,7 @@ impl Unflushed {
 }
 
 /// Applies the unsynced changes to the durable state in operation order, according to their outcomes.
-pub(super) fn survive(
+pub(super) fn apply_crash(
     durable: &Contents,
     unflushed: &[Unflushed],
     outcomes: &[CrashOutcome],
@@ -187,7 +187,7 @@ impl CrashRng {
         Self(SplitMix64::new(seed))
     }
 
-    /// Draws a outcome: kept, lost or torn with equal probability.
+    /// Draws an outcome: kept, lost or torn with equal probability.
     pub(super) fn outcome(&mut self, unit: AtRisk<'_>) -> CrashOutcome {
         match self.0.draw() % 3 {
             0 => CrashOutcome::Kept,

@@ -13,7 +13,7 @@ pub(super) struct Image {
     unreadable: BTreeSet<u64>,
     length: u64,
     /// Written or preallocated pages, as half-open ranges from start to end. The gaps are holes.
-    taken: BTreeMap<u64, u64>,
+    extents: BTreeMap<u64, u64>,
 }
 
 impl Image {
@@ -23,14 +23,14 @@ impl Image {
 
     /// Bytes allocated on the device.
     pub(super) fn allocated(&self) -> u64 {
-        let pages: u64 = self.taken.iter().map(|(first, end)| end - first).sum();
+        let pages: u64 = self.extents.iter().map(|(first, end)| end - first).sum();
         pages * PAGE as u64
     }
 
     /// Additional bytes that a write or allocation of `offset..end` would need.
     pub(super) fn growth(&self, offset: u64, end: u64) -> u64 {
         let wanted = pages_of(offset, end);
-        let before = self.taken.range(..wanted.end);
+        let before = self.extents.range(..wanted.end);
         let there: u64 = before
             .map(|(first, end)| {
                 (*end)
@@ -46,17 +46,17 @@ impl Image {
         if wanted.is_empty() || self.growth(offset, end) == 0 {
             return;
         }
-        let touching = self.taken.range(..=wanted.end);
+        let touching = self.extents.range(..=wanted.end);
         let touching: Vec<u64> = touching
             .filter(|(_, end)| **end >= wanted.start)
             .map(|(first, _)| *first)
             .collect();
         for first in touching {
-            if let Some(end) = self.taken.remove(&first) {
+            if let Some(end) = self.extents.remove(&first) {
                 wanted = wanted.start.min(first)..wanted.end.max(end);
             }
         }
-        self.taken.insert(wanted.start, wanted.end);
+        self.extents.insert(wanted.start, wanted.end);
     }
 
     /// Whether a range touches a page that cannot be read.
@@ -117,8 +117,8 @@ impl Image {
             if let Some(page) = self.pages.get_mut(&(length / PAGE as u64)) {
                 Rc::make_mut(page)[within..].fill(0);
             }
-            self.taken.split_off(&first_gone);
-            if let Some(mut last) = self.taken.last_entry() {
+            self.extents.split_off(&first_gone);
+            if let Some(mut last) = self.extents.last_entry() {
                 let end = (*last.get()).min(first_gone);
                 last.insert(end);
             }

@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use self::contents::{Change, Contents, NameChange, Node};
-use self::crash::{CrashRng, Unflushed, plans, survive};
+use self::crash::{CrashRng, Unflushed, apply_crash, plans};
 use self::state::{State, flip};
 use super::{Completion, Disk, Operation};
 
@@ -156,7 +156,7 @@ impl SimulatedDevice {
             .iter()
             .map(|unit: &Unflushed| decide(unit.at_risk()))
             .collect();
-        let contents = survive(&state.durable, &state.unflushed, &outcomes);
+        let contents = apply_crash(&state.durable, &state.unflushed, &outcomes);
         state.restart(contents);
     }
 
@@ -177,7 +177,7 @@ impl SimulatedDevice {
             .map(Unflushed::at_risk)
             .map(decide)
             .collect();
-        Self::with(survive(&state.durable, &state.unflushed, &outcomes))
+        Self::with(apply_crash(&state.durable, &state.unflushed, &outcomes))
     }
 
     /// The states that a power loss could leave now, each as an independent disk without faults. For up to six changes at risk,
@@ -190,7 +190,7 @@ impl SimulatedDevice {
         let plans = plans(&state.unflushed, limit);
         plans
             .iter()
-            .map(|outcomes| Self::with(survive(&state.durable, &state.unflushed, outcomes)))
+            .map(|outcomes| Self::with(apply_crash(&state.durable, &state.unflushed, outcomes)))
             .collect()
     }
 

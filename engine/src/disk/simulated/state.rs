@@ -411,7 +411,7 @@ impl State {
         operation: &Operation,
     ) -> Result<Outcome, DiskError> {
         let Operation::Open { path, options } = operation else {
-            unreachable!("only for Open")
+            unreachable!("expected an Open operation")
         };
         let refuse = |errno| Err(DiskError::from_errno(Action::Open, path, errno));
         if self.visible.names.contains_key(path) {

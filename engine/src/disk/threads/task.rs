@@ -77,7 +77,7 @@ impl Task {
         let (action, path, done) = match self {
             Task::Open { path, options } => return open(path, *options),
             Task::Transfer { file, transfer } => {
-                let moved = move_bytes(file, transfer);
+                let moved = run_transfer(file, transfer);
                 moved
                     .map_err(|(action, errno)| DiskError::from_errno(action, &file.path, errno))?;
                 return Ok(TaskOutput::Done);
@@ -176,7 +176,7 @@ fn close(file: File) -> io::Result<()> {
 }
 
 /// Runs a transfer to completion, including its fsync.
-fn move_bytes(file: &OpenFile, transfer: &mut Transfer) -> Result<(), (Action, i32)> {
+fn run_transfer(file: &OpenFile, transfer: &mut Transfer) -> Result<(), (Action, i32)> {
     loop {
         let Request { from, flush, .. } = transfer.request();
         let moved = from.map(|from| {
@@ -219,7 +219,7 @@ fn allocate(file: &OpenFile, reservation: &mut Reservation) -> Result<TaskOutput
     let failed = |error: io::Error| error.raw_os_error().unwrap_or(libc::EIO);
     while reservation.next_chunk(file).map_err(failed)? {
         if let Some(zeros) = &mut reservation.zeros {
-            move_bytes(file, zeros).map_err(|(_, errno)| errno)?;
+            run_transfer(file, zeros).map_err(|(_, errno)| errno)?;
         }
     }
     Ok(TaskOutput::Zeroed)

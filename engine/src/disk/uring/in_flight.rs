@@ -199,7 +199,7 @@ impl InFlightOp {
             return complete_transfer_step(file, transfer, self.results);
         }
         let [Some(result), _] = self.results else {
-            unreachable!("a step completes only after its request has")
+            unreachable!("a step completed before its request did")
         };
         match &mut self.task {
             // An interrupted close still closes the file.
@@ -310,7 +310,7 @@ fn complete_transfer_step(
 fn transfer_entries(file: &OpenFile, transfer: &mut Transfer) -> [Option<Entry>; 2] {
     let Request { from, flush, dsync } = transfer.request();
     let flush = flush.then(|| sync_entry(file, types::FsyncFlags::DATASYNC));
-    let moving = from.map(|from| {
+    let io_entry = from.map(|from| {
         let length = transfer.buffer.len() - from;
         let length = u32::try_from(length).unwrap_or(1 << 30);
         let offset = transfer.offset + from as u64;
@@ -327,9 +327,9 @@ fn transfer_entries(file: &OpenFile, transfer: &mut Transfer) -> [Option<Entry>;
             }
         }
     });
-    match (moving, flush) {
-        (Some(moving), Some(flush)) => [Some(moving.flags(Flags::IO_LINK)), Some(flush)],
-        (moving, flush) => [moving, flush],
+    match (io_entry, flush) {
+        (Some(io_entry), Some(flush)) => [Some(io_entry.flags(Flags::IO_LINK)), Some(flush)],
+        (io_entry, flush) => [io_entry, flush],
     }
 }
 
@@ -342,7 +342,7 @@ fn single_entry(task: &mut Task) -> Entry {
     match task {
         Task::Open(open) => open.entry(),
         Task::Close { fd, .. } => opcode::Close::new(types::Fd(*fd)).build(),
-        Task::Transfer { .. } => unreachable!("a transfer makes its own requests"),
+        Task::Transfer { .. } => unreachable!("a transfer must use transfer_entries"),
         Task::Sync { file } => sync_entry(file, types::FsyncFlags::DATASYNC),
         Task::Allocate { file, reservation } => {
             opcode::Fallocate::new(file.fd(), reservation.length)

@@ -43,10 +43,10 @@ mod tests {
         link_tracker.push(8, 2);
         link_tracker.push(9, 2);
         assert_eq!(link_tracker.take(0), None);
-        assert_eq!(link_tracker.take(1), None, "no pair has been split yet");
+        assert_eq!(link_tracker.take(1), None, "no pair should be split yet");
         assert_eq!(link_tracker.take(1), Some(8));
         assert_eq!(link_tracker.take(2), Some(9));
         assert_eq!(link_tracker.take(1), None);
-        assert_eq!(link_tracker.take(5), None, "the queue is empty");
+        assert_eq!(link_tracker.take(5), None, "the queue should be empty");
     }
 }

@@ -187,7 +187,7 @@ impl UringDisk {
                     buffer: None,
                 });
             }
-            other => named_task(other).map_err(refuse)?,
+            other => path_task(other).map_err(refuse)?,
         };
         self.launch(InFlightOp::new(token, task, effect));
         Ok(())
@@ -281,7 +281,7 @@ impl UringDisk {
 
     fn push(&mut self, slot: usize) {
         let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) else {
-            unreachable!("a ready slot holds an operation")
+            unreachable!("a ready slot must hold an operation")
         };
         let (entries, count) = op.requests();
         self.pending_requests += usize::from(count);
@@ -293,7 +293,7 @@ impl UringDisk {
             // SAFETY: the entry points only into the boxed operation, which lives until its requests complete; see the module
             // documentation.
             let pushed = unsafe { queue.push(&entry) };
-            assert!(pushed.is_ok(), "queue space was checked before");
+            assert!(pushed.is_ok(), "the submission queue is full");
         }
     }
 
@@ -527,7 +527,7 @@ fn check_operations(probe: &Probe) -> Result<(), UringUnavailable> {
 }
 
 /// The task for an operation that takes paths rather than a handle.
-fn named_task(operation: Operation) -> Result<Task, DiskError> {
+fn path_task(operation: Operation) -> Result<Task, DiskError> {
     Ok(match operation {
         Operation::Open { path, options } => {
             let (path, name) = name(Action::Open, path)?;
@@ -559,6 +559,6 @@ fn named_task(operation: Operation) -> Result<Task, DiskError> {
                 descriptor: None,
             }
         }
-        other => unreachable!("{other:?} does not name a file by its path"),
+        other => unreachable!("expected a path operation, got {other:?}"),
     })
 }

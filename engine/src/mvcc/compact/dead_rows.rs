@@ -29,7 +29,7 @@ const SUB_BITS: u32 = 7;
 const FEW_LEAVES: u64 = 3;
 
 /// Maximum number of leaves to count. Only huge transactions make a stretch this large.
-const MANY_LEAVES: u64 = 1 << 14;
+const MAX_COUNTED_LEAVES: u64 = 1 << 14;
 
 /// Bytes that a row takes in a leaf in addition to its inline part and its value.
 const ROW_BYTES: u64 = 32;
@@ -77,7 +77,7 @@ impl Stretch {
     /// the rows of neighbouring stretches would distort the result.
     pub(super) fn measure(self, view: &impl View) -> Outcome<u64> {
         let (from, to) = (self.start().key(), self.next().start().key());
-        let leaves = view.count_leaves(TreeId::Revisions, &from, Some(&to), MANY_LEAVES)?;
+        let leaves = view.count_leaves(TreeId::Revisions, &from, Some(&to), MAX_COUNTED_LEAVES)?;
         if leaves > FEW_LEAVES {
             return Ok((leaves - 1) * PAGE_BYTES as u64);
         }

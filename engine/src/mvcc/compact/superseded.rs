@@ -54,7 +54,7 @@ struct Obsolete {
     /// Approximate size of its row.
     bytes: u64,
     /// Whether to remove it immediately instead of waiting for the sweep.
-    at_once: bool,
+    remove_now: bool,
 }
 
 #[derive(Debug, Default)]
@@ -204,8 +204,10 @@ impl Superseded {
             for (obsolete, bytes) in previous.into_iter().chain(dropped) {
                 // Remove changes at the compacted revision immediately. A watch may start exactly there, and must not see changes
                 // that were superseded within that revision.
-                let at_once = obsolete.main == target || bytes > LARGE_ROW;
-                let known = self.obsolete.insert(obsolete, Obsolete { bytes, at_once });
+                let remove_now = obsolete.main == target || bytes > LARGE_ROW;
+                let known = self
+                    .obsolete
+                    .insert(obsolete, Obsolete { bytes, remove_now });
                 self.count += u64::from(known.is_none());
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
@@ -265,14 +267,14 @@ impl Superseded {
             && is_in_same_list(*entry.key())
         {
             let (revision, obsolete) = entry.remove_entry();
-            if obsolete.at_once {
+            if obsolete.remove_now {
                 self.removals.push(revision);
             }
         }
         Ok(())
     }
 
-    /// Adds the missing pages that the rest of the batch will need to `stop`.
+    /// Extends `stop` with the missing pages for the rest of the batch.
     fn with_pages_of_batch(&self, view: &impl View, stop: Stop) -> Stop {
         also_missing(stop, |faults| {
             for change in self.changes.iter().skip(self.changes_done) {

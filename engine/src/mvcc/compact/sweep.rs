@@ -39,7 +39,7 @@ enum Search {
     /// No stretches are left.
     End,
     /// The budget ran out.
-    Spent,
+    BudgetSpent,
 }
 
 impl Sweep {
@@ -61,7 +61,7 @@ impl Sweep {
             }
             match self.find_stretch(store, budget)? {
                 Search::Found(dead) => self.take(store, dead)?,
-                Search::Spent => return Ok(Step::Yield),
+                Search::BudgetSpent => return Ok(Step::Yield),
                 Search::End => {
                     let needs_second_pass =
                         thoroughness == Thoroughness::Everything && !self.is_thorough;
@@ -83,7 +83,7 @@ impl Sweep {
         let mut entry = cursor.seek(&self.next.key())?;
         while let Some(current_entry) = entry {
             if !budget.take() {
-                return Ok(Search::Spent);
+                return Ok(Search::BudgetSpent);
             }
             let key = &*current_entry.key()?;
             if self.is_thorough || StretchStats::read(key, current_entry.record())?.is_mostly_dead()

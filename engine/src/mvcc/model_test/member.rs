@@ -545,9 +545,9 @@ fn reply(applied: &Applied) -> Reply {
         | Applied::AlarmRaised(_)
         | Applied::AlarmEnded(_)
         | Applied::Auth { .. } => {
-            unreachable!("the model has no members and no alarms")
+            unreachable!("the model does not support members or alarms")
         }
-        Applied::TooLargeToAnswer => unreachable!("the model's responses are small"),
+        Applied::TooLargeToAnswer => unreachable!("unexpected oversized response"),
     }
 }
 

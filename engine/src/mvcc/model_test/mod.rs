@@ -18,7 +18,7 @@ mod snapshot;
 
 use generate::Generator;
 use member::{Backing, Conditions, Member};
-use model::{Model, Pairs, Reply, lies_in};
+use model::{Model, Pairs, Reply, range_contains};
 
 use crate::btree::TreeId;
 use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest, ValueEncoding};
@@ -182,7 +182,7 @@ impl Driver {
             .history
             .iter()
             .filter(|change| (first..=last).contains(&change.main))
-            .filter(|change| lies_in(&change.key, &interval))
+            .filter(|change| range_contains(&change.key, &interval))
             .collect();
         let mut mains: Vec<_> = expected.iter().map(|change| change.main).collect();
         mains.dedup();

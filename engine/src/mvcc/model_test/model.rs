@@ -147,7 +147,7 @@ impl Model {
         }
         let pairs = self.at(revision).into_values();
         pairs
-            .filter(|pair| lies_in(&pair.key, interval))
+            .filter(|pair| range_contains(&pair.key, interval))
             .map(|pair| (*pair).clone())
             .collect()
     }
@@ -179,7 +179,9 @@ impl Model {
             | Body::ClusterVersion(_)
             | Body::Alarm(_)
             | Body::Auth(_)
-            | Body::Downgrade(_) => unreachable!("the model has no members, alarms and users"),
+            | Body::Downgrade(_) => {
+                unreachable!("the model does not support members, alarms or users")
+            }
         };
         self.revision = self.now();
         self.changes = 0;
@@ -589,7 +591,7 @@ const CRC32C: [u32; 256] = {
 };
 
 /// Whether a key is in a range, implemented independently of `Interval::contains`.
-pub(super) fn lies_in(key: &[u8], interval: &Interval<'_>) -> bool {
+pub(super) fn range_contains(key: &[u8], interval: &Interval<'_>) -> bool {
     match interval {
         Interval::Key(only) => key == *only,
         Interval::From(from) => key >= *from,

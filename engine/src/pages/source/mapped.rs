@@ -84,13 +84,13 @@ impl MappedSource {
         let (first, count) = (first.0 as usize, count as usize);
         assert!(
             first + count <= self.pages as usize,
-            "pages inside the mapping"
+            "the pages must be inside the mapping"
         );
         (first * PAGE_BYTES, count * PAGE_BYTES)
     }
 
     /// Reads the range with `pread`, for kernels without `MADV_POPULATE_READ`. This fills the page cache and reports I/O errors.
-    fn read_through(&self, offset: usize, length: usize) -> io::Result<()> {
+    fn populate_with_pread(&self, offset: usize, length: usize) -> io::Result<()> {
         let mut buffer = [0; PAGE_BYTES];
         for at in (offset..offset + length).step_by(PAGE_BYTES) {
             self.file.read_exact_at(&mut buffer, at as u64)?;
@@ -116,7 +116,7 @@ impl MappedSource {
             offset.is_multiple_of(kernel_page)
                 && length <= MINCORE_PAGES * kernel_page
                 && offset + length <= self.mapping.len().next_multiple_of(kernel_page),
-            "the range is aligned, inside the mapping and fits the result buffer"
+            "the range must be aligned, inside the mapping and within MINCORE_PAGES"
         );
         // SAFETY: the range is inside the page-aligned mapping, and `present` has a byte for each of its kernel pages.
         let result = unsafe {
@@ -181,7 +181,7 @@ fn kernel_page_bytes() -> usize {
 unsafe impl PageSource for MappedSource {
     fn base(&self) -> NonNull<u8> {
         let Some(base) = NonNull::new(self.mapping.as_mut_ptr()) else {
-            unreachable!("a mapping is not at address zero")
+            unreachable!("the mapping has a null address")
         };
         base
     }
@@ -206,7 +206,7 @@ unsafe impl PageSource for MappedSource {
         {
             Ok(()) => Ok(()),
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-                self.read_through(offset, length).map_err(unreadable)
+                self.populate_with_pread(offset, length).map_err(unreadable)
             }
             Err(error) => Err(unreadable(error)),
         }

@@ -67,7 +67,7 @@ impl SimulatedSource {
     fn assert_thread(&self) {
         assert!(
             std::thread::current().id() == self.thread,
-            "a simulation has one thread"
+            "a simulated source must stay on the thread that created it"
         );
     }
 
@@ -79,7 +79,7 @@ impl SimulatedSource {
     unsafe fn memory(&self, first: PageNumber, count: u32) -> &mut [u8] {
         assert!(
             first.0 as usize + count as usize <= self.pages as usize,
-            "inside the range"
+            "the pages must be inside the source's range"
         );
         // SAFETY: inside the memory, and exclusive by the caller's contract.
         unsafe {
@@ -99,7 +99,7 @@ impl Drop for SimulatedSource {
 unsafe impl PageSource for SimulatedSource {
     fn base(&self) -> NonNull<u8> {
         let Some(base) = NonNull::new(self.memory.as_mut_ptr()) else {
-            unreachable!("a mapping is not at address zero")
+            unreachable!("the mapping has a null address")
         };
         base
     }
