@@ -106,9 +106,9 @@ impl Log {
         let last = self.last();
         assert!(
             entry.index == last.index + 1,
-            "entries are appended without gaps"
+            "entries must be appended without gaps"
         );
-        assert!(entry.term >= last.term, "terms never fall along the log");
+        assert!(entry.term >= last.term, "entry terms must not decrease");
         if self.runs.back().is_none_or(|run| run.term != entry.term) {
             self.runs.push_back(entry.point());
         }
@@ -120,7 +120,7 @@ impl Log {
     pub(crate) fn truncate(&mut self, index: u64) {
         assert!(
             index > self.start.index,
-            "what is compacted cannot be superseded"
+            "cannot truncate compacted entries"
         );
         self.memory
             .truncate(index.saturating_sub(self.first_in_memory) as usize);
@@ -218,7 +218,7 @@ impl Log {
     fn entries(&self, first: u64, last: u64) -> impl ExactSizeIterator<Item = &Entry> {
         assert!(
             first >= self.first_in_memory && last <= self.last_index(),
-            "entries are in memory"
+            "the entries must be in memory"
         );
         let begin = (first - self.first_in_memory) as usize;
         let end = (last + 1 - self.first_in_memory) as usize;

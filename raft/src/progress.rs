@@ -109,7 +109,9 @@ impl Progress {
                     self.next = last + 1;
                 }
             }
-            PeerPhase::Snapshot { .. } => unreachable!("nothing is sent beside a snapshot"),
+            PeerPhase::Snapshot { .. } => {
+                unreachable!("entries must not be sent during a snapshot transfer")
+            }
         }
     }
 

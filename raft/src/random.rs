@@ -13,7 +13,7 @@ impl Random {
 
     /// A value below `bound`, which must not be 0. The modulo bias is negligible for election timeouts.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
-        assert!(bound > 0, "an empty range has no value");
+        assert!(bound > 0, "the range must not be empty");
         (self.0.draw() % u64::from(bound)) as u32
     }
 }

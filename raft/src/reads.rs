@@ -125,12 +125,12 @@ impl Reads {
             return;
         };
         for reader in group.readers {
-            self.give(reader, index);
+            self.complete_local(reader, index);
         }
     }
 
     /// Gives a local reader its index.
-    pub(crate) fn give(&mut self, reader: Reader, index: u64) {
+    pub(crate) fn complete_local(&mut self, reader: Reader, index: u64) {
         if let Reader::Local(id) = reader {
             self.ready.push(ReadReady { id, index });
         }

@@ -92,11 +92,11 @@ impl Writes {
     ) -> Option<HardState> {
         assert!(
             commit >= self.written.commit,
-            "the written commit index never falls"
+            "the written commit index must not decrease"
         );
         let changed = (hard.term, hard.vote) != (self.written.term, self.written.vote);
-        let commit_counts = with_log || self.must_persist_commit;
-        let is_new = changed || commit_counts && commit != self.written.commit;
+        let may_write_commit = with_log || self.must_persist_commit;
+        let is_new = changed || may_write_commit && commit != self.written.commit;
         is_new.then_some(HardState { commit, ..hard })
     }
 
@@ -124,7 +124,7 @@ impl Writes {
     pub(crate) fn persisted(&mut self, sequence: u64) {
         assert!(
             sequence < self.next,
-            "a write was reported durable that was never asked for"
+            "the write reported as durable was never requested"
         );
         self.durable = self.durable.max(sequence);
         while self

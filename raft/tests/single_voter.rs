@@ -47,14 +47,14 @@ fn elects_itself_without_a_tick() {
     assert_eq!(
         raft.role(),
         Role::Candidate,
-        "its own vote is not durable yet"
+        "must not lead before its own vote is durable"
     );
     raft.persisted(output.write.unwrap());
     assert_eq!(raft.role(), Role::Leader);
     let output = drain(&mut raft);
     assert_eq!(output.entries.len(), 1);
     assert_eq!(output.entries[0].kind, EntryKind::Empty);
-    assert!(output.committed.is_empty(), "the entry is not durable yet");
+    assert!(output.committed.is_empty(), "committed before the fsync");
     assert!(!raft.local_reads_valid());
     raft.persisted(output.write.unwrap());
     let output = drain(&mut raft);

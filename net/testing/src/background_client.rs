@@ -52,8 +52,8 @@ async fn work(endpoint: &str, stop: &AtomicBool) -> ClientStats {
             let revision = client
                 .put(b"honest", value.as_bytes())
                 .await
-                .expect("a put");
-            let response = client.get(b"honest").await.expect("a get");
+                .expect("put failed");
+            let response = client.get(b"honest").await.expect("get failed");
             assert_eq!(response.kvs[0].value, value.as_bytes());
             assert_eq!(response.kvs[0].mod_revision, revision);
         };

@@ -42,23 +42,29 @@ impl Etcdctl {
 
     /// Runs a command to completion, with `input` on its standard input.
     pub fn run(&self, arguments: &[String], input: &str) -> CommandOutput {
-        let mut child = self.command(arguments).spawn().expect("etcdctl starts");
+        let mut child = self
+            .command(arguments)
+            .spawn()
+            .expect("failed to start etcdctl");
         feed(&mut child, input);
         let stdout = reader(child.stdout.take());
         let stderr = reader(child.stderr.take());
         let status = wait(&mut child, COMMAND_TIMEOUT);
         CommandOutput {
-            stdout: stdout.join().expect("stdout is read"),
-            stderr: stderr.join().expect("stderr is read"),
+            stdout: stdout.join().expect("the thread panicked"),
+            stderr: stderr.join().expect("the thread panicked"),
             code: status.and_then(|status| status.code()),
         }
     }
 
     /// Starts a command in the background.
     pub fn start(&self, arguments: &[String]) -> Background {
-        let mut child = self.command(arguments).spawn().expect("etcdctl starts");
-        let stdout = super::server::Log::read(child.stdout.take().expect("a pipe"));
-        let stderr = super::server::Log::read(child.stderr.take().expect("a pipe"));
+        let mut child = self
+            .command(arguments)
+            .spawn()
+            .expect("failed to start etcdctl");
+        let stdout = super::server::Log::read(child.stdout.take().expect("missing pipe"));
+        let stderr = super::server::Log::read(child.stderr.take().expect("missing pipe"));
         Background {
             child,
             stdout,
@@ -77,7 +83,7 @@ pub struct Background {
 impl Background {
     /// Writes to the command's standard input.
     pub fn feed(&mut self, input: &str) {
-        let stdin = self.child.stdin.as_mut().expect("a pipe");
+        let stdin = self.child.stdin.as_mut().expect("missing pipe");
         let _ = stdin.write_all(input.as_bytes());
         let _ = stdin.flush();
     }
@@ -111,13 +117,13 @@ impl Background {
 }
 
 fn feed(child: &mut Child, input: &str) {
-    let mut stdin = child.stdin.take().expect("a pipe");
+    let mut stdin = child.stdin.take().expect("missing pipe");
     // The command may exit without reading its input.
     let _ = stdin.write_all(input.as_bytes());
 }
 
 fn reader(from: Option<impl std::io::Read + Send + 'static>) -> thread::JoinHandle<Vec<u8>> {
-    let mut from = from.expect("a pipe");
+    let mut from = from.expect("missing pipe");
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let _ = from.read_to_end(&mut bytes);
@@ -129,7 +135,7 @@ fn reader(from: Option<impl std::io::Read + Send + 'static>) -> thread::JoinHand
 pub fn wait(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
     let end = Instant::now() + timeout;
     loop {
-        if let Some(status) = child.try_wait().expect("the process is a child") {
+        if let Some(status) = child.try_wait().expect("wait failed") {
             return Some(status);
         }
         if Instant::now() >= end {

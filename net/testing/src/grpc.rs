@@ -24,7 +24,7 @@ impl Client {
     /// Connects to `127.0.0.1:port`.
     pub async fn connect(endpoint: &str) -> Client {
         let connected = Client::try_connect(endpoint, Duration::from_secs(60)).await;
-        connected.expect("the server accepts connections")
+        connected.expect("failed to connect")
     }
 
     /// Connects to `127.0.0.1:port`, with a timeout.
@@ -62,7 +62,7 @@ impl Client {
             request.metadata_mut().insert("hasleader", value);
         }
         for (name, value) in &self.metadata {
-            let value = value.parse().expect("a header's value");
+            let value = value.parse().expect("invalid header value");
             request.metadata_mut().append(*name, value);
         }
         request
@@ -78,7 +78,7 @@ impl Client {
     /// Sends a unary request as raw bytes.
     pub async fn call_raw(&mut self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         self.ready().await?;
-        let path = PathAndQuery::try_from(path).expect("a path");
+        let path = PathAndQuery::try_from(path).expect("invalid path");
         let request = self.request(request);
         let response = self.grpc.unary(request, path, Raw).await?;
         Ok(response.into_inner())
@@ -134,7 +134,7 @@ impl Client {
         requests: impl Stream<Item = Bytes> + Send + 'static,
     ) -> Result<Streaming<Bytes>, Status> {
         self.ready().await?;
-        let path = PathAndQuery::try_from(path).expect("a path");
+        let path = PathAndQuery::try_from(path).expect("invalid path");
         let requests = self.request(requests);
         let response = self.grpc.streaming(requests, path, Raw).await?;
         Ok(response.into_inner())

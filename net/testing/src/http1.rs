@@ -31,9 +31,11 @@ pub struct Http {
 
 impl Http {
     pub fn connect(endpoint: &str) -> Http {
-        let socket = TcpStream::connect(endpoint).expect("the server listens");
+        let socket = TcpStream::connect(endpoint).expect("failed to connect");
         let timeout = Some(Duration::from_secs(20));
-        socket.set_read_timeout(timeout).expect("a timeout");
+        socket
+            .set_read_timeout(timeout)
+            .expect("failed to set the read timeout");
         Http {
             socket,
             buffer: Vec::new(),
@@ -43,7 +45,9 @@ impl Http {
     /// Sets how long a read may wait.
     pub fn set_timeout(&mut self, timeout: Duration) {
         let socket = &self.socket;
-        socket.set_read_timeout(Some(timeout)).expect("a timeout");
+        socket
+            .set_read_timeout(Some(timeout))
+            .expect("failed to set the read timeout");
     }
 
     /// Sends raw bytes. Returns `false` if the write fails.
@@ -83,12 +87,12 @@ impl Http {
             let chunks = std::iter::from_fn(|| self.chunk());
             chunks.collect::<Vec<_>>().concat()
         } else if let Some(length) = length {
-            self.take(length.parse().expect("a length"))
+            self.take(length.parse().expect("invalid length"))
         } else {
             while self.more() {}
             std::mem::take(&mut self.buffer)
         };
-        response.body = String::from_utf8(bytes).expect("text");
+        response.body = String::from_utf8(bytes).expect("invalid UTF-8");
         response
     }
 
@@ -106,7 +110,7 @@ impl Http {
 
     /// The next chunk of a body; `None` at its end.
     pub fn chunk(&mut self) -> Option<Vec<u8>> {
-        let length = usize::from_str_radix(&self.line(), 16).expect("the length of a chunk");
+        let length = usize::from_str_radix(&self.line(), 16).expect("invalid hex number");
         let chunk = self.take(length);
         // Trailers may follow the last chunk.
         while !self.line().is_empty() {
@@ -120,7 +124,10 @@ impl Http {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line = self.take(end + 1);
-                return String::from_utf8(line).expect("text").trim_end().to_owned();
+                return String::from_utf8(line)
+                    .expect("invalid UTF-8")
+                    .trim_end()
+                    .to_owned();
             }
             assert!(
                 self.more(),

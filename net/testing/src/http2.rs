@@ -96,10 +96,12 @@ pub enum End {
 impl Connection {
     /// Connects and sends nothing.
     pub fn without_preface(endpoint: &str) -> Connection {
-        let stream = TcpStream::connect(endpoint).expect("the server accepts connections");
-        stream.set_nodelay(true).expect("a socket option");
+        let stream = TcpStream::connect(endpoint).expect("failed to connect");
+        stream.set_nodelay(true).expect("setsockopt failed");
         let timeout = Some(Duration::from_secs(10));
-        stream.set_write_timeout(timeout).expect("a socket option");
+        stream
+            .set_write_timeout(timeout)
+            .expect("setsockopt failed");
         Connection { stream }
     }
 
@@ -121,12 +123,12 @@ impl Connection {
         let timeout = Some(timeout);
         self.stream
             .set_read_timeout(timeout)
-            .expect("a socket option");
+            .expect("failed to set the read timeout");
         let mut head = [0; 9];
-        self.stream.read_exact(&mut head).expect("a frame");
+        self.stream.read_exact(&mut head).expect("read failed");
         let length = u32::from_be_bytes([0, head[0], head[1], head[2]]);
         let mut payload = vec![0; length as usize];
-        self.stream.read_exact(&mut payload).expect("its payload");
+        self.stream.read_exact(&mut payload).expect("read failed");
         (head[3], payload)
     }
 
@@ -141,7 +143,7 @@ impl Connection {
             }
             self.stream
                 .set_read_timeout(Some(left))
-                .expect("a socket option");
+                .expect("failed to set the read timeout");
             match self.stream.read(&mut buffer) {
                 Ok(0) => return End::Closed,
                 Ok(_) => {}

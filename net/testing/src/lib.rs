@@ -57,6 +57,6 @@ pub fn run<T>(clients: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .expect("a runtime")
+        .expect("failed to start tokio")
         .block_on(clients)
 }

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The start of the port range. The range is below the ephemeral ports, so no outgoing connection can take a port before the server
 /// binds it.
-const FIRST: u32 = 12_000;
-const COUNT: u32 = 18_000;
+const FIRST_PORT: u32 = 12_000;
+const PORT_COUNT: u32 = 18_000;
 
 /// A process claims ports in blocks of this size, and keeps its latest claims.
 const BLOCK_PORTS: u16 = 100;
@@ -22,26 +22,29 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 pub fn free() -> u16 {
     // Concurrent test processes start at different offsets.
     let start = std::process::id().wrapping_mul(97);
-    for _ in 0..COUNT {
+    for _ in 0..PORT_COUNT {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = (FIRST + start.wrapping_add(step) % COUNT) as u16;
+        let port = (FIRST_PORT + start.wrapping_add(step) % PORT_COUNT) as u16;
         if claim_block(port / BLOCK_PORTS) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
     }
-    panic!("no free port between {FIRST} and {}", FIRST + COUNT);
+    panic!(
+        "no free port between {FIRST_PORT} and {}",
+        FIRST_PORT + PORT_COUNT
+    );
 }
 
 /// Claims a block of ports against other test processes. A port is unbound before its server starts and while that server is
 /// stopped, so binding it does not show that it is free. The claim is an abstract Unix socket, which ends with the process.
 fn claim_block(block: u16) -> bool {
     static CLAIMS: Mutex<VecDeque<(u16, UnixDatagram)>> = Mutex::new(VecDeque::new());
-    let mut claims = CLAIMS.lock().expect("no panic while claiming");
+    let mut claims = CLAIMS.lock().expect("poisoned mutex");
     if claims.iter().any(|(claimed, _)| *claimed == block) {
         return true;
     }
     let name = SocketAddr::from_abstract_name(format!("reeve-test-ports-{block}"));
-    let Ok(socket) = UnixDatagram::bind_addr(&name.expect("a short name")) else {
+    let Ok(socket) = UnixDatagram::bind_addr(&name.expect("socket name too long")) else {
         return false;
     };
     if claims.len() == KEPT_BLOCKS {

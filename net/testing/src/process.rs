@@ -22,20 +22,20 @@ fn status_kilobytes(pid: u32, field: &str) -> u64 {
     let line = status
         .lines()
         .find_map(|line| line.strip_prefix(field))
-        .expect("field in /proc/PID/status");
-    let number = line.split_whitespace().next().expect("a number");
-    number.parse().expect("a number")
+        .expect("no such field in /proc/PID/status");
+    let number = line.split_whitespace().next().expect("not a number");
+    number.parse().expect("not a number")
 }
 
 /// Sends a signal. The process may already have exited.
 pub fn signal(pid: u32, signal: Signal) {
-    let pid = Pid::from_raw(pid as i32).expect("a process id");
+    let pid = Pid::from_raw(pid as i32).expect("invalid PID");
     let _ = kill_process(pid, signal);
 }
 
 /// The number of flush requests completed by the block device that holds `path`, or `None` if there is no such device.
 pub fn completed_flushes(path: &Path) -> Option<u64> {
-    let device = rustix::fs::stat(path).expect("the path exists").st_dev;
+    let device = rustix::fs::stat(path).expect("stat failed").st_dev;
     let numbers = format!(
         "{}:{}",
         rustix::fs::major(device),
@@ -77,6 +77,6 @@ pub fn limit_open_files(pid: u32, more: u64) {
         current: limit,
         maximum: limit,
     };
-    let pid = Pid::from_raw(pid as i32).expect("a process id");
-    prlimit(Some(pid), Resource::Nofile, limit).expect("a lower limit");
+    let pid = Pid::from_raw(pid as i32).expect("invalid PID");
+    prlimit(Some(pid), Resource::Nofile, limit).expect("prlimit failed");
 }

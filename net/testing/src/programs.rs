@@ -27,7 +27,7 @@ pub fn under_test_is_reeve() -> bool {
         let output = Command::new(under_test())
             .arg("--version")
             .output()
-            .expect("the server under test runs");
+            .expect("failed to run the server");
         String::from_utf8_lossy(&output.stdout)
             .to_lowercase()
             .contains("reeve")
@@ -73,8 +73,9 @@ impl Oracle {
         if folder.join("etcd").is_file() && folder.join("etcdctl").is_file() {
             return Some(Oracle { folder });
         }
-        let text =
-            format!("skipped {test}: no etcd to compare with; perf/etcd/build makes it (needs Go)");
+        let text = format!(
+            "skipped {test}: no etcd to compare with; perf/etcd/build builds it (needs Go)"
+        );
         assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
         notice(&text);
         None
@@ -99,7 +100,7 @@ impl Oracle {
         if program.is_file() {
             return Some(program);
         }
-        let text = "no h2spec; perf/etcd/build makes it (needs Go)";
+        let text = "no h2spec; perf/etcd/build builds it (needs Go)";
         assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
         notice(text);
         None

@@ -14,7 +14,7 @@ impl Random {
     /// Takes the seed from `REEVE_SEED` or the clock, and prints the command that reproduces the run.
     pub fn with_logged_seed(test: &str) -> Random {
         let seed = match std::env::var("REEVE_SEED") {
-            Ok(text) => text.parse().expect("REEVE_SEED is a number"),
+            Ok(text) => text.parse().expect("REEVE_SEED must be a number"),
             Err(_) => std::time::SystemTime::now()
                 .duration_since(std::time::UNIX_EPOCH)
                 .map_or(1, |since| since.as_nanos() as u64),
@@ -33,7 +33,7 @@ impl Random {
 
     /// A number from 0 to `end - 1`.
     pub fn below(&mut self, end: u64) -> u64 {
-        assert!(end > 0, "an empty range has no number");
+        assert!(end > 0, "the range must not be empty");
         self.next() % end
     }
 

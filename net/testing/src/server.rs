@@ -132,7 +132,7 @@ impl Launch {
         let temporary = tempfile::Builder::new()
             .prefix("server-")
             .tempdir_in(target::tmp_dir())
-            .expect("a temporary folder");
+            .expect("failed to create a temp dir");
         let peer_port = ports::free();
         let peer_url = format!("http://127.0.0.1:{peer_port}");
         let membership = Membership {
@@ -325,8 +325,8 @@ impl Launch {
             .command()
             .spawn()
             .unwrap_or_else(|error| panic!("{}: {error}", self.program.display()));
-        let stdout = Log::read(child.stdout.take().expect("a pipe"));
-        let stderr = Log::read(child.stderr.take().expect("a pipe"));
+        let stdout = Log::read(child.stdout.take().expect("missing pipe"));
+        let stderr = Log::read(child.stderr.take().expect("missing pipe"));
         Server {
             child,
             stdout,
@@ -341,7 +341,7 @@ impl Launch {
         let ready = server.wait_until_ready();
         assert!(
             ready,
-            "timed out: {} does not serve:\n{}",
+            "timed out: {} did not become ready:\n{}",
             server.launch.program.display(),
             server.stderr.lines_so_far().concat()
         );
@@ -423,7 +423,7 @@ impl Server {
             .filter(|line| !line.contains(r#""level":"info""#))
             .collect();
         if let Ok(Some(status)) = self.child.try_wait() {
-            text.push_str(&format!("The server has ended: {status}\n"));
+            text.push_str(&format!("The server exited: {status}\n"));
         }
         text
     }

@@ -24,13 +24,13 @@ impl SlowDisk {
     /// Creates a cgroup for process `pid` and the disk that holds `path`, initially without a limit. Prints a skip notice and
     /// returns `None` if that is not permitted.
     pub fn of(test: &str, pid: u32, path: &Path) -> Option<SlowDisk> {
-        let made = SlowDisk::try_of(pid, path);
-        if let Err(reason) = &made {
+        let result = SlowDisk::try_of(pid, path);
+        if let Err(reason) = &result {
             notice(&format!(
-                "skipped {test}: the disk cannot be made slow here: {reason}"
+                "skipped {test}: cannot throttle the disk: {reason}"
             ));
         }
-        made.ok()
+        result.ok()
     }
 
     fn try_of(pid: u32, path: &Path) -> Result<SlowDisk, String> {

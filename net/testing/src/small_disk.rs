@@ -18,7 +18,7 @@ pub struct SmallDisk {
 impl SmallDisk {
     /// Mounts a tmpfs. Prints a skip notice and returns `None` if mounting is not permitted.
     pub fn mount(test: &str, megabytes: u64) -> Option<SmallDisk> {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("failed to create a temp dir");
         let options = format!("size={megabytes}m");
         let mounted = mount(&["-t", "tmpfs", "-o", &options, "tmpfs"], folder.path());
         if !mounted {
@@ -36,14 +36,14 @@ impl SmallDisk {
 
     /// Fills the file system until only `megabytes` are free.
     pub fn fill_until_free(&self, megabytes: u64) {
-        let found = rustix::fs::statvfs(self.path()).expect("a file system");
+        let found = rustix::fs::statvfs(self.path()).expect("statvfs failed");
         let free = found.f_bavail * found.f_frsize;
-        let taken = free
+        let filler_bytes = free
             .checked_sub(megabytes << 20)
-            .expect("enough free space");
-        let file = File::create(self.path().join("taken")).expect("a file");
+            .expect("not enough free space");
+        let file = File::create(self.path().join("taken")).expect("failed to create the file");
         let flags = FallocateFlags::empty();
-        rustix::fs::fallocate(&file, flags, 0, taken).expect("there is free space");
+        rustix::fs::fallocate(&file, flags, 0, filler_bytes).expect("fallocate failed");
     }
 
     /// Grows the file system to four times its original size.

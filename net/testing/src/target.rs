@@ -6,14 +6,16 @@
 use std::path::PathBuf;
 
 fn test_executable() -> PathBuf {
-    std::env::current_exe().expect("the path of the test executable")
+    std::env::current_exe().expect("cannot locate the test executable")
 }
 
 /// `target/PROFILE`, which holds the programs built with this test.
 pub(crate) fn profile_dir() -> PathBuf {
     let executable = test_executable();
     let directory = executable.ancestors().nth(2);
-    directory.expect("a test in target/PROFILE/deps").to_owned()
+    directory
+        .expect("the test must be in target/PROFILE/deps")
+        .to_owned()
 }
 
 /// The subdirectory `target/NAME`.
@@ -24,7 +26,7 @@ pub(crate) fn subdirectory(name: &str) -> PathBuf {
 /// `target/tmp`, created if necessary. Unlike `/tmp`, it is rarely a tmpfs.
 pub(crate) fn tmp_dir() -> PathBuf {
     let directory = subdirectory("tmp");
-    std::fs::create_dir_all(&directory).expect("target/tmp can be created");
+    std::fs::create_dir_all(&directory).expect("mkdir failed");
     directory
 }
 

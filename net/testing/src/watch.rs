@@ -36,17 +36,17 @@ impl WatchStream {
         };
         let (requests, receiver) = channel(1);
         let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
-        sent.expect("the stream is open");
+        sent.expect("the stream must be open");
         let responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
-            .expect("a watch opens");
+            .expect("failed to open the watch");
         let mut stream = WatchStream {
             _requests: requests,
             responses,
         };
-        let begun = stream.next().await;
-        assert!(begun.response.created, "{:?}", begun.response);
+        let confirmation = stream.next().await;
+        assert!(confirmation.response.created, "{:?}", confirmation.response);
         stream
     }
 
@@ -55,7 +55,9 @@ impl WatchStream {
         let message = tokio::time::timeout(MESSAGE_TIMEOUT, self.responses.message()).await;
         let message =
             message.unwrap_or_else(|_| panic!("timed out: no message in {MESSAGE_TIMEOUT:?}"));
-        let message = message.expect("the watch stays open").expect("a message");
+        let message = message
+            .expect("the watch must stay open")
+            .expect("no message");
         WatchMessage {
             length: message.len(),
             response: decode("Watch", message),

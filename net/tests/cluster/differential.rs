@@ -41,8 +41,8 @@ impl ThreeMembers {
     fn make_leader(&mut self) {
         // `Cluster::make_leader` starts a tokio runtime, and this thread may already be inside one.
         thread::scope(|scope| {
-            let led = scope.spawn(|| self.cluster.make_leader(0));
-            led.join().expect("a leader transfer");
+            let transfer = scope.spawn(|| self.cluster.make_leader(0));
+            transfer.join().expect("the thread panicked");
         });
     }
 }

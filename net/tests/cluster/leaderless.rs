@@ -51,19 +51,24 @@ const UNARY: [&str; 20] = [
 ];
 
 /// A response stream, and the sender that keeps the request stream open.
-struct Open {
+struct OpenStream {
     name: &'static str,
     requests: Sender<Bytes>,
     responses: Result<Streaming<Bytes>, Status>,
 }
 
-impl Open {
-    async fn new(client: &mut Client, name: &'static str, path: &str, first: Vec<u8>) -> Open {
+impl OpenStream {
+    async fn new(
+        client: &mut Client,
+        name: &'static str,
+        path: &str,
+        first: Vec<u8>,
+    ) -> OpenStream {
         let (requests, receiver) = channel(8);
         let queued = requests.send(Bytes::from(first)).await;
-        queued.expect("a request");
+        queued.expect("request failed");
         let responses = client.stream_raw(path, ReceiverStream::new(receiver)).await;
-        Open {
+        OpenStream {
             name,
             requests,
             responses,
@@ -87,7 +92,7 @@ impl Open {
         };
         let ended = timeout(NO_LEADER_TIMEOUT, end).await;
         drop(self.requests);
-        ended.unwrap_or_else(|_| format!("{} goes on", self.name))
+        ended.unwrap_or_else(|_| format!("{} is still open", self.name))
     }
 }
 
@@ -107,12 +112,12 @@ fn watch() -> Vec<u8> {
     WatchRequest { request_union }.encode_to_vec()
 }
 
-async fn streams(client: &mut Client, names: [&'static str; 2], lease: i64) -> [Open; 2] {
+async fn streams(client: &mut Client, names: [&'static str; 2], lease: i64) -> [OpenStream; 2] {
     let keep_alive = LeaseKeepAliveRequest { id: lease }.encode_to_vec();
     let path = lease_methods::LEASE_KEEP_ALIVE;
     [
-        Open::new(client, names[0], watch_methods::WATCH, watch()).await,
-        Open::new(client, names[1], path, keep_alive).await,
+        OpenStream::new(client, names[0], watch_methods::WATCH, watch()).await,
+        OpenStream::new(client, names[1], path, keep_alive).await,
     ]
 }
 
@@ -170,20 +175,20 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
     let endpoint = cluster.members[2].endpoint();
     run(async {
         let mut plain = Client::connect(&endpoint).await;
-        plain.put(b"key", b"value").await.expect("a put");
+        plain.put(b"key", b"value").await.expect("put failed");
         let grant = LeaseGrantRequest { ttl: 600, id: 7 };
         let granted = plain.call(lease_methods::LEASE_GRANT, &grant).await;
-        let lease: LeaseGrantResponse = granted.expect("a lease");
-        let mut demanding = plain.clone().require_leader();
-        let before = ["a watch from before", "a keepalive from before"];
-        let open = streams(&mut demanding, before, lease.id).await;
+        let lease: LeaseGrantResponse = granted.expect("lease grant failed");
+        let mut requiring_leader = plain.clone().require_leader();
+        let before = ["an existing watch", "an existing keepalive"];
+        let open = streams(&mut requiring_leader, before, lease.id).await;
         for path in [kv_methods::RANGE, kv_methods::PUT] {
             let put = PutRequest {
                 key: Bytes::from_static(b"key"),
                 ..PutRequest::default()
             };
-            let response = demanding.call_raw(path, Bytes::from(put.encode_to_vec()));
-            response.await.expect("there is a leader");
+            let response = requiring_leader.call_raw(path, Bytes::from(put.encode_to_vec()));
+            response.await.expect("the cluster must have a leader");
         }
         cluster.kill(1);
         // etcd's alerts interpret heartbeat send failures as a slow leader disk, so heartbeats to a member that is down must not
@@ -197,11 +202,11 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
 
         let mut outcomes = Vec::new();
         for path in UNARY {
-            let response = demanding.call_raw(path, Bytes::new()).await;
+            let response = requiring_leader.call_raw(path, Bytes::new()).await;
             outcomes.push(describe(path, response.as_ref().map(drop)));
         }
         let now = ["a new watch", "a new keepalive"];
-        let new = streams(&mut demanding, now, lease.id).await;
+        let new = streams(&mut requiring_leader, now, lease.id).await;
         for stream in new.into_iter().chain(open) {
             outcomes.push(stream.end().await);
         }
@@ -221,8 +226,8 @@ fn require_leader_requests_fail_without_a_leader() {
     let ports: Vec<(u16, u16)> = (0..3).map(|_| (ports::free(), ports::free())).collect();
     let actual = outcomes(programs::under_test(), &ports);
     let refusal = "Unavailable etcdserver: no leader";
-    let demanding = &actual[..UNARY.len() + 4];
-    let answered: Vec<&String> = demanding
+    let requiring_leader = &actual[..UNARY.len() + 4];
+    let answered: Vec<&String> = requiring_leader
         .iter()
         .filter(|outcome| !outcome.ends_with(refusal))
         .collect();

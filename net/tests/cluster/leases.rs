@@ -38,12 +38,12 @@ impl Renewer {
     async fn grpc(endpoint: &str) -> Renewer {
         let (sender, receiver) = unbounded_channel();
         // A server may hold back the response headers until its first message.
-        sender.send(Bytes::new()).expect("an open channel");
+        sender.send(Bytes::new()).expect("the channel is closed");
         let mut client = Client::connect(endpoint).await;
         let requests = UnboundedReceiverStream::new(receiver);
         let stream = client.stream_raw(lease_methods::LEASE_KEEP_ALIVE, requests);
-        let mut responses = stream.await.expect("a stream");
-        responses.message().await.expect("a response");
+        let mut responses = stream.await.expect("failed to open the stream");
+        responses.message().await.expect("no valid response");
         Renewer::Grpc(sender, Box::new(responses))
     }
 
@@ -54,13 +54,16 @@ impl Renewer {
             Renewer::Grpc(sender, responses) => {
                 for &id in &ids {
                     let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
-                    sender.send(request.into()).expect("an open stream");
+                    sender
+                        .send(request.into())
+                        .expect("the stream must be open");
                 }
                 for id in ids {
-                    let message = responses.message().await.expect("a response");
-                    let response =
-                        pb::LeaseKeepAliveResponse::decode(message.expect("an open stream"));
-                    let response = response.expect("a valid response");
+                    let message = responses.message().await.expect("no valid response");
+                    let response = pb::LeaseKeepAliveResponse::decode(
+                        message.expect("the stream must be open"),
+                    );
+                    let response = response.expect("invalid response");
                     assert_eq!((response.id, response.ttl), (id, ttl));
                 }
             }
@@ -69,7 +72,7 @@ impl Renewer {
                 let requests = ids.iter().map(|id| format!(r#"{{"ID":"{id}"}}"#));
                 let (body, mut http) = (requests.collect::<String>(), Http::connect(endpoint));
                 let post = move || http.request("POST", "/v3/lease/keepalive", &[], &body);
-                let response = spawn_blocking(post).await.expect("a response");
+                let response = spawn_blocking(post).await.expect("no valid response");
                 assert_eq!(response.body.lines().count(), ids.len());
                 for (line, id) in response.body.lines().zip(ids) {
                     let expected = format!(r#""ID":"{id}","TTL":"{ttl}""#);
@@ -84,14 +87,14 @@ async fn grant_with_key(mut client: Client, id: i64) -> i64 {
     let ttl = TTL.as_secs().cast_signed();
     let grant = pb::LeaseGrantRequest { ttl, id }.encode_to_vec();
     let granted = client.call_raw(lease_methods::LEASE_GRANT, grant.into());
-    granted.await.expect("a lease");
+    granted.await.expect("lease grant failed");
     let put = pb::PutRequest {
         key: format!("leased/{id}").into(),
         lease: id,
         ..Default::default()
     };
     let put = client.call_raw(kv_methods::PUT, put.encode_to_vec().into());
-    put.await.expect("a put");
+    put.await.expect("put failed");
     id
 }
 
@@ -108,7 +111,7 @@ async fn hold_leases(client: &Client, mut renewer: Renewer, count: i64, duration
             let Some(id) = grants.join_next().await else {
                 break;
             };
-            granted.borrow_mut().push(id.expect("a grant"));
+            granted.borrow_mut().push(id.expect("lease grant failed"));
         }
         end.set(Some(Instant::now() + duration));
     };
@@ -131,7 +134,10 @@ async fn hold_leases(client: &Client, mut renewer: Renewer, count: i64, duration
 }
 
 async fn leased_keys(client: &mut Client) -> i64 {
-    client.count(b"leased/", b"leased0").await.expect("a count")
+    client
+        .count(b"leased/", b"leased0")
+        .await
+        .expect("count failed")
 }
 
 /// A `grpc-proxy` process that is killed on drop.
@@ -144,8 +150,13 @@ impl Proxy {
         let mut command = Command::new(programs::under_test());
         command.args(["grpc-proxy", "start", "--endpoints", member]);
         command.args(["--listen-addr", &endpoint]);
-        let mut proxy = Proxy(command.stderr(Stdio::piped()).spawn().expect("a proxy"));
-        let log = Log::read(proxy.0.stderr.take().expect("piped stderr"));
+        let mut proxy = Proxy(
+            command
+                .stderr(Stdio::piped())
+                .spawn()
+                .expect("failed to start the proxy"),
+        );
+        let log = Log::read(proxy.0.stderr.take().expect("missing pipe"));
         let is_ready = |line: &String| line.contains("started gRPC proxy");
         assert!(log.wait(TIMEOUT, |lines| lines.iter().any(is_ready)));
         (proxy, endpoint)
@@ -228,22 +239,25 @@ fn responses_may_stay_unread(uses_proxy: bool) {
         .map_or(server.endpoint(), |(_, endpoint)| endpoint.clone());
     run(async {
         let Renewer::Grpc(sender, mut responses) = Renewer::grpc(&endpoint).await else {
-            unreachable!("a gRPC stream was opened");
+            unreachable!("expected a gRPC stream");
         };
         for id in 1..=RENEWALS {
             let request = pb::LeaseKeepAliveRequest { id }.encode_to_vec();
-            sender.send(request.into()).expect("an open stream");
+            sender
+                .send(request.into())
+                .expect("the stream must be open");
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while renewals_answered(&server.endpoint()) < RENEWALS {
             assert!(!sender.is_closed(), "the stream has ended");
-            assert!(begun.elapsed() < TIMEOUT, "the stream has stalled");
+            assert!(started_at.elapsed() < TIMEOUT, "the stream has stalled");
             sleep(Duration::from_millis(100)).await;
         }
         for id in 1..=RENEWALS {
-            let message = responses.message().await.expect("a response");
-            let response = pb::LeaseKeepAliveResponse::decode(message.expect("an open stream"));
-            assert_eq!(response.expect("a valid response").id, id);
+            let message = responses.message().await.expect("no valid response");
+            let response =
+                pb::LeaseKeepAliveResponse::decode(message.expect("the stream must be open"));
+            assert_eq!(response.expect("invalid response").id, id);
         }
     });
 }
@@ -314,7 +328,7 @@ fn lease_expiry_benchmark() {
             let mut slowest = Duration::ZERO;
             while !is_done.get() {
                 let start = Instant::now();
-                writer.put(b"other", b"value").await.expect("a put");
+                writer.put(b"other", b"value").await.expect("put failed");
                 slowest = slowest.max(start.elapsed());
             }
             slowest
@@ -322,7 +336,10 @@ fn lease_expiry_benchmark() {
         let waiting = async {
             sleep_until(last_deadline.into()).await;
             while leased_keys(&mut client).await > 0 {
-                assert!(last_deadline.elapsed() < TIMEOUT, "keys are left");
+                assert!(
+                    last_deadline.elapsed() < TIMEOUT,
+                    "leased keys did not expire"
+                );
                 sleep(Duration::from_millis(100)).await;
             }
             is_done.set(true);

@@ -18,7 +18,7 @@ use reeve_testing::{env_number, notice, ports, process, programs, run};
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for one Status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether the server under test supports multi-member clusters. Prints a skip notice if not.
 pub fn server_supports_clustering(test: &str) -> bool {
@@ -105,12 +105,12 @@ impl Plan {
         if let Some(network) = &network {
             network.set_latency(self.latency);
         }
-        let reached = |member: usize| match &network {
+        let advertised_port = |member: usize| match &network {
             Some(network) => network.port(member),
             None => listening[member],
         };
         let initial_cluster = (0..self.members)
-            .map(|member| format!("{}={}", name(member), url(reached(member))))
+            .map(|member| format!("{}={}", name(member), url(advertised_port(member))))
             .collect::<Vec<_>>()
             .join(",");
         let launches = (0..self.members).map(|member| {
@@ -120,7 +120,7 @@ impl Plan {
                 .peer_port(listening[member])
                 .membership(Membership {
                     name: name(member),
-                    peer_url: url(reached(member)),
+                    peer_url: url(advertised_port(member)),
                     initial_cluster: initial_cluster.clone(),
                 });
             change(member, launch)
@@ -174,7 +174,7 @@ impl Cluster {
         let ready = self.members[member].wait_until_ready();
         assert!(
             ready,
-            "timed out: {} does not serve:\n{}",
+            "timed out: {} did not become ready:\n{}",
             name(member),
             self.printed()
         );
@@ -193,7 +193,7 @@ impl Cluster {
     pub fn network(&self) -> &Network {
         self.network
             .as_ref()
-            .expect("this cluster is started through a network")
+            .expect("the cluster has no proxy network")
     }
 
     /// The client endpoint of each member.
@@ -241,7 +241,7 @@ impl Cluster {
     pub fn assert_all_running(&mut self) {
         let ended = (0..self.members.len()).find(|member| !self.members[*member].is_running());
         if let Some(member) = ended {
-            panic!("{} has ended:\n{}", name(member), self.printed());
+            panic!("{} exited:\n{}", name(member), self.printed());
         }
     }
 
@@ -265,7 +265,7 @@ impl Cluster {
                 "no leader in {LEADER_TIMEOUT:?}: {statuses:?}\n{}",
                 self.printed()
             );
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -283,7 +283,7 @@ impl Cluster {
                 self.printed()
             );
             run(move_leader(&self.endpoints(), leader, member));
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 

@@ -46,29 +46,31 @@ const REQUESTS: [(&str, &str, &str); 21] = [
 
 /// Sends a request. Returns the status line, the compared headers and the body.
 fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the peer port");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("failed to connect");
     let timeout = Some(RESPONSE_TIMEOUT);
-    stream.set_read_timeout(timeout).expect("a timeout");
+    stream
+        .set_read_timeout(timeout)
+        .expect("failed to set the read timeout");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
-    stream.write_all(request.as_bytes()).expect("a request");
+    stream.write_all(request.as_bytes()).expect("write failed");
     let mut response = String::new();
     let read = stream.read_to_string(&mut response);
     read.unwrap_or_else(|error| panic!("{method} {path}: {error}"));
     let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     let mut lines = head.lines();
-    let mut shown = vec![lines.next().unwrap_or_default().to_owned()];
+    let mut compared = vec![lines.next().unwrap_or_default().to_owned()];
     let is_compared = |line: &&str| {
         let name = line.split(':').next().unwrap_or_default();
         FIELDS.contains(&name.to_ascii_lowercase().as_str())
     };
     let mut fields: Vec<String> = lines.filter(is_compared).map(str::to_owned).collect();
     fields.sort();
-    shown.extend(fields);
-    shown.push(body.to_owned());
-    shown.join("\n")
+    compared.extend(fields);
+    compared.push(body.to_owned());
+    compared.join("\n")
 }
 
 /// The responses from a cluster of one program, in which the first member is the leader and the second a follower.
@@ -98,10 +100,11 @@ fn responses(
     };
     assert_eq!(second_alone.run(&words, "").code, Some(0));
     let words = ["member", "list"].map(String::from);
-    let list = String::from_utf8(etcdctl.run(&words, "").stdout).expect("a list");
+    let list = String::from_utf8(etcdctl.run(&words, "").stdout).expect("invalid UTF-8");
     let line = list.lines().find(|line| line.contains(", m2,"));
     let second = line.and_then(|line| line.split(", ").next());
-    let second = u64::from_str_radix(second.expect("the second member"), 16).expect("an id");
+    let second =
+        u64::from_str_radix(second.expect("invalid member ID"), 16).expect("invalid hex number");
 
     let mut responses = Vec::new();
     for (_, peer_port) in &ports[..2] {

@@ -33,7 +33,7 @@ fn join(by: &Server, members: &[(String, u16)], own: &(String, u16), change: Cha
         };
         let added: Result<MemberAddResponse, _> =
             client.call(cluster_methods::MEMBER_ADD, &request).await;
-        added.expect("a member is added");
+        added.expect("member add failed");
     });
     let all = members.iter().chain([own]);
     let pairs: Vec<String> = all
@@ -50,7 +50,7 @@ fn join(by: &Server, members: &[(String, u16)], own: &(String, u16), change: Cha
     let server = change(launch).spawn();
     assert!(
         server.wait_until_ready(),
-        "{} does not serve:\n{}",
+        "{} did not become ready:\n{}",
         own.0,
         server.stderr.lines_so_far().concat()
     );
@@ -63,7 +63,7 @@ fn remove(by: &Server, id: u64) {
         let request = MemberRemoveRequest { id };
         let removed: Result<MemberRemoveResponse, _> =
             client.call(cluster_methods::MEMBER_REMOVE, &request).await;
-        removed.expect("a member is removed");
+        removed.expect("member remove failed");
     });
 }
 
@@ -94,11 +94,11 @@ fn a_member_that_was_away_while_all_others_were_replaced() {
     if !server_supports_clustering("a_member_that_was_away_while_all_others_were_replaced") {
         return;
     }
-    let mut back = rejoin_after_replacement(
+    let mut rejoined = rejoin_after_replacement(
         |launch| launch.argument("--strict-reconfig-check=false"),
         |_| {},
     );
-    back.assert_votes();
+    rejoined.assert_votes();
 }
 
 /// The other members also write more than their Raft logs retain, so the returning member needs a snapshot from peers that it does
@@ -116,20 +116,20 @@ fn a_member_far_behind_while_all_others_were_replaced() {
             .argument("--snapshot-catchup-entries=10")
             .argument("--strict-reconfig-check=false")
     };
-    let mut back = rejoin_after_replacement(short_log, |by| {
+    let mut rejoined = rejoin_after_replacement(short_log, |by| {
         run(async {
             let mut client = Client::connect(&by.endpoint()).await;
             for number in 0..400 {
                 let key = format!("large {number}");
                 let put = client.put(key.as_bytes(), &incompressible(16 << 10)).await;
-                put.expect("a write");
+                put.expect("write failed");
             }
         });
     });
     let installed = |line: &String| line.contains("installed a snapshot of entry");
-    let log = &back.cluster.members[2].stderr;
+    let log = &rejoined.cluster.members[2].stderr;
     assert!(log.wait(WAIT_TIMEOUT, |lines| lines.iter().any(installed)));
-    back.assert_votes();
+    rejoined.assert_votes();
 }
 
 /// A member that has rejoined its cluster after all other members were replaced.
@@ -180,7 +180,7 @@ fn rejoin_after_replacement(change: Change, meanwhile: impl Fn(&Server)) -> Rejo
     put(&cluster.members[2], "it is back");
     let found = run(async {
         let mut client = Client::connect(&cluster.members[2].endpoint()).await;
-        client.get(b"key").await.expect("a read")
+        client.get(b"key").await.expect("read failed")
     });
     assert_eq!(found.kvs[0].value, "it is back");
     Rejoined {

@@ -24,7 +24,7 @@ fn built(path: &str, test: &str) -> Option<PathBuf> {
 
 /// Runs a session, which must print `ok` last and leave the server running.
 fn run(mut session: Command, server: &mut Server) {
-    let output = session.output().expect("the session starts");
+    let output = session.output().expect("failed to start the session");
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
         output.status.success() && printed.ends_with("ok\n"),

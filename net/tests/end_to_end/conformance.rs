@@ -19,13 +19,13 @@ fn h2spec_passes_in_strict_mode() {
     };
     let mut server = Launch::under_test().start();
     let endpoint = server.endpoint();
-    let (_, port) = endpoint.rsplit_once(':').expect("an endpoint has a port");
+    let (_, port) = endpoint.rsplit_once(':').expect("missing port");
     let output = Command::new(h2spec)
         .args(["--strict", "--timeout", "10"])
         .args(["--path", "/etcdserverpb.KV/Range"])
         .args(["--host", "127.0.0.1", "--port", port])
         .output()
-        .expect("h2spec runs");
+        .expect("failed to run h2spec");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{report}");
     // Make sure that h2spec actually ran its checks.

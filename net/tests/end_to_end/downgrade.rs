@@ -8,7 +8,7 @@ use reeve_testing::server::{Launch, Server};
 fn fetch(server: &Server, path: &str, body: &str) -> serde_json::Value {
     let mut http = Http::connect(&server.endpoint());
     let response = http.request("POST", &format!("/v3/maintenance/{path}"), &[], body);
-    serde_json::from_str(&response.body).expect("JSON")
+    serde_json::from_str(&response.body).expect("invalid JSON")
 }
 
 /// The downgrade state according to Status and the peer port.
@@ -30,19 +30,19 @@ fn a_downgrade_is_recorded_until_it_is_cancelled() {
         return;
     }
     let mut server = Launch::under_test().start();
-    let nothing = (None, "false".to_owned());
-    let something = (Some("3.6.0".to_owned()), "true".to_owned());
+    let no_downgrade = (None, "false".to_owned());
+    let downgrading = (Some("3.6.0".to_owned()), "true".to_owned());
     let enable = r#"{"action":"ENABLE","version":"3.6"}"#;
-    assert_eq!(downgrade_state(&server), nothing);
+    assert_eq!(downgrade_state(&server), no_downgrade);
     assert_eq!(fetch(&server, "downgrade", enable)["version"], "3.7");
-    assert_eq!(downgrade_state(&server), something);
+    assert_eq!(downgrade_state(&server), downgrading);
     let again = fetch(&server, "downgrade", enable);
     let in_progress = "etcdserver: cluster has a downgrade job in progress";
     assert_eq!(again["message"], in_progress, "{again}");
     server.kill();
     server.restart();
-    assert_eq!(downgrade_state(&server), something);
+    assert_eq!(downgrade_state(&server), downgrading);
     let cancelled = fetch(&server, "downgrade", r#"{"action":"CANCEL"}"#);
     assert_eq!(cancelled["version"], "3.7", "{cancelled}");
-    assert_eq!(downgrade_state(&server), nothing);
+    assert_eq!(downgrade_state(&server), no_downgrade);
 }

@@ -22,7 +22,8 @@ struct MountedFileSystem(TempDir);
 impl MountedFileSystem {
     /// Mounts a file system. Prints a skip notice and returns `None` if that is not permitted.
     fn mount(test: &str, arguments: &[&str]) -> Option<MountedFileSystem> {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let folder =
+            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
         let output = Command::new("mount")
             .args(arguments)
             .arg(folder.path())
@@ -30,9 +31,9 @@ impl MountedFileSystem {
         match output {
             Ok(output) if output.status.success() => Some(MountedFileSystem(folder)),
             refused => {
-                let why =
+                let reason =
                     refused.map(|output| String::from_utf8_lossy(&output.stderr).into_owned());
-                notice(&format!("skipped {test}: cannot be mounted here: {why:?}"));
+                notice(&format!("skipped {test}: mount failed: {reason:?}"));
                 None
             }
         }
@@ -59,7 +60,7 @@ async fn write(server: &Server, from: u64) {
     for number in from..from + KEYS {
         let key = number.to_string();
         let written = client.put(key.as_bytes(), &value(number)).await;
-        written.expect("a put");
+        written.expect("put failed");
     }
 }
 
@@ -67,7 +68,7 @@ async fn check(server: &Server, up_to: u64) {
     let mut client = Client::connect(&server.endpoint()).await;
     for number in 0..up_to {
         let response = client.get(number.to_string().as_bytes()).await;
-        let response = response.expect("a get");
+        let response = response.expect("get failed");
         let found = response.kvs.first().map(|pair| &pair.value[..]);
         assert!(found == Some(&value(number)[..]), "key {number}");
     }
@@ -101,11 +102,12 @@ fn a_file_system_without_fallocate() {
 
 /// Formats an image file with this file system type and mounts it.
 fn formatted(test: &str, kind: &str) -> Option<(NamedTempFile, MountedFileSystem)> {
-    let image = NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a file");
-    image.as_file().set_len(1 << 30).expect("a sparse file");
+    let image =
+        NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create the file");
+    image.as_file().set_len(1 << 30).expect("ftruncate failed");
     let program = format!("mkfs.{kind}");
-    let made = Command::new(&program).arg(image.path()).output();
-    if !made.is_ok_and(|output| output.status.success()) {
+    let mkfs = Command::new(&program).arg(image.path()).output();
+    if !mkfs.is_ok_and(|output| output.status.success()) {
         notice(&format!("skipped {test}: no {program}"));
         return None;
     }
@@ -136,8 +138,8 @@ fn btrfs_overwrites_in_place() {
     };
     serves_in(disk.0.path());
     let member = disk.0.path().join("data/member");
-    let log = fs::read_dir(member.join("reeve-wal")).expect("the log");
-    let segments = log.map(|entry| entry.expect("an entry").path());
+    let log = fs::read_dir(member.join("reeve-wal")).expect("failed to list the directory");
+    let segments = log.map(|entry| entry.expect("readdir failed").path());
     let is_segment = |path: &PathBuf| path.extension().is_some_and(|suffix| suffix == "wal");
     let files: Vec<PathBuf> = segments
         .filter(is_segment)
@@ -145,8 +147,8 @@ fn btrfs_overwrites_in_place() {
         .collect();
     assert!(files.len() > 1);
     for path in files {
-        let file = File::open(&path).expect("a file");
-        let flags = rustix::fs::ioctl_getflags(&file).expect("btrfs has flags");
+        let file = File::open(&path).expect("failed to open the file");
+        let flags = rustix::fs::ioctl_getflags(&file).expect("failed to get the inode flags");
         assert!(flags.contains(IFlags::NOCOW), "{}", path.display());
     }
 }
@@ -156,10 +158,11 @@ fn btrfs_overwrites_in_place() {
 fn data_in_the_lower_layer_of_an_overlay() {
     let test = "data_in_the_lower_layer_of_an_overlay";
     let _permit = scheduler::shared();
-    let layers = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let layers =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let layer = |name: &str| {
         let path = layers.path().join(name);
-        fs::create_dir(&path).expect("a directory");
+        fs::create_dir(&path).expect("mkdir failed");
         path
     };
     let [lower, upper, work] = ["lower", "upper", "work"].map(layer);
@@ -196,14 +199,15 @@ fn two_servers_cannot_share_a_wal() {
     if !only_for_reeve("two_servers_cannot_share_a_wal") {
         return;
     }
-    let log = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let log =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let flag = format!("--wal-dir={}", log.path().display());
     let server = Launch::under_test().argument(&flag).start();
     run(write(&server, 0));
     let exit = Launch::under_test().argument(&flag).run_until_exit();
     assert_eq!(exit.code, Some(1), "{}", exit.stderr);
-    let says_why = exit.stderr.contains("use a different --wal-dir");
-    assert!(says_why, "{}", exit.stderr);
+    let has_advice = exit.stderr.contains("use a different --wal-dir");
+    assert!(has_advice, "{}", exit.stderr);
     run(write(&server, KEYS));
     let mut server = server;
     server.kill();
@@ -233,16 +237,16 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
     let lock = File::options()
         .write(true)
         .open(server.data_dir().join("member/reeve.lock"))
-        .expect("the lock is there");
+        .expect("failed to open the lock file");
     server.kill();
     let started_at = Instant::now();
-    let at_first = lock.try_lock();
+    let first_attempt = lock.try_lock();
     if server.launch().has_disk_threads() {
         // Without io_uring, a thread performs the write, and the process exits only after all its threads have exited.
-        assert!(at_first.is_ok(), "{at_first:?}");
+        assert!(first_attempt.is_ok(), "{first_attempt:?}");
     } else {
         assert!(
-            matches!(at_first, Err(TryLockError::WouldBlock)),
+            matches!(first_attempt, Err(TryLockError::WouldBlock)),
             "the lock was released with a write in flight"
         );
     }

@@ -29,7 +29,10 @@ fn a_watch_created_during_writes_misses_no_event() {
             writers.spawn(async move {
                 let key = format!("key {number}");
                 loop {
-                    client.put(key.as_bytes(), b"value").await.expect("a put");
+                    client
+                        .put(key.as_bytes(), b"value")
+                        .await
+                        .expect("put failed");
                 }
             });
         }
@@ -52,21 +55,21 @@ async fn watch_for_a_while(mut client: Client) {
     };
     let (requests, receiver) = channel(1);
     let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
-    sent.expect("the stream is open");
+    sent.expect("the stream must be open");
     let mut responses = client
         .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
         .await
-        .expect("a watch opens");
+        .expect("failed to open the watch");
     // The first response confirms the watch and gives its start revision.
     let mut expected: Option<i64> = None;
     let mut seen = 0;
     while seen < EVENTS {
-        let message = responses.message().await.expect("the watch stays open");
-        let response: WatchResponse = decode(watch_methods::WATCH, message.expect("a message"));
-        let created = response.header.expect("a header").revision;
+        let message = responses.message().await.expect("the watch must stay open");
+        let response: WatchResponse = decode(watch_methods::WATCH, message.expect("no message"));
+        let created = response.header.expect("missing header").revision;
         let expected = expected.get_or_insert(created + 1);
         for event in response.events {
-            let revision = event.kv.expect("a key-value").mod_revision;
+            let revision = event.kv.expect("missing key-value").mod_revision;
             assert_eq!(revision, *expected, "an event is missing");
             *expected += 1;
             seen += 1;

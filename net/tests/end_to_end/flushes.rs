@@ -20,13 +20,13 @@ fn each_put_of_one_client_flushes_the_disk() {
     if programs::under_test_is_reeve() {
         let traced = Launch::under_test().io("epoll").argument("--trace-puts");
         let server = flushes_for_each_put(traced);
-        let is_told = |lines: &[String]| {
+        let is_logged = |lines: &[String]| {
             let mut reports = lines
                 .iter()
                 .filter(|line| line.contains("put latency by stage"));
             reports.any(|line| line.contains("'write and fsync the WAL' (p50: "))
         };
-        assert!(server.stderr.wait(LOG_TIMEOUT, is_told));
+        assert!(server.stderr.wait(LOG_TIMEOUT, is_logged));
     }
 }
 
@@ -37,14 +37,17 @@ fn flushes_for_each_put(launch: Launch) -> Server {
         let mut client = Client::connect(&server.endpoint()).await;
         for number in 0..PUTS {
             let key = format!("key {number}");
-            client.put(key.as_bytes(), b"value").await.expect("a put");
+            client
+                .put(key.as_bytes(), b"value")
+                .await
+                .expect("put failed");
         }
     });
     let Some(before) = before else {
-        notice("skipped flushes: the build folder lies on no block device of its own");
+        notice("skipped flushes: the build directory is not on a block device");
         return server;
     };
-    let after = completed_flushes(server.data_dir()).expect("the device is still there");
+    let after = completed_flushes(server.data_dir()).expect("the device is gone");
     let flushed = after - before;
     assert!(
         flushed >= PUTS,

@@ -29,7 +29,7 @@ fn grpc_health_matches_etcd() {
             let request = prost::Message::encode_to_vec(&HealthListRequest {});
             let response = client.call_raw(LIST, request.into()).await;
             let list: HealthListResponse =
-                prost::Message::decode(response.expect("a list")).expect("a list");
+                prost::Message::decode(response.expect("List failed")).expect("List failed");
             results.push(format!("{list:?}"));
             results
         })

@@ -14,9 +14,9 @@ use reeve_testing::grpc::{Client, decode};
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-const VALUE: usize = 1 << 20;
+const VALUE_BYTES: usize = 1 << 20;
 /// With this many megabytes of memory, the server caches 32 MiB of pages.
-const MEMORY: u64 = 80;
+const MEMORY_MEGABYTES: u64 = 80;
 const LARGE_VALUES: usize = 80;
 /// Time limit for each message. It only detects hangs.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,23 +24,26 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
 #[test]
 fn a_watch_catches_up_on_a_store_larger_than_memory() {
     let _permit = scheduler::shared();
-    let server = Launch::under_test().memory(MEMORY).start();
+    let server = Launch::under_test().memory(MEMORY_MEGABYTES).start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let value = incompressible(VALUE);
-        client.put(b"small", b"first").await.expect("a put");
+        let value = incompressible(VALUE_BYTES);
+        client.put(b"small", b"first").await.expect("put failed");
         for number in 0..LARGE_VALUES {
             let key = format!("large {number:04}");
-            client.put(key.as_bytes(), &value).await.expect("a put");
+            client
+                .put(key.as_bytes(), &value)
+                .await
+                .expect("put failed");
         }
-        client.put(b"small", b"last").await.expect("a put");
+        client.put(b"small", b"last").await.expect("put failed");
         let small = first_events(client.clone(), b"small", b"smalm", false, 2).await;
         assert_eq!(small.len(), 2);
         assert_eq!(small[1].1, 4);
         let large = first_events(client.clone(), b"large", b"largf", false, LARGE_VALUES).await;
         for (number, (key, length, _)) in large.iter().enumerate() {
             assert_eq!(key, format!("large {number:04}").as_bytes());
-            assert_eq!(*length, VALUE);
+            assert_eq!(*length, VALUE_BYTES);
         }
         // The previous values have to be read from the store too.
         for number in 0..3 {
@@ -48,12 +51,12 @@ fn a_watch_catches_up_on_a_store_larger_than_memory() {
             client
                 .put(key.as_bytes(), b"small now")
                 .await
-                .expect("a put");
+                .expect("put failed");
         }
         let again = first_events(client, b"large", b"largf", true, LARGE_VALUES + 3).await;
         let previous: Vec<usize> = again.iter().map(|event| event.2).collect();
         assert_eq!(previous[..LARGE_VALUES], vec![0; LARGE_VALUES]);
-        assert_eq!(previous[LARGE_VALUES..], [VALUE; 3]);
+        assert_eq!(previous[LARGE_VALUES..], [VALUE_BYTES; 3]);
     });
 }
 
@@ -77,19 +80,21 @@ async fn first_events(
     };
     let (requests, receiver) = channel(1);
     let sent = requests.send(Bytes::from(request.encode_to_vec())).await;
-    sent.expect("the stream is open");
+    sent.expect("the stream must be open");
     let mut responses = client
         .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
         .await
-        .expect("a watch opens");
+        .expect("failed to open the watch");
     let mut events = Vec::new();
     while events.len() < wanted {
         let message = tokio::time::timeout(MESSAGE_TIMEOUT, responses.message()).await;
         let message = message.unwrap_or_else(|_| panic!("stalled after {} events", events.len()));
-        let message = message.expect("the watch stays open").expect("a message");
+        let message = message
+            .expect("the watch must stay open")
+            .expect("no message");
         let response: WatchResponse = decode("Watch", message);
         for event in response.events {
-            let pair = event.kv.expect("a key-value");
+            let pair = event.kv.expect("missing key-value");
             let previous = event.prev_kv.map_or(0, |pair| pair.value.len());
             events.push((pair.key, pair.value.len(), previous));
         }

@@ -19,7 +19,7 @@ fn assert_survives_kill(server: &mut Server, count: u32) {
             client
                 .put(format!("small/{number}").as_bytes(), b"value")
                 .await
-                .expect("a put");
+                .expect("put failed");
         }
     });
     server.kill();
@@ -30,7 +30,7 @@ fn assert_survives_kill(server: &mut Server, count: u32) {
             .count(b"small/", b"small0")
             .await
     });
-    assert_eq!(found.expect("a count"), i64::from(count));
+    assert_eq!(found.expect("count failed"), i64::from(count));
 }
 
 #[test]
@@ -52,11 +52,14 @@ fn a_volume_of_100_mb_is_enough() {
         client
             .put(b"largest", &incompressible(1_500_000))
             .await
-            .expect("a put");
+            .expect("put failed");
         let value = incompressible(100_000);
         for number in 0..1200 {
             let key = format!("large/{}", number % 80);
-            let revision = client.put(key.as_bytes(), &value).await.expect("a put");
+            let revision = client
+                .put(key.as_bytes(), &value)
+                .await
+                .expect("put failed");
             if number % 20 == 0 {
                 let request = CompactionRequest {
                     revision,
@@ -65,7 +68,7 @@ fn a_volume_of_100_mb_is_enough() {
                 let _: CompactionResponse = client
                     .call(kv_methods::COMPACT, &request)
                     .await
-                    .expect("a compaction");
+                    .expect("compaction failed");
             }
         }
     });
@@ -79,11 +82,14 @@ fn a_limited_address_space_is_enough() {
         return;
     }
     for gibibytes in [512, 8] {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let folder =
+            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
         let script = format!("ulimit -v {} && exec \"$SERVER\" \"$@\"", gibibytes << 20);
         let wrapper = folder.path().join("limited");
-        std::fs::write(&wrapper, format!("#!/bin/sh\n{script}\n")).expect("a script");
-        std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).expect("a mode");
+        std::fs::write(&wrapper, format!("#!/bin/sh\n{script}\n"))
+            .expect("failed to write the file");
+        std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755))
+            .expect("chmod failed");
         let launch =
             Launch::program(wrapper).environment("SERVER", &under_test().to_string_lossy());
         let mut server = launch.argument("--reactors=2").start();
@@ -111,9 +117,10 @@ fn unsafe_no_fsync_warns_and_survives_a_kill() {
 #[test]
 fn the_exit_code_does_not_depend_on_the_message() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let file = folder.path().join("reeve rebuild");
-    std::fs::write(&file, "not a directory").expect("a file");
+    std::fs::write(&file, "not a directory").expect("failed to write the file");
     let exit = Launch::under_test().data_dir(file).run_until_exit();
     assert!(exit.stderr.contains("reeve rebuild"), "{}", exit.stderr);
     assert_eq!(exit.code, Some(1), "{}", exit.stderr);

@@ -26,9 +26,9 @@ fn programs(test: &str) -> Vec<PathBuf> {
 /// Asserts that all servers gave the same response, and returns it.
 fn assert_same<T: PartialEq + std::fmt::Debug>(what: &str, responses: Vec<T>) -> T {
     let mut responses = responses.into_iter().rev();
-    let own = responses.next().expect("a response");
+    let own = responses.next().expect("no valid response");
     if let Some(etcd) = responses.next() {
-        assert_eq!(own, etcd, "{what}: under test, and etcd");
+        assert_eq!(own, etcd, "{what} differs (left: under test, right: etcd)");
     }
     own
 }
@@ -64,7 +64,7 @@ fn masked_response(port: u16, method: &str, path: &str) -> (u16, Vec<String>, St
 }
 
 /// Requests to the metrics port, each with its expected status.
-const OBSERVED: [(&str, &str, u16); 13] = [
+const METRICS_PORT_REQUESTS: [(&str, &str, u16); 13] = [
     ("GET", "/health", 200),
     ("GET", "/health?serializable=true", 200),
     ("POST", "/health", 405),
@@ -92,7 +92,7 @@ fn metrics_can_be_served_on_a_separate_port() {
         .into_iter()
         .map(start)
         .collect();
-    for (method, path, status) in OBSERVED {
+    for (method, path, status) in METRICS_PORT_REQUESTS {
         let responses = servers
             .iter()
             .map(|(_, port)| masked_response(*port, method, path));
@@ -106,7 +106,10 @@ fn metrics_can_be_served_on_a_separate_port() {
         // The client port serves these paths too.
         assert_eq!(fetch(server.client_port(), "GET", "/metrics").status, 200);
         server.terminate();
-        assert!(TcpStream::connect(endpoint(*port)).is_err(), "still open");
+        assert!(
+            TcpStream::connect(endpoint(*port)).is_err(),
+            "the port is still open"
+        );
     }
 }
 
@@ -148,18 +151,18 @@ fn fetch_over_tls(port: u16, ca: &Path, path: &str) -> Result<String, String> {
     let mut roots = RootCertStore::empty();
     let certificate = rustls::pki_types::CertificateDer::from_pem_file(ca);
     roots
-        .add(certificate.expect("a certificate"))
-        .expect("a CA");
+        .add(certificate.expect("no valid certificate"))
+        .expect("invalid CA");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("versions")
+        .expect("unsupported TLS version")
         .with_root_certificates(roots)
         .with_no_client_auth();
     // Offer HTTP/1.1 through ALPN, as Prometheus and curl do.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let connection = ClientConnection::new(Arc::new(config), name).expect("a connection");
+    let name = ServerName::try_from("127.0.0.1").expect("invalid name");
+    let connection = ClientConnection::new(Arc::new(config), name).expect("connection failed");
     let socket = TcpStream::connect(endpoint(port)).map_err(|error| error.to_string())?;
     let mut stream = StreamOwned::new(connection, socket);
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
@@ -175,7 +178,8 @@ fn fetch_over_tls(port: u16, ca: &Path, path: &str) -> Result<String, String> {
 #[test]
 fn ports_for_metrics_and_http_speak_tls() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let ca = CertificateAuthority::new("ours");
     let trusted_ca = ca.write(folder.path());
     let files = ca.issue(folder.path(), "server", Subject::LOCAL);
@@ -207,9 +211,11 @@ fn ports_for_metrics_and_http_speak_tls() {
 
 /// Whether the port serves HTTP/1.
 fn speaks_http(port: u16) -> bool {
-    let mut socket = TcpStream::connect(endpoint(port)).expect("a listening port");
+    let mut socket = TcpStream::connect(endpoint(port)).expect("failed to connect");
     let max_wait = Some(Duration::from_secs(10));
-    socket.set_read_timeout(max_wait).expect("a timeout");
+    socket
+        .set_read_timeout(max_wait)
+        .expect("failed to set the read timeout");
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
     let mut response = Vec::new();
     let write_result = socket.write_all(request);

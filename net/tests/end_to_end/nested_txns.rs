@@ -39,7 +39,7 @@ async fn nested_put_result(client: &mut Client, levels: usize) -> String {
         return format!("{:?} {}", status.code(), status.message());
     }
     let key = format!("{levels} deep");
-    let found = client.get(key.as_bytes()).await.expect("a read");
+    let found = client.get(key.as_bytes()).await.expect("read failed");
     format!("{} put", found.kvs.len())
 }
 

@@ -25,7 +25,7 @@ fn each_page_counts_the_remaining_keys_at_the_pinned_revision() {
                 client
                     .put(key(number).as_bytes(), &value)
                     .await
-                    .expect("a put");
+                    .expect("put failed");
             }
             let mut request = RangeRequest {
                 key: key(0).into(),
@@ -35,20 +35,20 @@ fn each_page_counts_the_remaining_keys_at_the_pinned_revision() {
             };
             for listed in (0..KEYS).step_by(10) {
                 let page = client.call(kv_methods::RANGE, &request).await;
-                let page: RangeResponse = page.expect("a page");
+                let page: RangeResponse = page.expect("range failed");
                 assert_eq!((page.count, page.more), (KEYS - listed, KEYS - listed > 10));
                 assert_eq!(page.kvs[0].key, key(listed));
                 if request.revision == 0 {
-                    request.revision = page.header.expect("a header").revision;
+                    request.revision = page.header.expect("missing header").revision;
                 }
-                let last = page.kvs.last().expect("a key-value");
+                let last = page.kvs.last().expect("missing key-value");
                 request.key = Bytes::from([&last.key[..], &[0]].concat());
                 let delete = DeleteRangeRequest {
                     key: key(KEYS - 1 - listed / 10).into(),
                     ..DeleteRangeRequest::default()
                 };
                 let deleted = client.call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete);
-                assert_eq!(deleted.await.expect("a delete").deleted, 1);
+                assert_eq!(deleted.await.expect("delete failed").deleted, 1);
             }
         }
     });

@@ -14,18 +14,18 @@ use reeve_testing::{run, scheduler};
 
 /// Sends a request. Returns the status line and the body, which may be binary.
 pub fn fetch(endpoint: &str, method: &str, path: &str, body: &str) -> (String, Vec<u8>) {
-    let mut socket = TcpStream::connect(endpoint).expect("the server listens");
+    let mut socket = TcpStream::connect(endpoint).expect("failed to connect");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
     );
-    socket
-        .write_all(request.as_bytes())
-        .expect("a socket write");
+    socket.write_all(request.as_bytes()).expect("write failed");
     let mut response = Vec::new();
-    socket.read_to_end(&mut response).expect("a response");
+    socket
+        .read_to_end(&mut response)
+        .expect("no valid response");
     let end = response.windows(4).position(|four| four == b"\r\n\r\n");
-    let body = response.split_off(end.expect("a header") + 4);
+    let body = response.split_off(end.expect("missing header") + 4);
     let head = String::from_utf8_lossy(&response);
     let status = head.lines().next().unwrap_or_default().to_owned();
     (status, body)
@@ -40,11 +40,11 @@ fn a_cpu_profile_names_the_servers_functions() {
     let mut server = Launch::under_test().argument("--enable-pprof").start();
     let endpoint = server.endpoint();
     // A client that disconnects early must not block the next profile.
-    let mut impatient = TcpStream::connect(&endpoint).expect("the server listens");
+    let mut abandoned = TcpStream::connect(&endpoint).expect("failed to connect");
     let request = b"GET /debug/pprof/profile?seconds=600 HTTP/1.1\r\nHost: a\r\n\r\n";
-    impatient.write_all(request).expect("a socket write");
+    abandoned.write_all(request).expect("write failed");
     std::thread::sleep(Duration::from_millis(300));
-    drop(impatient);
+    drop(abandoned);
     let is_free = |_| {
         std::thread::sleep(Duration::from_millis(500));
         let (status, _) = fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=1", "");
@@ -61,12 +61,12 @@ fn a_cpu_profile_names_the_servers_functions() {
             run(async {
                 let mut client = Client::connect(&endpoint).await;
                 while !is_done.load(Ordering::Relaxed) {
-                    client.put(b"key", b"value").await.expect("a put");
+                    client.put(b"key", b"value").await.expect("put failed");
                 }
             });
         });
         let first = scope.spawn(request);
-        let mut responses = [request(), first.join().expect("a response")];
+        let mut responses = [request(), first.join().expect("the thread panicked")];
         is_done.store(true, Ordering::Relaxed);
         // Either request may get the profiler. Its status sorts first.
         responses.sort();
@@ -75,7 +75,7 @@ fn a_cpu_profile_names_the_servers_functions() {
     assert_eq!(profile.0, "HTTP/1.1 200 OK");
     let mut text = Vec::new();
     let read = GzDecoder::new(&*profile.1).read_to_end(&mut text);
-    read.expect("a compressed profile");
+    read.expect("invalid gzip data");
     let text = String::from_utf8_lossy(&text);
     for name in ["nanoseconds", "net/node/src", "async_task"] {
         assert!(text.contains(name), "the profile does not name {name}");

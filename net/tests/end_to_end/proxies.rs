@@ -25,7 +25,7 @@ fn the_binary_has_both_proxies() {
         return;
     }
     let server = Launch::under_test().start();
-    let mut behind = server.endpoint();
+    let mut upstream = server.endpoint();
     let mut proxies = Vec::new();
     for (command, ready) in [
         ("gateway", "ready to proxy client requests"),
@@ -33,23 +33,23 @@ fn the_binary_has_both_proxies() {
     ] {
         let address = format!("127.0.0.1:{}", ports::free());
         let mut proxy = Command::new(programs::under_test())
-            .args([command, "start", "--endpoints", &behind])
+            .args([command, "start", "--endpoints", &upstream])
             .args(["--listen-addr", &address])
             .stderr(Stdio::piped())
             .spawn()
-            .expect("a proxy");
-        let log = Log::read(proxy.stderr.take().expect("piped stderr"));
+            .expect("failed to start the proxy");
+        let log = Log::read(proxy.stderr.take().expect("missing pipe"));
         let is_ready = log.wait(Duration::from_secs(60), |lines| {
             lines.iter().any(|line| line.contains(ready))
         });
         proxies.push(Proxy(proxy));
         assert!(is_ready, "{:?}", log.lines_so_far());
-        behind = address;
+        upstream = address;
     }
-    let health = Http::connect(&behind).request("GET", "/health", &[], "");
+    let health = Http::connect(&upstream).request("GET", "/health", &[], "");
     assert_eq!(health.body, r#"{"health":"true","reason":""}"#);
     for mut proxy in proxies.into_iter().rev() {
         process::signal(proxy.0.id(), Signal::TERM);
-        assert!(proxy.0.wait().expect("an exit status").success());
+        assert!(proxy.0.wait().expect("wait failed").success());
     }
 }

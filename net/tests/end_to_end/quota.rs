@@ -19,22 +19,24 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 const QUOTA: usize = 48 << 20;
-const VALUE: usize = 200_000;
+const VALUE_BYTES: usize = 200_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn health(endpoint: &str) -> String {
-    let mut stream = TcpStream::connect(endpoint).expect("a connection");
+    let mut stream = TcpStream::connect(endpoint).expect("failed to connect");
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("a request");
+    stream.write_all(request.as_bytes()).expect("write failed");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("a response");
+    stream
+        .read_to_string(&mut response)
+        .expect("no valid response");
     response
 }
 
 async fn status(client: &mut Client) -> StatusResponse {
     let request = StatusRequest::default();
     let response = client.call(maintenance_methods::STATUS, &request).await;
-    response.expect("a status")
+    response.expect("status failed")
 }
 
 async fn alarms(client: &mut Client) -> Vec<(u64, i32)> {
@@ -52,16 +54,19 @@ async fn disarm(client: &mut Client, (member_id, alarm_type): (u64, i32)) -> Vec
 
 async fn alarm(client: &mut Client, request: AlarmRequest) -> Vec<(u64, i32)> {
     let response = client.call(maintenance_methods::ALARM, &request).await;
-    let response: AlarmResponse = response.expect("a list");
+    let response: AlarmResponse = response.expect("alarm list failed");
     let alarm = |alarm: &reeve_api::etcdserverpb::AlarmMember| (alarm.member_id, alarm.alarm);
     response.alarms.iter().map(alarm).collect()
 }
 
 /// Puts values until they are refused.
 async fn fill(client: &mut Client) {
-    for number in 0..2 * QUOTA / VALUE {
+    for number in 0..2 * QUOTA / VALUE_BYTES {
         let key = format!("key {number}");
-        if let Err(status) = client.put(key.as_bytes(), &incompressible(VALUE)).await {
+        if let Err(status) = client
+            .put(key.as_bytes(), &incompressible(VALUE_BYTES))
+            .await
+        {
             assert_eq!(
                 status.message(),
                 "etcdserver: mvcc: database space exceeded"
@@ -73,7 +78,7 @@ async fn fill(client: &mut Client) {
 }
 
 /// Deletes everything and compacts.
-async fn empty(client: &mut Client) {
+async fn delete_and_compact(client: &mut Client) {
     let all = DeleteRangeRequest {
         key: "\0".into(),
         range_end: "\0".into(),
@@ -81,11 +86,11 @@ async fn empty(client: &mut Client) {
     };
     let deleted: DeleteRangeResponse = client.call(kv_methods::DELETE_RANGE, &all).await.unwrap();
     let compaction = CompactionRequest {
-        revision: deleted.header.expect("a header").revision,
+        revision: deleted.header.expect("missing header").revision,
         physical: true,
     };
     let compacted = client.call::<CompactionResponse>(kv_methods::COMPACT, &compaction);
-    compacted.await.expect("compaction needs no space");
+    compacted.await.expect("compaction must need no space");
 }
 
 #[test]
@@ -102,19 +107,16 @@ fn an_exceeded_quota_is_reported_and_clears_after_compaction() {
         for _ in 0..3 {
             fill(&mut client).await;
             let full = status(&mut client).await;
-            let member = full.header.expect("a header").member_id;
+            let member = full.header.expect("missing header").member_id;
             assert_eq!(full.errors, [format!("memberID:{member} alarm:NOSPACE")]);
             let listed = alarms(&mut client).await;
             assert_eq!(listed, [(member, AlarmType::Nospace as i32)]);
-            let unwell = health(&server.endpoint());
-            assert!(unwell.starts_with("HTTP/1.1 503"), "{unwell}");
-            assert!(unwell.contains("ALARM NOSPACE"), "{unwell}");
+            let unhealthy = health(&server.endpoint());
+            assert!(unhealthy.starts_with("HTTP/1.1 503"), "{unhealthy}");
+            assert!(unhealthy.contains("ALARM NOSPACE"), "{unhealthy}");
 
-            empty(&mut client).await;
-            client
-                .put(b"after", b"1")
-                .await
-                .expect("there is free space");
+            delete_and_compact(&mut client).await;
+            client.put(b"after", b"1").await.expect("put failed");
             assert!(status(&mut client).await.errors.is_empty());
             assert!(health(&server.endpoint()).starts_with("HTTP/1.1 200"));
             // The alarm has already cleared, but `alarm disarm` still returns it in its response.
@@ -142,10 +144,7 @@ fn a_quota_of_a_few_pages_fits_a_few_keys() {
         .start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client
-            .put(b"first", b"1")
-            .await
-            .expect("there is free space");
+        client.put(b"first", b"1").await.expect("put failed");
         let mut revision = 0;
         let refused = loop {
             match client.put(b"second", &incompressible(4096)).await {
@@ -161,7 +160,10 @@ fn a_quota_of_a_few_pages_fits_a_few_keys() {
         assert_eq!(alarm.len(), 1);
         assert_eq!(disarm(&mut client, alarm[0]).await, alarm);
         assert_eq!(alarms(&mut client).await, []);
-        let refused = client.put(b"second", b"1").await.expect_err("over quota");
+        let refused = client
+            .put(b"second", b"1")
+            .await
+            .expect_err("must exceed the quota");
         assert_eq!(refused.message(), text);
         assert_eq!(alarms(&mut client).await, alarm);
         if only_for_reeve("a_quota_of_a_few_pages_fits_a_few_keys") {
@@ -170,17 +172,14 @@ fn a_quota_of_a_few_pages_fits_a_few_keys() {
                 physical: true,
             };
             let compacted = client.call::<CompactionResponse>(kv_methods::COMPACT, &compaction);
-            compacted.await.expect("compaction needs no space");
-            client
-                .put(b"third", b"1")
-                .await
-                .expect("there is free space");
+            compacted.await.expect("compaction must need no space");
+            client.put(b"third", b"1").await.expect("put failed");
         }
     });
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
+#[allow(clippy::too_many_lines, reason = "one sequential scenario")]
 fn defragmentation_shrinks_the_file_while_writes_continue() {
     let _permit = scheduler::shared();
     if !only_for_reeve("defragmentation_shrinks_the_file_while_writes_continue") {
@@ -188,8 +187,8 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
     }
     let mut server = Launch::under_test().start();
     let pages = |server: &reeve_testing::server::Server| {
-        let files =
-            std::fs::read_dir(server.data_dir().join("member")).expect("the member's files");
+        let files = std::fs::read_dir(server.data_dir().join("member"))
+            .expect("failed to list the directory");
         let lengths = files.map(|entry| entry.unwrap().metadata().unwrap());
         lengths
             .filter(std::fs::Metadata::is_file)
@@ -201,7 +200,10 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let mut client = Client::connect(&server.endpoint()).await;
         for number in 0..600 {
             client
-                .put(format!("a {number}").as_bytes(), &incompressible(VALUE))
+                .put(
+                    format!("a {number}").as_bytes(),
+                    &incompressible(VALUE_BYTES),
+                )
                 .await
                 .unwrap();
         }
@@ -214,7 +216,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let deleted: DeleteRangeResponse =
             client.call(kv_methods::DELETE_RANGE, &all).await.unwrap();
         let compaction = CompactionRequest {
-            revision: deleted.header.expect("a header").revision,
+            revision: deleted.header.expect("missing header").revision,
             physical: true,
         };
         let compacted = client.call::<CompactionResponse>(kv_methods::COMPACT, &compaction);
@@ -225,8 +227,8 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         let defragment = async {
             let request = DefragmentRequest::default();
             let response = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-            let response: DefragmentResponse = response.expect("a defragmentation");
-            assert_eq!(response.header, None, "as etcd");
+            let response: DefragmentResponse = response.expect("defragment failed");
+            assert_eq!(response.header, None, "must have no header, as in etcd");
         };
         let writes = async {
             let mut longest = Duration::ZERO;
@@ -235,7 +237,7 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
                 writer
                     .put(format!("c {number}").as_bytes(), b"v")
                     .await
-                    .expect("a put");
+                    .expect("put failed");
                 longest = longest.max(started_at.elapsed());
             }
             longest
@@ -258,10 +260,13 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         assert_eq!(client.get(b"c 199").await.unwrap().count, 1);
         for number in 0..40 {
             let key = format!("d {number}");
-            let value = incompressible(VALUE);
-            client.put(key.as_bytes(), &value).await.expect("a put");
+            let value = incompressible(VALUE_BYTES);
+            client
+                .put(key.as_bytes(), &value)
+                .await
+                .expect("put failed");
         }
-        empty(&mut client).await;
+        delete_and_compact(&mut client).await;
         status(&mut client).await.db_size
     });
     // The server also defragments at startup if enough space is free.
@@ -331,12 +336,12 @@ fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
             .call::<pb::TxnResponse>(kv_methods::TXN, &compaction_txn("other"))
             .await;
         assert_eq!(
-            other.expect_err("over the quota").code(),
+            other.expect_err("must exceed the quota").code(),
             tonic::Code::ResourceExhausted
         );
         let result = client
             .call::<pb::TxnResponse>(kv_methods::TXN, &compaction_txn("compact_rev_key"))
             .await;
-        assert!(result.expect("an exempt write").succeeded);
+        assert!(result.expect("the write must be exempt").succeeded);
     });
 }

@@ -17,11 +17,14 @@ async fn messages(client: &mut Client, limit: i64) -> Vec<RangeResponse> {
     };
     let path = kv_methods::RANGE_STREAM;
     let requests = tokio_stream::once(Bytes::from(request.encode_to_vec()));
-    let mut responses = client.stream_raw(path, requests).await.expect("a stream");
+    let mut responses = client
+        .stream_raw(path, requests)
+        .await
+        .expect("failed to open the stream");
     let mut all = Vec::new();
-    while let Some(response) = responses.message().await.expect("the stream stays open") {
+    while let Some(response) = responses.message().await.expect("the stream must be open") {
         let response: RangeStreamResponse = decode(path, response);
-        all.push(response.range_response.expect("a chunk"));
+        all.push(response.range_response.expect("invalid chunk"));
     }
     all
 }
@@ -37,7 +40,7 @@ fn every_message_has_keys_and_the_last_has_the_header() {
         for number in 0..50 {
             let key = format!("k{number:02}");
             let put = client.put(key.as_bytes(), &[b'v'; 3000]).await;
-            put.expect("a put");
+            put.expect("put failed");
         }
         for (limit, expected) in [(0, 50), (20, 20), (10, 10), (1, 1)] {
             let all = messages(&mut client, limit).await;
@@ -47,7 +50,7 @@ fn every_message_has_keys_and_the_last_has_the_header() {
             );
             let pairs: usize = all.iter().map(|message| message.kvs.len()).sum();
             assert_eq!(pairs, expected);
-            let (last, others) = all.split_last().expect("a message");
+            let (last, others) = all.split_last().expect("no message");
             assert_eq!((last.count, last.more), (50, limit != 0));
             assert!(last.header.is_some() && others.iter().all(|message| message.header.is_none()));
         }

@@ -14,21 +14,23 @@ fn systemd_is_notified_of_readiness_and_shutdown() {
     if !only_for_reeve("systemd_is_notified_of_readiness_and_shutdown") {
         return;
     }
-    let folder = tempfile::tempdir().expect("a directory");
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
     let path = folder.path().join("notify");
-    let manager = UnixDatagram::bind(&path).expect("a socket");
+    let manager = UnixDatagram::bind(&path).expect("bind failed");
     let timeout = Some(Duration::from_secs(60));
-    manager.set_read_timeout(timeout).expect("a timeout");
-    let heard = || {
+    manager
+        .set_read_timeout(timeout)
+        .expect("failed to set the read timeout");
+    let next_notification = || {
         let mut state = [0; 256];
-        let length = manager.recv(&mut state).expect("a notification");
+        let length = manager.recv(&mut state).expect("no notification");
         String::from_utf8_lossy(&state[..length]).into_owned()
     };
-    let path = path.to_str().expect("a path");
+    let path = path.to_str().expect("invalid UTF-8");
     let mut server = Launch::under_test()
         .environment("NOTIFY_SOCKET", path)
         .start();
-    assert_eq!(heard(), "READY=1");
+    assert_eq!(next_notification(), "READY=1");
     server.terminate();
-    assert_eq!(heard(), "STOPPING=1");
+    assert_eq!(next_notification(), "STOPPING=1");
 }

@@ -21,7 +21,10 @@ fn slow_request_lines(launch: Launch) -> Vec<Value> {
         let mut client = Client::connect(&server.endpoint()).await;
         for number in 0..3 {
             let key = format!("key {number}");
-            client.put(key.as_bytes(), b"secret").await.expect("a put");
+            client
+                .put(key.as_bytes(), b"secret")
+                .await
+                .expect("put failed");
         }
         let request = RangeRequest {
             key: "key ".into(),
@@ -31,19 +34,19 @@ fn slow_request_lines(launch: Launch) -> Vec<Value> {
         let found: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
-            .expect("a range");
+            .expect("range failed");
         assert_eq!(found.count, 3);
     });
-    let is_about_all = |lines: &[String]| {
+    let all_logged = |lines: &[String]| {
         let ranges = lines.iter().filter(|line| line.contains("KV/Range"));
         ranges.filter(|line| line.contains("request stats")).count() == 1
     };
-    assert!(server.stderr.wait(LOG_TIMEOUT, is_about_all));
+    assert!(server.stderr.wait(LOG_TIMEOUT, all_logged));
     let lines = server.stderr.lines_so_far();
     assert!(!lines.iter().any(|line| line.contains("secret")));
     lines
         .iter()
-        .map(|line| serde_json::from_str(line).expect("a JSON line"))
+        .map(|line| serde_json::from_str(line).expect("invalid JSON"))
         .filter(|line: &Value| line["msg"] == "request stats")
         .collect()
 }
@@ -70,12 +73,12 @@ fn slow_requests_are_logged_as_in_etcd() {
         }
         // Go's protobuf text format has one or two spaces between fields.
         let content = |line: &Value| {
-            let text = line["request content"].as_str().expect("a text");
+            let text = line["request content"].as_str().expect("not a string");
             text.split_whitespace().collect::<Vec<_>>().join(" ")
         };
         assert_eq!(content(own), content(expected));
         let fields = |line: &Value| {
-            let fields = line.as_object().expect("fields");
+            let fields = line.as_object().expect("not a JSON object");
             fields.keys().cloned().collect::<Vec<_>>()
         };
         assert_eq!(fields(own), fields(expected));

@@ -35,7 +35,7 @@ fn run_etcdctl(etcdctl: &Etcdctl, command: &str) -> String {
     } = etcdctl.run(&arguments, "");
     let stderr = String::from_utf8_lossy(&stderr);
     assert_eq!(code, Some(0), "{command}: {stderr}");
-    String::from_utf8(stdout).expect("text")
+    String::from_utf8(stdout).expect("invalid UTF-8")
 }
 
 /// Writes enough keys for a multi-level tree, a hundred per transaction.
@@ -57,17 +57,17 @@ async fn fill(server: &Server) {
         let response: TxnResponse = client
             .call(kv_methods::TXN, &request)
             .await
-            .expect("a write");
+            .expect("write failed");
         assert!(response.succeeded);
     }
     client
         .put(b"large", &[b'x'; 1_000_000])
         .await
-        .expect("a write");
+        .expect("put failed");
     client
         .put(&[b'k'; 3000], b"long key")
         .await
-        .expect("a write");
+        .expect("put failed");
 }
 
 /// Puts something in every bbolt bucket, and enables auth.
@@ -93,7 +93,7 @@ fn populate(etcdctl: &Etcdctl) {
         run_etcdctl(etcdctl, command);
     }
     let granted = run_etcdctl(etcdctl, "lease grant 5000");
-    let lease = granted.split(' ').nth(1).expect("an id").to_owned();
+    let lease = granted.split(' ').nth(1).expect("missing ID").to_owned();
     run_etcdctl(etcdctl, &format!("put --lease={lease} leased 1"));
     run_etcdctl(etcdctl, "auth enable");
 }
@@ -103,17 +103,19 @@ fn contents(etcdctl: &Etcdctl) -> Vec<String> {
     let mut found = Vec::new();
     let json = |command: &str| -> Value {
         let response = run_etcdctl(etcdctl, &format!("--user=root:root -w json {command}"));
-        serde_json::from_str(&response).expect("JSON")
+        serde_json::from_str(&response).expect("invalid JSON")
     };
     let pairs = json("get a --from-key");
-    let revision = pairs["header"]["revision"].as_i64().expect("a revision");
+    let revision = pairs["header"]["revision"]
+        .as_i64()
+        .expect("not an integer");
     found.push(format!("{revision} {} {}", pairs["count"], pairs["kvs"]));
     found.push(json(&format!("get a --from-key --rev={}", revision - 2))["kvs"].to_string());
     let hash = &json(&format!("endpoint hashkv --rev={revision}"))[0]["HashKV"];
     found.push(format!("{} {}", hash["hash"], hash["compact_revision"]));
     let leases = json("lease list");
-    for lease in leases["leases"].as_array().expect("leases") {
-        let id = lease["id"].as_i64().expect("an id");
+    for lease in leases["leases"].as_array().expect("not a JSON array") {
+        let id = lease["id"].as_i64().expect("not an integer");
         let lease = json(&format!("lease timetolive {id:x} --keys"));
         found.push(format!("{id:x} {} {}", lease["granted-ttl"], lease["keys"]));
     }
@@ -133,10 +135,10 @@ fn contents(etcdctl: &Etcdctl) -> Vec<String> {
 
 fn etcdutl(oracle: &Oracle, arguments: &[String]) -> String {
     let output = Command::new(oracle.etcdutl()).args(arguments).output();
-    let output = output.expect("etcdutl runs");
+    let output = output.expect("failed to run etcdutl");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {text}");
-    String::from_utf8(output.stdout).expect("text")
+    String::from_utf8(output.stdout).expect("invalid UTF-8")
 }
 
 /// Restores a snapshot and starts etcd on it.
@@ -182,7 +184,7 @@ fn records_per_bucket(path: &Path) -> Result<Vec<(String, usize)>, FileError> {
     let mut records_per_bucket = Vec::new();
     while let Some(record) = buckets.next()? {
         let name = String::from_utf8_lossy(record.key).into_owned();
-        let mut records = database.records(record.bucket().expect("a bucket"));
+        let mut records = database.records(record.bucket().expect("not a bucket"));
         let mut count = 0;
         while records.next()?.is_some() {
             count += 1;
@@ -198,7 +200,8 @@ fn etcd_restores_a_reeve_snapshot() {
     let Some(oracle) = Oracle::find("etcd_restores_a_reeve_snapshot") else {
         return;
     };
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let directory =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let server = Launch::under_test().argument("--bcrypt-cost=4").start();
     run(fill(&server));
     let own = etcdctl(&oracle, &server);
@@ -208,9 +211,9 @@ fn etcd_restores_a_reeve_snapshot() {
     let arguments = ["snapshot", "status", "-w", "json"].map(str::to_owned);
     let path = snapshot.display().to_string();
     let status = etcdutl(&oracle, &[&arguments[..], &[path]].concat());
-    let status: Value = serde_json::from_str(&status).expect("JSON");
+    let status: Value = serde_json::from_str(&status).expect("invalid JSON");
     let expected = contents(&own);
-    let revision = expected[0].split(' ').next().expect("a revision");
+    let revision = expected[0].split(' ').next().expect("missing revision");
     assert_eq!(status["revision"].to_string(), revision);
     assert_eq!(status["version"], "3.7.0");
     let theirs = restored(&oracle, &snapshot);
@@ -219,15 +222,15 @@ fn etcd_restores_a_reeve_snapshot() {
         assert_eq!(expected, found);
     }
     // Reeve's bbolt reader also accepts the database file of a running etcd.
-    let written =
-        records_per_bucket(&theirs.data_dir().join("member/snap/db")).expect("etcd's file");
+    let written = records_per_bucket(&theirs.data_dir().join("member/snap/db"))
+        .expect("invalid etcd database");
     let key = |records_per_bucket: &[(String, usize)]| {
         let found = records_per_bucket
             .iter()
             .find(|(name, _)| name == schema::KEY);
         found.map(|(_, count)| *count)
     };
-    let ours = records_per_bucket(&snapshot).expect("our file");
+    let ours = records_per_bucket(&snapshot).expect("invalid snapshot");
     assert_eq!(key(&written), key(&ours));
     assert_eq!(ours.len(), 10, "{ours:?}");
     theirs.assert_log_is_clean();
@@ -240,14 +243,14 @@ fn a_snapshot_can_be_downloaded_through_the_gateway() {
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"k", &[b'v'; 70_000]).await.expect("a write");
+        client.put(b"k", &[b'v'; 70_000]).await.expect("put failed");
     });
     let mut http = Http::connect(&server.endpoint());
     let response = http.request("POST", "/v3/maintenance/snapshot", &[], "{}");
     let lines = response.body.lines().map(|line| {
-        let line: Value = serde_json::from_str(line).expect("JSON");
+        let line: Value = serde_json::from_str(line).expect("invalid JSON");
         let remaining = line["result"]["remaining_bytes"].as_str().unwrap_or("0");
-        remaining.parse::<u64>().expect("a number")
+        remaining.parse::<u64>().expect("not a number")
     });
     let remaining: Vec<u64> = lines.collect();
     assert!(
@@ -267,26 +270,35 @@ fn a_snapshot_is_consistent_under_concurrent_writes() {
         let mut client = Client::connect(&server.endpoint()).await;
         let path = reeve_api::etcdserverpb::maintenance_methods::SNAPSHOT;
         let fetch = || tokio_stream::once(Bytes::new());
-        let mut left = client.stream_raw(path, fetch()).await.expect("a stream");
-        assert!(left.message().await.expect("a message").is_some());
+        let mut left = client
+            .stream_raw(path, fetch())
+            .await
+            .expect("failed to open the stream");
+        assert!(left.message().await.expect("no message").is_some());
         drop(left);
-        let mut slow = client.stream_raw(path, fetch()).await.expect("a stream");
+        let mut slow = client
+            .stream_raw(path, fetch())
+            .await
+            .expect("failed to open the stream");
         let mut bytes = Vec::new();
-        while let Some(message) = slow.message().await.expect("the stream stays open") {
+        while let Some(message) = slow.message().await.expect("the stream must be open") {
             let piece =
-                reeve_api::etcdserverpb::SnapshotResponse::decode(message).expect("a chunk");
+                reeve_api::etcdserverpb::SnapshotResponse::decode(message).expect("invalid chunk");
             if bytes.len() < 1 << 20 {
-                client.put(b"later", b"1").await.expect("a write");
+                client.put(b"later", b"1").await.expect("put failed");
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             bytes.extend_from_slice(&piece.blob);
         }
-        let database = Database::open(bytes).expect("a file");
+        let database = Database::open(bytes).expect("failed to open the file");
         assert!(database.has_hash());
-        let bucket = database.bucket(b"key").expect("a file").expect("history");
+        let bucket = database
+            .bucket(b"key")
+            .expect("failed to read the file")
+            .expect("no key bucket");
         let mut records = database.records(bucket);
         let mut last = None;
-        while let Some(record) = records.next().expect("a record") {
+        while let Some(record) = records.next().expect("invalid record") {
             last = schema::RevisionKey::decode(record.key);
         }
         // The empty store has revision 1; 60 transactions and two puts follow.

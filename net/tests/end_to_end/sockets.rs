@@ -18,12 +18,12 @@ fn the_wildcard_address_covers_ipv4_and_ipv6() {
     }
     let script =
         "ip link set lo up && exec \"$0\" --ignored --exact sockets::within_its_own_network";
-    let program = std::env::current_exe().expect("this program has a path");
+    let program = std::env::current_exe().expect("cannot locate the test executable");
     let output = Command::new("unshare")
         .args(["--net", "sh", "-c", script])
         .arg(program)
         .output()
-        .expect("unshare runs");
+        .expect("failed to run unshare");
     let printed = String::from_utf8_lossy(&output.stdout);
     let is_passed = output.status.success() && printed.contains("1 passed");
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -41,12 +41,12 @@ fn within_its_own_network() {
             let endpoint = format!("{host}:{port}");
             let client = Client::try_connect(&endpoint, Duration::from_secs(10)).await;
             let mut client = client.unwrap_or_else(|error| panic!("{host}: {error}"));
-            client.put(b"key", b"value").await.expect("a put");
+            client.put(b"key", b"value").await.expect("put failed");
         }
     });
 }
 
-/// `GODEBUG=http2debug=2` logs the `:ca` of requests, but no secrets.
+/// `GODEBUG=http2debug=2` logs the `:authority` of requests, but no secrets.
 #[test]
 fn http2debug_logs_the_authority_header() {
     let _permit = scheduler::shared();
@@ -55,14 +55,14 @@ fn http2debug_logs_the_authority_header() {
     run(async {
         let client = Client::connect(&server.endpoint()).await;
         let mut client = client.with("token", "secret");
-        client.put(b"key", b"value").await.expect("a put");
+        client.put(b"key", b"value").await.expect("put failed");
     });
     let line = format!(
         "http2: decoded hpack field header field \":authority\" = {:?}\n",
         server.endpoint()
     );
-    let is_shown = |lines: &[String]| lines.iter().any(|logged| logged.ends_with(&line));
-    assert!(server.stderr.wait(Duration::from_secs(10), is_shown));
+    let is_logged = |lines: &[String]| lines.iter().any(|logged| logged.ends_with(&line));
+    assert!(server.stderr.wait(Duration::from_secs(10), is_logged));
     let lines = server.stderr.lines_so_far().concat();
     assert!(
         !lines.contains("secret") || !under_test_is_reeve(),
@@ -77,7 +77,7 @@ fn idle_connections_are_probed() {
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"key", b"value").await.expect("a put");
+        client.put(b"key", b"value").await.expect("put failed");
         // Retry, because the socket shows a retransmission timer until its last data has been acknowledged.
         for _ in 0..100 {
             if let Some(seconds) = keepalive_timer(&server.endpoint()) {
@@ -98,7 +98,7 @@ fn keepalive_timer(endpoint: &str) -> Option<f64> {
     const TICKS_PER_SECOND: f64 = 100.0;
     let port: u16 = endpoint.rsplit(':').next()?.parse().ok()?;
     let local = format!("0100007F:{port:04X}");
-    let table = std::fs::read_to_string("/proc/net/tcp").expect("a list of connections");
+    let table = std::fs::read_to_string("/proc/net/tcp").expect("failed to read the file");
     let mut connections = table.lines().map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         (fields[1] == local && fields[3] == ESTABLISHED).then(|| fields[5].to_string())

@@ -70,7 +70,7 @@ fn services(server: &Server) -> Services {
     let mut services = Services::new();
     for method in METHODS {
         let name = method.path.trim_start_matches('/');
-        let (service, name) = name.split_once('/').expect("a service");
+        let (service, name) = name.split_once('/').expect("missing service name");
         services.entry(service).or_default().push(name);
     }
     services
@@ -175,9 +175,9 @@ impl Page {
     fn read(name: &str) -> Self {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference");
         let path = folder.join(name);
-        let text = std::fs::read_to_string(&path).expect("the page");
-        let (before, rest) = text.split_once(BEGIN).expect("the start marker");
-        let (section, after) = rest.split_once(END).expect("the end marker");
+        let text = std::fs::read_to_string(&path).expect("failed to read the file");
+        let (before, rest) = text.split_once(BEGIN).expect("no start marker");
+        let (section, after) = rest.split_once(END).expect("no end marker");
         Page {
             path,
             before: before.to_owned(),
@@ -190,7 +190,7 @@ impl Page {
     fn expect_section(&self, section: &str) {
         if regenerates() {
             let text = format!("{}{BEGIN}{section}{END}{}", self.before, self.after);
-            std::fs::write(&self.path, text).expect("the page");
+            std::fs::write(&self.path, text).expect("failed to write the file");
             return;
         }
         let path = self.path.display();

@@ -28,7 +28,7 @@ fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::
         }
         let input = &buffer[..count];
         let received = connection.receive(started_at.elapsed(), input, &mut events);
-        received.expect("frames in order");
+        received.expect("invalid HTTP/2 frames");
         for event in events.drain(..) {
             if let Event::Data {
                 stream,
@@ -38,7 +38,7 @@ fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::
             {
                 received_bytes
                     .lock()
-                    .expect("a lock")
+                    .expect("poisoned mutex")
                     .extend(&input[piece.range()]);
                 if end_stream {
                     let sent = connection.respond_unary(stream, &[]);
@@ -59,8 +59,8 @@ fn sampled_calls_reach_the_collector() {
     if !only_for_reeve("sampled_calls_reach_the_collector") {
         return;
     }
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("an address");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind failed");
+    let address = listener.local_addr().expect("getsockname failed");
     let received_bytes = Arc::new(Mutex::new(Vec::new()));
     let theirs = Arc::clone(&received_bytes);
     let collector = std::thread::spawn(move || collect(&listener, &theirs));
@@ -73,18 +73,18 @@ fn sampled_calls_reach_the_collector() {
         .start();
     run(async {
         let client = Client::connect(&server.endpoint()).await;
-        client.clone().put(b"a", b"b").await.expect("a put");
+        client.clone().put(b"a", b"b").await.expect("put failed");
         for flags in ["00", "01"] {
             let parent = format!("00-{TRACE}-b7ad6b7169203331-{flags}");
             let mut traced = client.clone().with("traceparent", parent);
-            traced.put(b"a", b"b").await.expect("a put");
+            traced.put(b"a", b"b").await.expect("put failed");
         }
     });
     // The server flushes the remaining spans at shutdown, and then closes the connection.
     server.terminate();
     // The connection may be reset rather than closed.
-    let _ = collector.join().expect("the collector");
-    let received_bytes = received_bytes.lock().expect("a lock");
+    let _ = collector.join().expect("the thread panicked");
+    let received_bytes = received_bytes.lock().expect("poisoned mutex");
     let count = |text: &[u8]| {
         received_bytes
             .windows(text.len())
@@ -95,7 +95,7 @@ fn sampled_calls_reach_the_collector() {
     assert!(count(b"ours") > 0 && count(b"the-first") > 0);
     let trace: Vec<u8> = (0..TRACE.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&TRACE[at..at + 2], 16).expect("digits"))
+        .map(|at| u8::from_str_radix(&TRACE[at..at + 2], 16).expect("invalid hex number"))
         .collect();
     assert_eq!(count(&trace), 1);
 }

@@ -36,7 +36,7 @@ async fn put_concurrently(client: &Client, bytes: usize) {
         puts.spawn(async move {
             let key = format!("key {number:03}");
             let put = client.put(key.as_bytes(), &vec![b'v'; bytes]).await;
-            put.expect("a put");
+            put.expect("put failed");
         });
     }
     puts.join_all().await;
@@ -45,7 +45,7 @@ async fn put_concurrently(client: &Client, bytes: usize) {
 /// The revisions of the events in a message.
 fn revisions(received: &WatchMessage) -> Vec<i64> {
     let events = received.response.events.iter();
-    let pairs = events.map(|event| event.kv.as_ref().expect("a key-value"));
+    let pairs = events.map(|event| event.kv.as_ref().expect("missing key-value"));
     let mut revisions: Vec<i64> = pairs.map(|pair| pair.mod_revision).collect();
     revisions.dedup();
     revisions
@@ -87,7 +87,7 @@ fn a_synced_watcher_gets_one_transaction_per_message() {
         for (position, received) in received.iter().enumerate() {
             let revision = position as i64 + 2;
             assert_eq!(revisions(received), [revision]);
-            let header = received.response.header.as_ref().expect("a header");
+            let header = received.response.header.as_ref().expect("missing header");
             assert_eq!(header.revision, revision);
         }
     });
@@ -103,8 +103,8 @@ fn concurrent_writes_do_not_exceed_the_client_message_limit() {
         let mut stream = WatchStream::begin(&mut client, everything(0, false)).await;
         put_concurrently(&writer, 20_000).await;
         let received = read_until(&mut stream, PUTS as i64 + 1).await;
-        let shown: Vec<i64> = received.iter().flat_map(revisions).collect();
-        assert_eq!(shown, (2..PUTS as i64 + 2).collect::<Vec<_>>());
+        let delivered: Vec<i64> = received.iter().flat_map(revisions).collect();
+        assert_eq!(delivered, (2..PUTS as i64 + 2).collect::<Vec<_>>());
     });
 }
 
@@ -117,9 +117,12 @@ fn catch_up_messages_stay_below_the_client_limit() {
         let mut client = Client::connect(&server.endpoint()).await;
         let value = vec![b'v'; 1_200_000];
         for key in [b"a", b"b", b"c"] {
-            client.put(key, &value).await.expect("a put");
+            client.put(key, &value).await.expect("put failed");
         }
-        client.put(b"z", &value[..1_000_000]).await.expect("a put");
+        client
+            .put(b"z", &value[..1_000_000])
+            .await
+            .expect("put failed");
         let delete = |key| RequestOp {
             request: Some(Request::RequestDeleteRange(DeleteRangeRequest {
                 key: Bytes::from_static(key),
@@ -133,7 +136,7 @@ fn catch_up_messages_stay_below_the_client_limit() {
         let deleted: TxnResponse = client
             .call(kv_methods::TXN, &deletes)
             .await
-            .expect("a transaction");
+            .expect("txn failed");
         assert_eq!(deleted.responses.len(), 3);
         // Start at the put of `z`. Its event has 1 MB, and the deletes that follow have 3.6 MB of previous values.
         let mut stream = WatchStream::begin(&mut client, everything(5, true)).await;

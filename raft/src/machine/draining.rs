@@ -81,11 +81,11 @@ impl Raft {
         if self.apply.installing.is_some() {
             return;
         }
-        let arrived = std::mem::take(&mut self.apply.arrived);
-        if let Some(last) = arrived.last() {
-            let bytes = arrived.iter().map(Entry::size).sum();
+        let read_back = std::mem::take(&mut self.apply.read_back);
+        if let Some(last) = read_back.last() {
+            let bytes = read_back.iter().map(Entry::size).sum();
             self.apply.hand_over(last.index, bytes);
-            output.committed.extend(arrived);
+            output.committed.extend(read_back);
         }
         let Some(capacity) = self.apply.capacity(self.config.apply_bytes) else {
             return;
@@ -131,7 +131,7 @@ impl Apply {
     fn hand_over(&mut self, last: u64, bytes: u64) {
         assert!(
             last > self.handed,
-            "entries are handed over in order, each once"
+            "entries must be handed over once and in order"
         );
         self.handed = last;
         self.window.push_back((last, bytes));

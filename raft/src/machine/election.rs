@@ -17,7 +17,7 @@ impl Election {
             elapsed: 0,
             heartbeat_elapsed: 0,
             timeout: 0,
-            quiet: if config.lease_nanoseconds.is_some() {
+            withhold_vote_ticks: if config.lease_nanoseconds.is_some() {
                 config.election_ticks
             } else {
                 0
@@ -44,7 +44,7 @@ impl Raft {
     /// Advances the timers by one tick. If the process was paused, the application should drop the missed ticks instead of
     /// delivering them late.
     pub fn tick(&mut self) {
-        self.election.quiet = self.election.quiet.saturating_sub(1);
+        self.election.withhold_vote_ticks = self.election.withhold_vote_ticks.saturating_sub(1);
         self.election.elapsed = self.election.elapsed.saturating_add(1);
         self.reads.tick(self.config.election_ticks);
         if self.role == Role::Leader {
@@ -156,7 +156,7 @@ impl Raft {
     }
 
     pub(super) fn start_campaign(&mut self, campaign: Campaign) {
-        assert!(self.role != Role::Leader, "a leader does not campaign");
+        assert!(self.role != Role::Leader, "a leader must not campaign");
         if !self.may_campaign() {
             return;
         }
@@ -246,7 +246,7 @@ impl Raft {
 
     /// Moves to a newer term, clearing the vote and the messages held back in the old term.
     fn enter_term(&mut self, term: u64) {
-        assert!(term > self.hard.term, "terms only rise");
+        assert!(term > self.hard.term, "the term must increase");
         self.hard.term = term;
         self.hard.vote = None;
         self.writes.term_changed();
@@ -272,13 +272,16 @@ impl Raft {
     fn become_leader(&mut self) {
         assert!(
             self.role == Role::Candidate,
-            "only a candidate becomes leader"
+            "only a candidate may become leader"
         );
         assert!(
             self.hard.vote == Some(self.config.id),
-            "a leader has voted for itself"
+            "a leader must have voted for itself"
         );
-        assert!(self.writes.is_term_durable(), "a leader's term is durable");
+        assert!(
+            self.writes.is_term_durable(),
+            "a leader's term must be durable"
+        );
         self.role = Role::Leader;
         self.set_leader(Some(self.config.id));
         self.election.elapsed = 0;
@@ -313,8 +316,9 @@ impl Raft {
 
     /// Whether this member must withhold its vote because it considers the current leader alive (thesis, sections 4.2.3 and 6.4.1).
     pub(super) fn in_lease(&self) -> bool {
-        let heard = self.leader.is_some() && self.election.elapsed < self.config.election_ticks;
-        self.role == Role::Leader || heard || self.election.quiet > 0
+        let is_leader_alive =
+            self.leader.is_some() && self.election.elapsed < self.config.election_ticks;
+        self.role == Role::Leader || is_leader_alive || self.election.withhold_vote_ticks > 0
     }
 
     pub(super) fn handle_pre_vote(&mut self, from: MemberId, term: u64, last: LogPoint) {
@@ -331,7 +335,7 @@ impl Raft {
                 self.election.votes.clear();
             } else if self.election.votes.get(&from) != Some(&true) {
                 // The other pre-candidate may have rejected this member's request before it noticed that the leader is down.
-                self.ask_rival(from);
+                self.repeat_pre_vote(from);
             }
         }
         self.send(
@@ -345,7 +349,7 @@ impl Raft {
 
     /// Repeats the pre-vote request to a pre-candidate of lower priority. Priority is a total order, so that member grants the
     /// request and never replies with a request of its own.
-    fn ask_rival(&mut self, rival: MemberId) {
+    fn repeat_pre_vote(&mut self, rival: MemberId) {
         if self.configuration.is_voter(rival) {
             let last = self.log.last();
             self.send(rival, Body::PreVote { last });
@@ -353,9 +357,9 @@ impl Raft {
     }
 
     pub(super) fn handle_vote(&mut self, from: MemberId, last: LogPoint) {
-        let free = self.hard.vote.is_none() && self.leader.is_none();
+        let can_vote = self.hard.vote.is_none() && self.leader.is_none();
         let granted =
-            (free || self.hard.vote == Some(from)) && last.is_up_to_date_with(self.log.last());
+            (can_vote || self.hard.vote == Some(from)) && last.is_up_to_date_with(self.log.last());
         if granted {
             self.election.elapsed = 0;
             if self.hard.vote.is_none() {

@@ -31,7 +31,7 @@ impl Raft {
         if append.end() < self.hard.commit {
             // All of these entries are committed here, so they match the leader's log without a check.
             self.following.matched = self.following.matched.max(self.hard.commit);
-            self.following.wanted = self.following.wanted.max(Some(append.end()));
+            self.following.ack_due_at = self.following.ack_due_at.max(Some(append.end()));
             return Ok(());
         }
         let LogPoint { index, term } = append.previous;
@@ -55,7 +55,7 @@ impl Raft {
             self.following.acknowledged = self.writes.durable_index().min(append.end());
         }
         self.following.matched = self.following.matched.max(append.end());
-        self.following.wanted = self.following.wanted.max(Some(append.end()));
+        self.following.ack_due_at = self.following.ack_due_at.max(Some(append.end()));
         self.commit_to(append.commit.min(append.end()));
         Ok(())
     }
@@ -104,11 +104,11 @@ impl Raft {
             return;
         };
         let index = self.writes.durable_index().min(self.following.matched);
-        let is_ack_requested = self.following.wanted.is_some_and(|wanted| wanted <= index);
+        let is_ack_requested = self.following.ack_due_at.is_some_and(|due| due <= index);
         if is_ack_requested || index > self.following.acknowledged {
             self.following.acknowledged = index;
             if is_ack_requested {
-                self.following.wanted = None;
+                self.following.ack_due_at = None;
             }
             self.send(leader, Body::AppendResponse { index });
         }

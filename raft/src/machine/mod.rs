@@ -66,7 +66,7 @@ struct Election {
     /// The randomized election timeout.
     timeout: u32,
     /// Ticks for which a restarted member still withholds its vote, if lease reads are enabled.
-    quiet: u32,
+    withhold_vote_ticks: u32,
     votes: BTreeMap<MemberId, bool>,
     /// The current campaign was requested by the leader, or follows an early pre-vote.
     transfer: bool,
@@ -88,7 +88,7 @@ struct Apply {
     /// A log read for entries to apply is outstanding.
     reading: bool,
     /// Entries that were read back and wait to be handed over.
-    arrived: Vec<Entry>,
+    read_back: Vec<Entry>,
     /// The known configuration entries above `applied`.
     configurations: VecDeque<PendingChange>,
     /// Entries up to this index were not loaded at startup and may include configuration entries.
@@ -115,7 +115,7 @@ struct FollowerState {
     /// Last index acknowledged to the leader.
     acknowledged: u64,
     /// The leader expects an acknowledgement once this index is durable.
-    wanted: Option<u64>,
+    ack_due_at: Option<u64>,
 }
 
 /// A leader's state in the current term.
@@ -209,7 +209,7 @@ impl Raft {
 
     /// Sends a message, holding it back until the current term and vote are durable.
     fn send(&mut self, to: MemberId, body: Body) {
-        assert!(to != self.config.id, "a member does not send to itself");
+        assert!(to != self.config.id, "a member must not send to itself");
         let unsynced =
             matches!(body, Body::VoteResponse { .. }) && self.planted(PlantedBug::VoteNotSynced);
         let message = Message {
@@ -272,7 +272,10 @@ impl Raft {
     /// Raises the commit index.
     fn commit_to(&mut self, index: u64) {
         if index > self.hard.commit {
-            assert!(index <= self.log.last_index(), "what is committed is here");
+            assert!(
+                index <= self.log.last_index(),
+                "commit index is beyond the log"
+            );
             let mut known = self.apply.configurations.iter().map(|change| change.index);
             // A member that restarts with an outdated configuration may need the vote of a removed member. So persist this commit
             // index now instead of with the next entry.
@@ -295,7 +298,7 @@ impl Apply {
             window: VecDeque::new(),
             window_bytes: 0,
             reading: false,
-            arrived: Vec::new(),
+            read_back: Vec::new(),
             configurations: VecDeque::new(),
             unknown_up_to,
             resolved: 0,
@@ -323,7 +326,10 @@ impl Apply {
 
     /// Records that the log was truncated from `index` on.
     fn truncated(&mut self, index: u64) {
-        assert!(index > self.handed, "what was handed over stays");
+        assert!(
+            index > self.handed,
+            "cannot truncate entries that the application has received"
+        );
         while self
             .configurations
             .back()
@@ -361,7 +367,7 @@ impl Apply {
     fn applied_up_to(&mut self, index: u64) {
         assert!(
             index <= self.handed,
-            "only what was handed over can have been applied"
+            "the applied index is beyond the entries handed to the application"
         );
         if index <= self.applied {
             return;
@@ -378,7 +384,9 @@ impl Apply {
             self.configurations.pop_front();
             let resolved = self.resolved.checked_sub(1);
             let Some(resolved) = resolved else {
-                unreachable!("each configuration entry is resolved before it counts as applied");
+                unreachable!(
+                    "apply_configuration must be called before its entry is reported as applied"
+                );
             };
             self.resolved = resolved;
         }

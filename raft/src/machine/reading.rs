@@ -77,7 +77,10 @@ impl Raft {
     }
 
     pub(super) fn begin_round(&mut self) {
-        assert!(self.is_term_committed(), "the commit index is current");
+        assert!(
+            self.is_term_committed(),
+            "a read round must wait for a commit in the current term"
+        );
         if self.reads.can_begin() {
             self.reads.begin(self.hard.commit, self.lease.now);
         }
@@ -111,7 +114,7 @@ impl Raft {
     fn answer(&mut self, readers: Vec<Reader>, index: u64) {
         for reader in readers {
             match reader {
-                Reader::Local(_) => self.reads.give(reader, index),
+                Reader::Local(_) => self.reads.complete_local(reader, index),
                 Reader::Peer(member, context) => {
                     self.send(member, Body::ReadIndexResponse { context, index });
                 }

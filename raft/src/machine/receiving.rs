@@ -116,7 +116,7 @@ impl Raft {
 
     fn dispatch(&mut self, from: MemberId, body: Body) -> Result<(), StepError> {
         match body {
-            Body::PreVote { .. } => unreachable!("pre-votes are handled before terms"),
+            Body::PreVote { .. } => unreachable!("pre-votes must not reach dispatch"),
             Body::PreVoteResponse {
                 campaign_term,
                 granted,
@@ -199,7 +199,7 @@ impl Raft {
                 self.handle_heartbeat_response(from, round, commit, matched);
                 Ok(())
             }
-            _ => unreachable!("only responses to a leader are handled here"),
+            _ => unreachable!("the message is not a response to a leader"),
         }
     }
 }
@@ -212,12 +212,12 @@ fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
         return Err(StepError::WrongRecipient { to: message.to });
     }
     if from == 0 || from == own {
-        return malformed("sender");
+        return malformed("invalid sender ID");
     }
     if message.term == 0 || message.term > MAX_PLAUSIBLE {
         // Term 0 has no leader and no vote. Only the first pre-vote of a new cluster uses it.
         if message.term != 0 || !is_possible_in_term_0(&message.body) {
-            return malformed("term");
+            return malformed("term out of range");
         }
     }
     match &message.body {
@@ -227,10 +227,10 @@ fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
             commit,
         } => {
             if previous.index > MAX_PLAUSIBLE || *commit > MAX_PLAUSIBLE {
-                return malformed("index");
+                return malformed("index out of range");
             }
-            if !is_point(*previous) || previous.term > message.term {
-                return malformed("previous point");
+            if !is_valid_point(*previous) || previous.term > message.term {
+                return malformed("invalid previous index or term");
             }
             let mut before = *previous;
             for entry in entries.iter() {
@@ -246,29 +246,31 @@ fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
         Body::Snapshot { point }
             if point.point.index == 0
                 || point.point.index > MAX_SNAPSHOT_INDEX
-                || !is_point(point.point)
+                || !is_valid_point(point.point)
                 || point.point.term > message.term =>
         {
-            return malformed("snapshot point");
+            return malformed("invalid snapshot index or term");
         }
         Body::AppendRejected { previous, .. } if *previous > MAX_PLAUSIBLE => {
-            return malformed("index");
+            return malformed("index out of range");
         }
         Body::ReadIndexResponse { index, .. } if *index > MAX_PLAUSIBLE => {
-            return malformed("index");
+            return malformed("index out of range");
         }
-        Body::Commit { point } if !is_point(*point) => return malformed("committed point"),
+        Body::Commit { point } if !is_valid_point(*point) => {
+            return malformed("invalid commit index or term");
+        }
         Body::Propose {
             kind: crate::EntryKind::Empty,
             ..
-        } => return malformed("proposal kind"),
+        } => return malformed("invalid entry kind in a proposal"),
         _ => {}
     }
     Ok(())
 }
 
 /// Only the empty log ends at index 0 and in term 0.
-fn is_point(point: LogPoint) -> bool {
+fn is_valid_point(point: LogPoint) -> bool {
     (point.index == 0) == (point.term == 0)
 }
 

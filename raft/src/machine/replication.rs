@@ -64,7 +64,7 @@ impl Raft {
             .iter()
             .map(|data| data.len() as u64 + crate::ENTRY_OVERHEAD)
             .sum();
-        let taken = self.configuration.contains(from)
+        let is_accepted = self.configuration.contains(from)
             && match kind {
                 EntryKind::Configuration => match <[Bytes; 1]>::try_from(data) {
                     Ok([data]) => self.propose_encoded_change(data).is_ok(),
@@ -80,7 +80,7 @@ impl Raft {
                     accepted
                 }
             };
-        if !taken {
+        if !is_accepted {
             self.send(from, Body::ProposeRefused { id });
         }
     }
@@ -115,7 +115,7 @@ impl Raft {
 
     /// Appends an entry of the current term.
     pub(super) fn append(&mut self, kind: EntryKind, data: Bytes) -> LogPoint {
-        assert!(self.role == Role::Leader, "only a leader appends");
+        assert!(self.role == Role::Leader, "only a leader may append");
         let entry = Entry {
             term: self.hard.term,
             index: self.log.last_index() + 1,
@@ -145,7 +145,7 @@ impl Raft {
             scratch.push(match progress.get(voter) {
                 Some(progress) => progress.matched,
                 None if *voter == self.config.id => self.writes.durable_index(),
-                None => unreachable!("a leader knows every other voter"),
+                None => unreachable!("the leader has no progress for a voter"),
             });
         }
         // A removed leader is not a voter, so it does not count itself.
@@ -164,7 +164,7 @@ impl Raft {
         if index > self.log.last_index() {
             return Err(StepError::Malformed {
                 from,
-                what: "acknowledged index",
+                what: "acknowledged index is beyond the log",
             });
         }
         let start = self.log.start().index;
@@ -251,7 +251,7 @@ impl Raft {
     pub(super) fn replicate(&mut self) {
         assert!(
             self.writes.is_term_durable(),
-            "a leader sends only in a durable term"
+            "a leader's term must be durable before it sends"
         );
         let mut sender = Sender {
             config: &self.config,
@@ -282,8 +282,8 @@ impl Raft {
             let differs = self.log.term(index).is_some_and(|term| term != entry.term);
             // Entries that were read for applying were committed when they were requested, so they must match. Entries that were
             // read for a peer may have been overwritten since, even by entries that are now committed.
-            let is_certain = purpose == LogReadPurpose::Apply && index <= self.hard.commit;
-            if entry.index != index || differs && is_certain {
+            let must_match = purpose == LogReadPurpose::Apply && index <= self.hard.commit;
+            if entry.index != index || differs && must_match {
                 return Err(LogReadError { index });
             }
             if differs {
@@ -453,7 +453,7 @@ impl Sender<'_> {
     fn send(&mut self, peer: MemberId, progress: &mut Progress, entries: Arc<[Entry]>) {
         let index = progress.next - 1;
         let Some(term) = self.log.term(index) else {
-            unreachable!("the point before what is sent is in the log");
+            unreachable!("the entry before a batch must be in the log");
         };
         let last = index + entries.len() as u64;
         let bytes = self.log.bytes(index + 1, last);

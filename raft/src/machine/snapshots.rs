@@ -77,12 +77,12 @@ impl Raft {
         if point.index <= self.hard.commit {
             // Acknowledge the existing entries, so that the sender stops waiting.
             self.following.matched = self.following.matched.max(self.hard.commit);
-            self.following.wanted = self.following.wanted.max(Some(point.index));
+            self.following.ack_due_at = self.following.ack_due_at.max(Some(point.index));
             return;
         }
         if self.log.term(point.index) == Some(point.term) {
             self.following.matched = self.following.matched.max(point.index);
-            self.following.wanted = self.following.wanted.max(Some(point.index));
+            self.following.ack_due_at = self.following.ack_due_at.max(Some(point.index));
             self.commit_to(point.index);
             return;
         }
@@ -96,7 +96,7 @@ impl Raft {
         self.configuration = snapshot.configuration.clone();
         self.following.matched = point.index;
         self.following.acknowledged = 0;
-        self.following.wanted = Some(point.index);
+        self.following.ack_due_at = Some(point.index);
         self.requests.install = Some(snapshot);
     }
 
@@ -106,9 +106,9 @@ impl Raft {
         }
         let next = self.apply.handed + 1;
         if entries.first().is_some_and(|entry| entry.index == next) {
-            self.apply.arrived = entries;
+            self.apply.read_back = entries;
             let commit = self.hard.commit;
-            self.apply.arrived.retain(|entry| entry.index <= commit);
+            self.apply.read_back.retain(|entry| entry.index <= commit);
         }
     }
 }
@@ -120,7 +120,7 @@ impl super::Apply {
         self.window.clear();
         self.window_bytes = 0;
         self.reading = false;
-        self.arrived.clear();
+        self.read_back.clear();
         self.configurations.clear();
         self.unknown_up_to = 0;
         self.resolved = 0;

@@ -99,12 +99,12 @@ fn the_leader_repairs_all_follower_logs_of_figure_3_6() {
 #[test]
 fn one_rejection_skips_a_whole_term() {
     let mut lab = Lab::with(&[1, 2, 3], &[], &[], |config| config.pre_vote = false);
-    let mut mine = vec![1; 10];
-    mine.extend(vec![5; 500]);
+    let mut leader_terms = vec![1; 10];
+    leader_terms.extend(vec![5; 500]);
     let mut theirs = vec![1; 10];
     theirs.extend(vec![2; 200]);
     theirs.extend(vec![3; 200]);
-    lab.restart_with_log(1, &mine, hard(5, None));
+    lab.restart_with_log(1, &leader_terms, hard(5, None));
     lab.restart_with_log(2, &theirs, hard(3, None));
     lab.cut.insert(3);
     lab.raft(1).campaign();
@@ -259,7 +259,11 @@ fn a_transfer_first_brings_the_target_up_to_date() {
     lab.wire.clear();
     lab.raft(1).transfer_leadership(2).unwrap();
     lab.drain_output(1);
-    assert_eq!(lab.sent(1, 2), [], "the target still lacks an entry");
+    assert_eq!(
+        lab.sent(1, 2),
+        [],
+        "the transfer must wait for the target to catch up"
+    );
     assert_eq!(
         lab.raft(1).propose(Bytes::new()),
         Err(ProposeError::Transferring { to: 2 })

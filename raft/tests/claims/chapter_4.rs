@@ -26,7 +26,7 @@ fn one_change_at_a_time() {
     assert_eq!(
         lab.raft(1).propose_configuration(&second),
         pending,
-        "the first change is only appended"
+        "an uncommitted change must block the next"
     );
     lab.drain_output(1);
     lab.deliver_all();
@@ -36,7 +36,7 @@ fn one_change_at_a_time() {
     assert_eq!(
         lab.raft(1).propose_configuration(&second),
         pending,
-        "the first change is committed but not applied"
+        "an unapplied change must block the next"
     );
     lab.apply(1);
     assert!(
@@ -142,7 +142,10 @@ fn a_learner_counts_neither_for_votes_nor_for_commitment() {
     lab.cut = [1].into();
     lab.tick(2, 20);
     let recipients: Vec<_> = lab.wire.iter().map(|message| message.to).collect();
-    assert!(!recipients.contains(&3), "a learner is not asked to vote");
+    assert!(
+        !recipients.contains(&3),
+        "a learner must not be asked to vote"
+    );
 }
 
 /// 4.2.1: a learner catches up with the leader's log and can then be promoted.
@@ -182,7 +185,7 @@ fn a_removed_leader_steps_down_once_the_others_know_of_the_commit() {
     assert_eq!(
         lab.role(1),
         Role::Leader,
-        "the others have not yet reported the commit index"
+        "must lead until the others report the commit index"
     );
     assert_eq!(lab.raft(1).configuration().voters(), [2, 3]);
     lab.tick(1, 1);
@@ -316,7 +319,7 @@ fn a_snapshot_carries_the_configuration() {
         .step(message, Some(checkpoint.machine))
         .unwrap();
     other.drain_output(3);
-    assert_eq!(other.sent(3, 1), [], "the snapshot is not durable yet");
+    assert_eq!(other.sent(3, 1), [], "acknowledged before the fsync");
     other.flush(3);
     assert_eq!(other.sent(3, 1), [Body::AppendResponse { index: 2 }]);
     assert!(other.raft(3).configuration().is_learner(3));

@@ -65,7 +65,7 @@ fn a_leader_without_a_majority_steps_down() {
     assert_eq!(
         lab.role(1),
         Role::Leader,
-        "one follower is enough for a quorum"
+        "one follower must be enough for a quorum"
     );
     lab.cut.insert(2);
     lab.tick(1, 20);
@@ -347,7 +347,7 @@ fn a_lease_starts_when_the_heartbeat_round_is_sent() {
     assert_eq!(
         lab.raft(1).lease_read(1000),
         None,
-        "no heartbeat round is confirmed yet"
+        "a lease must wait for a confirmed heartbeat round"
     );
     lab.raft(1).observe_time(1010);
     lab.tick(1, 1);
@@ -358,7 +358,7 @@ fn a_lease_starts_when_the_heartbeat_round_is_sent() {
     assert_eq!(
         lab.raft(2).lease_read(1060),
         None,
-        "only the leader has a lease"
+        "a follower must not have a lease"
     );
 }
 
@@ -371,7 +371,7 @@ fn a_single_voter_reads_without_a_heartbeat_round() {
     lab.flush(1);
     assert!(
         !lab.raft(1).local_reads_valid(),
-        "the leader's first entry is not applied yet"
+        "local reads must wait until the leader's first entry is applied"
     );
     lab.apply(1);
     assert!(lab.raft(1).local_reads_valid());

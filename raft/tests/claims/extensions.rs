@@ -237,7 +237,7 @@ fn the_fsync_of_a_superseded_entry_does_not_count() {
     assert_eq!(
         lab.raft(2).durable_index(),
         2,
-        "the entries from 3 on were superseded"
+        "superseded entries must not count as durable"
     );
     assert!(
         lab.sent(2, 3).is_empty(),

@@ -227,7 +227,7 @@ fn a_leader_sends_an_append_at_once_and_then_heartbeats() {
     let first = lab.sent(1, 2);
     assert!(
         matches!(first[..], [Body::Append { .. }]),
-        "an append announces the leader: {first:?}"
+        "a new leader must send an append: {first:?}"
     );
     lab.tick(1, 1);
     assert_eq!(lab.sent(1, 2), []);

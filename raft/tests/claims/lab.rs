@@ -8,7 +8,7 @@ use reeve_raft::{
     Message, Raft, Role,
 };
 
-use crate::support::{Host, Turn, configuration};
+use crate::support::{Drained, Host, configuration};
 
 pub(crate) struct Lab {
     pub(crate) hosts: BTreeMap<MemberId, Host>,
@@ -73,14 +73,14 @@ impl Lab {
     }
 
     /// Drains a member's output and puts its messages in flight (`wire`).
-    pub(crate) fn drain_output(&mut self, id: MemberId) -> Turn {
-        let turn = self.host(id).turn();
+    pub(crate) fn drain_output(&mut self, id: MemberId) -> Drained {
+        let drained = self.host(id).drain();
         let reachable = |message: &&Message| {
             !self.cut.contains(&message.from) && !self.cut.contains(&message.to)
         };
         self.wire
-            .extend(turn.messages.iter().filter(reachable).cloned());
-        turn
+            .extend(drained.messages.iter().filter(reachable).cloned());
+        drained
     }
 
     pub(crate) fn tick(&mut self, id: MemberId, count: u32) {
@@ -90,12 +90,12 @@ impl Lab {
         }
     }
 
-    pub(crate) fn flush(&mut self, id: MemberId) -> Turn {
+    pub(crate) fn flush(&mut self, id: MemberId) -> Drained {
         self.host(id).flush(usize::MAX);
         self.drain_output(id)
     }
 
-    pub(crate) fn apply(&mut self, id: MemberId) -> Turn {
+    pub(crate) fn apply(&mut self, id: MemberId) -> Drained {
         self.host(id).apply(usize::MAX);
         self.drain_output(id)
     }
@@ -137,12 +137,12 @@ impl Lab {
 
     /// Removes and returns all messages on the wire from `from` to `to`.
     pub(crate) fn sent(&mut self, from: MemberId, to: MemberId) -> Vec<Body> {
-        let (those, others): (Vec<_>, Vec<_>) = self
+        let (addressed, others): (Vec<_>, Vec<_>) = self
             .wire
             .drain(..)
             .partition(|message| (message.from, message.to) == (from, to));
         self.wire = others.into();
-        those.into_iter().map(|message| message.body).collect()
+        addressed.into_iter().map(|message| message.body).collect()
     }
 
     pub(crate) fn deliver(&mut self, message: Message) {
@@ -196,9 +196,9 @@ impl Lab {
 }
 
 /// The messages to one member in a drained output.
-pub(crate) fn bodies(turn: &Turn, to: MemberId) -> Vec<Body> {
-    let those = turn.messages.iter().filter(|message| message.to == to);
-    those.map(|message| message.body.clone()).collect()
+pub(crate) fn bodies(drained: &Drained, to: MemberId) -> Vec<Body> {
+    let addressed = drained.messages.iter().filter(|message| message.to == to);
+    addressed.map(|message| message.body.clone()).collect()
 }
 
 /// Consecutive entries after `previous`, one for each of the given terms.

@@ -14,7 +14,7 @@ impl World {
             Fault::Change,
             Fault::Transfer,
             Fault::Compact,
-            Fault::Nuisance,
+            Fault::ControlCall,
         ] {
             self.schedule_fault(fault);
         }
@@ -28,7 +28,7 @@ impl World {
             Fault::Change => self.options.change,
             Fault::Transfer => self.options.transfer,
             Fault::Compact => self.options.compact,
-            Fault::Nuisance => self.options.nuisance,
+            Fault::ControlCall => self.options.control_call,
         };
         if every > 0 {
             let delay = self.random.between(every / 4, every * 2);
@@ -56,16 +56,16 @@ impl World {
             Fault::Change => return self.change(),
             Fault::Transfer => return self.transfer(id),
             Fault::Compact => return self.compact(id),
-            Fault::Nuisance => return self.nuisance(id),
+            Fault::ControlCall => return self.control_call(id),
         }
         Ok(())
     }
 
     /// Sometimes crashes or partitions a newly elected leader.
-    pub(crate) fn maybe_topple(&mut self, id: MemberId) {
-        if !self.calm && self.random.chance(self.options.topple_permille) {
+    pub(crate) fn maybe_depose(&mut self, id: MemberId) {
+        if !self.calm && self.random.chance(self.options.depose_permille) {
             let delay = self.random.between(0, 3 * self.options.delay);
-            self.schedule(delay, Event::Topple(id));
+            self.schedule(delay, Event::Depose(id));
             if self.random.chance(500) {
                 self.schedule(delay / 2, Event::Burst(id));
             }
@@ -73,7 +73,7 @@ impl World {
     }
 
     /// Deposes a leader by crashing or partitioning it.
-    pub(crate) fn topple(&mut self, id: MemberId) {
+    pub(crate) fn depose(&mut self, id: MemberId) {
         if self.calm {
             return;
         }
@@ -114,12 +114,12 @@ impl World {
                 .filter(|_| self.random.chance(500))
                 .collect(),
         };
-        let ways = self
-            .random
-            .pick(&[(true, true), (true, true), (true, false), (false, true)]);
+        let directions =
+            self.random
+                .pick(&[(true, true), (true, true), (true, false), (false, true)]);
         let longest = self.random.pick(&[SECOND / 3, 2 * SECOND]);
         let length = self.random.between(50 * MILLISECOND, longest);
-        self.cut(&side, ways, length);
+        self.cut(&side, directions, length);
     }
 
     /// Cuts the links between the members in `side` and all others for `length` microseconds: outgoing if `out`, incoming if
@@ -209,7 +209,7 @@ impl World {
     }
 
     /// Calls the core's reporting and control methods at arbitrary moments.
-    fn nuisance(&mut self, id: MemberId) -> Result<(), String> {
+    fn control_call(&mut self, id: MemberId) -> Result<(), String> {
         let peer = self.random.pick(&self.options.all());
         let kind = self.random.below(4);
         let node = self.nodes.get_mut(&id).unwrap();

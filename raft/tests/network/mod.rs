@@ -85,7 +85,7 @@ fn a_seed_is_deterministic() {
 
 /// The first seed from `first` on that detects a planted bug, and the violation that it reports.
 fn seed_that_finds(bug: PlantedBug, first: u64) -> (u64, String) {
-    // Even seeds use the `stormy` options, in which leaders fail right after their election.
+    // Even seeds use the `leader_churn` options, in which leaders fail right after their election.
     for seed in (first..first + 2 * SEEDS_PER_BUG).step_by(2) {
         let options = Options {
             planted: Some(bug),

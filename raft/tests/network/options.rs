@@ -18,7 +18,7 @@ pub(crate) struct Options {
     pub(crate) spares: u64,
     pub(crate) planted: Option<PlantedBug>,
     /// Length of the phase with faults.
-    pub(crate) faulty: u64,
+    pub(crate) fault_duration: u64,
     pub(crate) loss_permille: u64,
     pub(crate) repeat_permille: u64,
     /// The maximum message delay, except for late messages.
@@ -34,11 +34,11 @@ pub(crate) struct Options {
     pub(crate) change: u64,
     pub(crate) transfer: u64,
     pub(crate) compact: u64,
-    pub(crate) nuisance: u64,
+    pub(crate) control_call: u64,
     /// How often a new leader is immediately crashed or partitioned.
-    pub(crate) topple_permille: u64,
+    pub(crate) depose_permille: u64,
     /// How often a member crashes during an fsync.
-    pub(crate) die_writing_permille: u64,
+    pub(crate) fsync_crash_permille: u64,
     /// Average time between requests of clients.
     pub(crate) propose: u64,
     pub(crate) read: u64,
@@ -72,7 +72,7 @@ impl Options {
             voters: r.pick(&[1, 2, 3, 3, 3, 4, 5, 5]),
             spares: r.pick(&[0, 1, 2, 3]),
             planted: None,
-            faulty: r.between(5, 20) * SECOND,
+            fault_duration: r.between(5, 20) * SECOND,
             loss_permille: r.pick(&[0, 0, 10, 100, 300]),
             repeat_permille: r.pick(&[0, 10, 100, 500]),
             delay: r.pick(&[1, 5, 20, 60]) * MILLISECOND,
@@ -84,15 +84,15 @@ impl Options {
             change: every(r, 600, SECOND / 2),
             transfer: every(r, 400, SECOND),
             compact: every(r, 700, SECOND / 2),
-            nuisance: every(r, 300, SECOND),
-            topple_permille: r.pick(&[0, 0, 300, 700]),
-            die_writing_permille: r.pick(&[0, 0, 5, 50]),
+            control_call: every(r, 300, SECOND),
+            depose_permille: r.pick(&[0, 0, 300, 700]),
+            fsync_crash_permille: r.pick(&[0, 0, 5, 50]),
             propose: every(r, 1000, 20 * MILLISECOND),
             read: every(r, 1000, 40 * MILLISECOND),
             config,
         };
         if seed.is_multiple_of(2) {
-            calm.stormy(r)
+            calm.leader_churn(r)
         } else {
             calm
         }
@@ -100,7 +100,7 @@ impl Options {
 
     /// A small, fast cluster whose leaders fail right after their election. This reaches the rare interleavings of elections, old
     /// entries and configuration changes.
-    fn stormy(self, r: &mut Random) -> Self {
+    fn leader_churn(self, r: &mut Random) -> Self {
         let mut config = self.config;
         config.max_append_bytes = r.pick(&[1, 1, 100]);
         config.inflight_bytes = r.pick(&[1, 5000]);
@@ -114,8 +114,8 @@ impl Options {
             crash: r.pick(&[0, 300]) * MILLISECOND,
             partition: r.pick(&[0, 300]) * MILLISECOND,
             change: r.pick(&[0, 100, 300]) * MILLISECOND,
-            topple_permille: r.pick(&[300, 700]),
-            die_writing_permille: r.pick(&[0, 50, 200, 400]),
+            depose_permille: r.pick(&[300, 700]),
+            fsync_crash_permille: r.pick(&[0, 50, 200, 400]),
             propose: 20 * MILLISECOND,
             read: 15 * MILLISECOND,
             config,

@@ -59,7 +59,7 @@ impl Summary {
         ];
         assert!(
             counts.iter().all(|count| *count > 0),
-            "some kind never occurred: {self:?}"
+            "an event kind never occurred: {self:?}"
         );
     }
 }

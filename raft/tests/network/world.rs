@@ -15,21 +15,21 @@ pub(crate) enum Event {
     Deliver(Box<Message>, Option<Machine>),
     Flushed {
         id: MemberId,
-        life: u64,
+        incarnation: u64,
         writes: usize,
     },
     Apply {
         id: MemberId,
-        life: u64,
+        incarnation: u64,
     },
     LogRead {
         id: MemberId,
-        life: u64,
+        incarnation: u64,
         read: LogRead,
     },
     MakeSnapshot {
         id: MemberId,
-        life: u64,
+        incarnation: u64,
         peer: MemberId,
     },
     Restart(MemberId),
@@ -39,13 +39,13 @@ pub(crate) enum Event {
     Heal(MemberId, MemberId),
     /// Partitions a member, in addition to the scheduled partitions.
     Cut(MemberId),
-    Topple(MemberId),
+    Depose(MemberId),
     /// Sends a burst of proposals to one member.
     Burst(MemberId),
     /// Crashes a member, unless it has restarted since.
     Die {
         id: MemberId,
-        life: u64,
+        incarnation: u64,
     },
 }
 
@@ -57,13 +57,13 @@ pub(crate) enum Fault {
     Change,
     Transfer,
     Compact,
-    Nuisance,
+    ControlCall,
 }
 
 pub(crate) struct Node {
     pub(crate) host: Host,
     /// Counts restarts, so that events meant for an earlier process can be ignored.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     /// This member's clock runs at `rate` / 1000 of the true speed.
     pub(crate) rate: u64,
     pub(crate) paused_until: u64,
@@ -119,7 +119,7 @@ impl World {
                 id,
                 Node {
                     host,
-                    life: 0,
+                    incarnation: 0,
                     rate,
                     paused_until: 0,
                     flushing: false,
@@ -176,9 +176,9 @@ impl World {
         for id in self.options.all() {
             self.drain_output(id)?;
         }
-        let end = self.options.faulty;
+        let end = self.options.fault_duration;
         self.run_until(end)?;
-        self.calm_down()?;
+        self.end_faults()?;
         // Allow time for an election, and then for all members to catch up.
         self.run_until(end + 30 * SECOND)?;
         self.check_recovery()
@@ -200,22 +200,34 @@ impl World {
         match event {
             Event::Tick(id) => self.tick(id),
             Event::Deliver(message, data) => self.deliver(*message, data),
-            Event::Flushed { id, life, writes } => self.with_live(id, life, |node| {
+            Event::Flushed {
+                id,
+                incarnation,
+                writes,
+            } => self.with_live(id, incarnation, |node| {
                 node.flushing = false;
                 node.host.flush(writes);
             }),
-            Event::Apply { id, life } => {
+            Event::Apply { id, incarnation } => {
                 let count = self.random.between(1, 20) as usize;
-                self.with_live(id, life, |node| {
+                self.with_live(id, incarnation, |node| {
                     node.applying = false;
                     node.host.apply(count);
                 })
             }
-            Event::LogRead { id, life, read } => {
+            Event::LogRead {
+                id,
+                incarnation,
+                read,
+            } => {
                 self.summary.log_reads += 1;
-                self.with_live(id, life, |node| node.host.read_log(read))
+                self.with_live(id, incarnation, |node| node.host.read_log(read))
             }
-            Event::MakeSnapshot { id, life, peer } => self.make_snapshot(id, life, peer),
+            Event::MakeSnapshot {
+                id,
+                incarnation,
+                peer,
+            } => self.make_snapshot(id, incarnation, peer),
             Event::Restart(id) => self.restart(id),
             Event::Propose => self.propose(),
             Event::Read => self.read(),
@@ -234,15 +246,15 @@ impl World {
                 let count = self.random.between(1, 10);
                 self.propose_to(id, count)
             }
-            Event::Die { id, life } => {
+            Event::Die { id, incarnation } => {
                 let node = &self.nodes[&id];
-                if !self.calm && node.life == life && node.host.is_up() {
+                if !self.calm && node.incarnation == incarnation && node.host.is_up() {
                     self.crash_and_restart(id);
                 }
                 Ok(())
             }
-            Event::Topple(id) => {
-                self.topple(id);
+            Event::Depose(id) => {
+                self.depose(id);
                 Ok(())
             }
         }
@@ -253,11 +265,11 @@ impl World {
     fn with_live(
         &mut self,
         id: MemberId,
-        life: u64,
+        incarnation: u64,
         act: impl FnOnce(&mut Node),
     ) -> Result<(), String> {
         let node = self.nodes.get_mut(&id).unwrap();
-        if node.life != life || !node.host.is_up() {
+        if node.incarnation != incarnation || !node.host.is_up() {
             return Ok(());
         }
         act(node);
@@ -312,19 +324,19 @@ impl World {
             return Ok(());
         }
         node.host.raft().observe_time(clock);
-        let turn = node.host.turn();
+        let drained = node.host.drain();
         let raft = node.host.raft.as_ref().unwrap();
-        if let Some(write) = &turn.wrote {
+        if let Some(write) = &drained.wrote {
             self.checks.appended(raft, &write.entries)?;
             self.summary.installs += u64::from(write.install.is_some());
         }
-        self.checks.committed(raft, &turn.committed)?;
-        if turn.leadership.is_some() {
+        self.checks.committed(raft, &drained.committed)?;
+        if drained.leadership.is_some() {
             self.checks.leader(raft)?;
             self.summary.terms = self.summary.terms.max(raft.term());
         }
         self.checks.applied(id, &node.host.machine)?;
-        for ready in &turn.reads {
+        for ready in &drained.reads {
             let floor = node.reads.remove(&ready.id).unwrap_or(0);
             self.summary.reads += 1;
             if ready.index < floor {
@@ -334,25 +346,39 @@ impl World {
                 ));
             }
         }
-        self.summary.refused += turn.refused.len() as u64;
+        self.summary.refused += drained.refused.len() as u64;
         self.check_durability(id)?;
-        if turn
+        if drained
             .leadership
             .is_some_and(|leadership| leadership.role == Role::Leader)
         {
-            self.maybe_topple(id);
+            self.maybe_depose(id);
         }
-        let life = self.nodes[&id].life;
-        for read in turn.log_reads {
+        let incarnation = self.nodes[&id].incarnation;
+        for read in drained.log_reads {
             let slowest = if self.calm { 1 } else { 10 };
             let delay = self.random.between(0, slowest * MILLISECOND);
-            self.schedule(delay, Event::LogRead { id, life, read });
+            self.schedule(
+                delay,
+                Event::LogRead {
+                    id,
+                    incarnation,
+                    read,
+                },
+            );
         }
-        for peer in turn.snapshots_needed {
+        for peer in drained.snapshots_needed {
             let delay = self.random.between(0, 30 * MILLISECOND);
-            self.schedule(delay, Event::MakeSnapshot { id, life, peer });
+            self.schedule(
+                delay,
+                Event::MakeSnapshot {
+                    id,
+                    incarnation,
+                    peer,
+                },
+            );
         }
-        for message in turn.messages {
+        for message in drained.messages {
             self.transmit(message);
         }
         self.start_work(id);
@@ -382,21 +408,28 @@ impl World {
         let flush = self.random.between(1, self.options.flush);
         let apply = self.random.between(0, 3 * MILLISECOND);
         let node = self.nodes.get_mut(&id).unwrap();
-        let life = node.life;
+        let incarnation = node.incarnation;
         let writes = node.host.pending.len();
         let start_flush = writes > 0 && !node.flushing;
         let start_apply = !node.host.to_apply.is_empty() && !node.applying;
         node.flushing |= start_flush;
         node.applying |= start_apply;
         if start_flush {
-            if self.random.chance(self.options.die_writing_permille) {
+            if self.random.chance(self.options.fsync_crash_permille) {
                 let moment = self.random.between(0, flush);
-                self.schedule(moment, Event::Die { id, life });
+                self.schedule(moment, Event::Die { id, incarnation });
             }
-            self.schedule(flush, Event::Flushed { id, life, writes });
+            self.schedule(
+                flush,
+                Event::Flushed {
+                    id,
+                    incarnation,
+                    writes,
+                },
+            );
         }
         if start_apply {
-            self.schedule(apply, Event::Apply { id, life });
+            self.schedule(apply, Event::Apply { id, incarnation });
         }
     }
 
@@ -441,10 +474,15 @@ impl World {
         }
     }
 
-    fn make_snapshot(&mut self, id: MemberId, life: u64, peer: MemberId) -> Result<(), String> {
+    fn make_snapshot(
+        &mut self,
+        id: MemberId,
+        incarnation: u64,
+        peer: MemberId,
+    ) -> Result<(), String> {
         let fails = !self.calm && self.random.chance(200);
         let node = self.nodes.get_mut(&id).unwrap();
-        if node.life != life || !node.host.is_up() {
+        if node.incarnation != incarnation || !node.host.is_up() {
             return Ok(());
         }
         let mut made = None;
@@ -459,7 +497,14 @@ impl World {
         self.snapshots
             .insert((id, peer, machine.applied.index), machine);
         // The transport eventually notices that the transfer failed.
-        self.schedule(SECOND, Event::MakeSnapshot { id, life, peer });
+        self.schedule(
+            SECOND,
+            Event::MakeSnapshot {
+                id,
+                incarnation,
+                peer,
+            },
+        );
         self.drain_output(id)
     }
 
@@ -488,7 +533,7 @@ impl World {
         };
         let node = self.nodes.get_mut(&id).unwrap();
         node.host.crash(keep, parts as usize);
-        node.life += 1;
+        node.incarnation += 1;
         node.flushing = false;
         node.applying = false;
         node.checked = 0;
@@ -497,7 +542,7 @@ impl World {
     }
 
     /// Ends all faults and restarts the crashed members.
-    fn calm_down(&mut self) -> Result<(), String> {
+    fn end_faults(&mut self) -> Result<(), String> {
         self.calm = true;
         self.options.propose = self.options.propose.max(100 * MILLISECOND);
         self.cuts.clear();
@@ -533,7 +578,7 @@ impl World {
                 ));
             }
         }
-        let start = self.options.faulty;
+        let start = self.options.fault_duration;
         if committed < (self.now - start) / self.options.propose.max(1) / 20 {
             return Err(format!("recovery: only {committed} entries were committed"));
         }

@@ -52,7 +52,7 @@ fn replay(script: &str) -> String {
         } else {
             assert!(
                 !heading,
-                "a script begins with comments and commands: {line}"
+                "a script must begin with comments and commands: {line}"
             );
         }
     }

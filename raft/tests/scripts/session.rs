@@ -9,7 +9,7 @@ use reeve_raft::{
 };
 
 use super::text;
-use crate::support::{Host, Machine, Turn, configuration};
+use crate::support::{Drained, Host, Machine, configuration};
 
 #[derive(Default)]
 pub(crate) struct Session {
@@ -28,7 +28,7 @@ struct Words<'a>(std::str::SplitWhitespace<'a>);
 
 impl<'a> Words<'a> {
     fn word(&mut self) -> &'a str {
-        self.0.next().unwrap_or_else(|| panic!("a word is missing"))
+        self.0.next().unwrap_or_else(|| panic!("missing argument"))
     }
 
     fn number(&mut self) -> u64 {
@@ -107,7 +107,7 @@ impl Session {
         }
     }
 
-    #[allow(clippy::too_many_lines, reason = "an arm for each word")]
+    #[allow(clippy::too_many_lines, reason = "one match arm per command")]
     fn on_member(&mut self, command: &str, words: &mut Words<'_>) {
         let id = words.number();
         let host = self.hosts.get_mut(&id).unwrap();
@@ -235,9 +235,9 @@ impl Session {
         if !host.is_up() {
             return;
         }
-        let turn = host.turn();
-        self.print_output(id, &turn);
-        for message in turn.messages {
+        let drained = host.drain();
+        self.print_output(id, &drained);
+        for message in drained.messages {
             let lost = self.cut.contains(&message.from) || self.cut.contains(&message.to);
             self.print_line(&format!(
                 "{}{}",
@@ -249,41 +249,41 @@ impl Session {
             }
         }
         self.log_reads
-            .extend(turn.log_reads.into_iter().map(|read| (id, read)));
+            .extend(drained.log_reads.into_iter().map(|read| (id, read)));
         self.snapshots_needed
-            .extend(turn.snapshots_needed.into_iter().map(|peer| (id, peer)));
+            .extend(drained.snapshots_needed.into_iter().map(|peer| (id, peer)));
     }
 
-    fn print_output(&mut self, id: MemberId, turn: &Turn) {
-        if let Some(now) = turn.leadership {
+    fn print_output(&mut self, id: MemberId, drained: &Drained) {
+        if let Some(now) = drained.leadership {
             let leader = now
                 .leader
                 .map_or_else(String::new, |leader| format!(", leader {leader}"));
             self.print_line(&format!("{id}: {} in term {}{leader}", now.role, now.term));
         }
-        if let Some(write) = &turn.wrote {
+        if let Some(write) = &drained.wrote {
             self.print_line(&format!("{id}: {}", text::write(write)));
         }
-        if !turn.committed.is_empty() {
+        if !drained.committed.is_empty() {
             self.print_line(&format!(
                 "{id}: to apply {}",
-                text::entries(&turn.committed)
+                text::entries(&drained.committed)
             ));
         }
-        for ready in &turn.reads {
+        for ready in &drained.reads {
             self.print_line(&format!("{id}: read {} at {}", ready.id, ready.index));
         }
-        for refused in &turn.refused {
+        for refused in &drained.refused {
             self.print_line(&format!("{id}: proposal {refused} was refused"));
         }
-        for read in &turn.log_reads {
+        for read in &drained.log_reads {
             let purpose = text::purpose(read.purpose);
             self.print_line(&format!(
                 "{id}: wants entries {}..={} {purpose}",
                 read.first, read.last
             ));
         }
-        for peer in &turn.snapshots_needed {
+        for peer in &drained.snapshots_needed {
             self.print_line(&format!("{id}: wants a snapshot for {peer}"));
         }
     }

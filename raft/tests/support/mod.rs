@@ -25,7 +25,7 @@ impl Machine {
         assert_eq!(
             entry.index,
             self.applied.index + 1,
-            "entries are applied in order"
+            "entries must be applied in order"
         );
         let mut hasher = DefaultHasher::new();
         (self.digest, entry.index, entry.term, &entry.data).hash(&mut hasher);
@@ -99,10 +99,10 @@ impl Disk {
         if let Some(first) = write.entries.first() {
             assert!(
                 first.index > self.start.index,
-                "writes never reach below the start"
+                "a write must not precede the log's start"
             );
             let keep = (first.index - self.start.index - 1) as usize;
-            assert!(keep <= self.entries.len(), "writes leave no gap");
+            assert!(keep <= self.entries.len(), "a write must leave no gap");
             self.entries.truncate(keep);
             self.entries.extend(write.entries.iter().cloned());
         }
@@ -143,7 +143,7 @@ pub(crate) struct PendingWrite {
 
 /// The output of one drain, which the test inspects and acts on.
 #[derive(Debug, Default)]
-pub(crate) struct Turn {
+pub(crate) struct Drained {
     pub(crate) wrote: Option<PendingWrite>,
     pub(crate) messages: Vec<Message>,
     pub(crate) committed: Vec<Entry>,
@@ -242,10 +242,10 @@ impl Host {
     }
 
     /// Drains the core, and queues the write and the entries to apply.
-    pub(crate) fn turn(&mut self) -> Turn {
+    pub(crate) fn drain(&mut self) -> Drained {
         let mut output = std::mem::take(&mut self.output);
         self.raft().drain(&mut output);
-        let mut turn = Turn {
+        let mut drained = Drained {
             messages: output.messages.clone(),
             committed: output.committed.clone(),
             reads: output.reads.clone(),
@@ -270,13 +270,13 @@ impl Host {
                 install,
                 entries: output.entries.clone(),
             };
-            turn.wrote = Some(write.clone());
+            drained.wrote = Some(write.clone());
             self.pending.push_back(write);
         } else {
             assert!(output.hard_state.is_none() && output.entries.is_empty() && install.is_none());
         }
         self.output = output;
-        turn
+        drained
     }
 
     /// Makes the first `count` outstanding writes durable with one fsync.

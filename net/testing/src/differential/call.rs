@@ -100,7 +100,7 @@ impl Call {
 
     async fn request(&self, client: &mut Client) -> Result<Reply, Status> {
         let (path, request) = self.encoded();
-        let method = schema::method(path).expect("a method");
+        let method = schema::method(path).expect("unknown method");
         if !method.streams_responses {
             return Ok(self.reply(path, client.call_raw(path, request).await?));
         }
@@ -113,7 +113,7 @@ impl Call {
         let mut whole = RangeStreamResponse::default();
         while let Some(piece) = responses.message().await? {
             let _known: RangeStreamResponse = decode(path, piece.clone());
-            whole.merge(piece).expect("a message");
+            whole.merge(piece).expect("invalid protobuf");
         }
         Ok(Reply::Range(whole.range_response.unwrap_or_default()))
     }
@@ -121,7 +121,7 @@ impl Call {
     /// Sends the request over the JSON gateway, or over gRPC if the gateway has no route for it.
     pub(super) async fn send_as_json(&self, client: &mut Client, servers: &mut Servers) -> Outcome {
         let (path, request) = self.encoded();
-        let method = schema::method(path).expect("a method");
+        let method = schema::method(path).expect("unknown method");
         if !gateway::has_path(servers.routes, method) {
             return self.send(client).await;
         }
@@ -161,15 +161,15 @@ impl Identity {
         let response: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
-            .expect("range response");
-        let header = response.header.expect("a header");
+            .expect("range failed");
+        let header = response.header.expect("missing header");
         assert!(
             header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0,
             "{header:?}"
         );
         let request = MemberListRequest { linearizable: true };
         let listed = client.call(cluster_methods::MEMBER_LIST, &request).await;
-        let mut listed: MemberListResponse = listed.expect("the members");
+        let mut listed: MemberListResponse = listed.expect("member list failed");
         listed.members.sort_by(|a, b| a.name.cmp(&b.name));
         Identity {
             cluster: header.cluster_id,

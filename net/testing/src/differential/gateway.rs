@@ -28,7 +28,7 @@ pub(super) fn call(
     method: &Method,
     request: &Value,
 ) -> Result<Value, ErrorStatus> {
-    let path = path(servers.routes, method).expect("gateway path for the method");
+    let path = path(servers.routes, method).expect("the method has no gateway path");
     let header = token.map(|token| format!("Authorization: {token}"));
     let headers: Vec<&str> = header.as_deref().into_iter().collect();
     let path = format!("/v3/{path}");
@@ -44,7 +44,7 @@ pub(super) fn call(
         _ => None,
     };
     if let Some(error) = failed {
-        let code = error["code"].as_i64().expect("a code") as i32;
+        let code = error["code"].as_i64().expect("not an integer") as i32;
         let text = error["message"].as_str().unwrap_or_default();
         return Err((code, text.to_owned()));
     }

@@ -88,7 +88,7 @@ impl Generator {
             }
             _ => return,
         };
-        self.revision = header.as_ref().expect("a header").revision;
+        self.revision = header.as_ref().expect("missing header").revision;
     }
 
     /// Requests that read all keys and hashes at revisions spread over the retained history.
@@ -171,7 +171,7 @@ impl Generator {
             6..8 => {
                 let folder = *self.random.pick(&["a", "b/", "b/c/"]);
                 let mut end = folder.as_bytes().to_vec();
-                *end.last_mut().expect("not empty") += 1;
+                *end.last_mut().expect("empty prefix") += 1;
                 (Bytes::from_static(folder.as_bytes()), Bytes::from(end))
             }
             // The end may sort before the key.

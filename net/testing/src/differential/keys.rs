@@ -20,7 +20,7 @@ use super::tally::Tally;
 use super::watches::{Tail, WatchResult, catch_up};
 
 /// One in this many requests goes over the JSON gateway.
-const AS_JSON: u64 = 8;
+const JSON_ONE_IN: u64 = 8;
 
 /// The errors that key-value and lease requests can return, except authorization errors.
 const ERRORS: &[&str] = &[
@@ -60,7 +60,7 @@ impl Side {
             members.push((client, identity));
         }
         // Watch through the last member, which is a follower unless it is the only member.
-        let (client, _) = members.last_mut().expect("a member");
+        let (client, _) = members.last_mut().expect("no members");
         Side {
             tail: Tail::open(client).await,
             servers,
@@ -132,10 +132,10 @@ impl ClusterPair {
 
     async fn request(&mut self, call: &Call) -> Outcome {
         self.sent += 1;
-        let as_json = self.sent.is_multiple_of(AS_JSON);
-        let way = if as_json { " as JSON" } else { "" };
+        let as_json = self.sent.is_multiple_of(JSON_ONE_IN);
+        let encoding = if as_json { " as JSON" } else { "" };
         let member = self.any_member();
-        let line = format!("  {} to member {member}{way}: {call:?}", self.sent);
+        let line = format!("  {} to member {member}{encoding}: {call:?}", self.sent);
         self.last.push_back(line);
         if self.last.len() > 12 {
             self.last.pop_front();

@@ -10,7 +10,7 @@ use super::call::{Call, Identity, Outcome, Reply};
 /// The placeholder for the server's own IDs and term.
 const MASKED: u64 = 1;
 /// Go's sort is stable up to this many elements. Beyond that, the order of ties is undefined.
-const STABLE_SORT: usize = 12;
+const STABLE_SORT_MAX_LEN: usize = 12;
 /// The most seconds that a lease's TTL can decrease during a test.
 const LEASE_SLACK: i64 = 6 * 3600;
 /// A new leader may extend a lease by this many seconds, to allow for the election.
@@ -72,9 +72,9 @@ pub(super) fn mask_header(header: &mut ResponseHeader, identity: &Identity) {
 fn members(response: &mut MemberListResponse, identity: &Identity) {
     for member in &mut response.members {
         let position = identity.members.iter().position(|id| *id == member.id);
-        member.id = position.expect("a known member ID") as u64;
+        member.id = position.expect("unknown member ID") as u64;
         for url in member.peer_ur_ls.iter_mut().chain(&mut member.client_ur_ls) {
-            let (host, _port) = url.rsplit_once(':').expect("a port");
+            let (host, _port) = url.rsplit_once(':').expect("missing port");
             *url = host.to_string();
         }
     }
@@ -135,7 +135,7 @@ fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
         Ok(target) => target,
     };
     let sorted = response.count.max(response.kvs.len() as i64) as usize;
-    if sorted <= STABLE_SORT {
+    if sorted <= STABLE_SORT_MAX_LEN {
         return;
     }
     let by_value = target == SortTarget::Value;

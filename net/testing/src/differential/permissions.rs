@@ -64,7 +64,7 @@ impl Side {
             let path = auth_methods::AUTHENTICATE;
             let anonymous = &mut self.members[member].anonymous;
             let response = anonymous.call(path, &request).await;
-            let response: AuthenticateResponse = response.expect("a token for the right password");
+            let response: AuthenticateResponse = response.expect("login failed");
             for member in &mut self.members {
                 let client = member.anonymous.clone();
                 member.users[position] = client.with("token", response.token.clone());

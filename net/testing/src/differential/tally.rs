@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::notice;
 
 /// A run with at least this many requests must produce every expected error.
-const LONG: u64 = 20_000;
+const FULL_COVERAGE_REQUESTS: u64 = 20_000;
 /// A run with fewer requests than this is too short to check the share of each method and of errors.
-const SHORT: u64 = 900;
+const MIN_REQUESTS: u64 = 900;
 
 /// Counts of one run.
 pub(super) struct Tally {
@@ -58,7 +58,7 @@ impl Tally {
             text += &format!("\n  expected errors that did not occur: {missing:?}");
         }
         notice(&text);
-        if self.total < SHORT {
+        if self.total < MIN_REQUESTS {
             return;
         }
         let rare = self
@@ -77,7 +77,7 @@ impl Tally {
             self.total
         );
         assert!(
-            missing.is_empty() || self.total < LONG,
+            missing.is_empty() || self.total < FULL_COVERAGE_REQUESTS,
             "{}: the errors {missing:?} did not occur in {} requests",
             self.test,
             self.total

@@ -12,10 +12,10 @@ use serde_json::{Map, Value, json};
 pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
     let mut object = Map::new();
     while wire.has_remaining() {
-        let (number, wire_type) = decode_key(&mut wire).expect("a key");
+        let (number, wire_type) = decode_key(&mut wire).expect("invalid field tag");
         let field = message.field(number);
         let field = field.unwrap_or_else(|| panic!("{} has no field {number}", message.name));
-        let varint = |from: &mut Bytes| decode_varint(from).expect("a number");
+        let varint = |from: &mut Bytes| decode_varint(from).expect("invalid varint");
         if wire_type == WireType::Varint {
             add(
                 &mut object,
@@ -29,7 +29,7 @@ pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
         let mut content = wire.split_to(length);
         match field.kind {
             Kind::Text => {
-                let text = String::from_utf8(content.to_vec()).expect("text");
+                let text = String::from_utf8(content.to_vec()).expect("invalid UTF-8");
                 add(&mut object, field, json!(text));
             }
             Kind::Bytes => add(&mut object, field, json!(STANDARD.encode(&content))),
@@ -52,7 +52,7 @@ fn add(object: &mut Map<String, Value>, field: &Field, value: Value) {
         return;
     }
     let list = object.entry(field.name).or_insert_with(|| json!([]));
-    list.as_array_mut().expect("a list").push(value);
+    list.as_array_mut().expect("not a JSON array").push(value);
 }
 
 fn number_to_json(kind: Kind, number: u64) -> Value {
@@ -80,7 +80,7 @@ fn name_of(names: &Enum, number: i32) -> Option<&'static str> {
 /// Converts JSON to an encoded message.
 pub(super) fn to_wire(message: &Message, value: &Value) -> Bytes {
     let mut wire = Vec::new();
-    for (name, value) in value.as_object().expect("an object") {
+    for (name, value) in value.as_object().expect("not a JSON object") {
         let field = message.field_named(name);
         let field = field.unwrap_or_else(|| panic!("{} has no field {name}", message.name));
         match value {
@@ -97,7 +97,7 @@ pub(super) fn to_wire(message: &Message, value: &Value) -> Bytes {
 fn write(wire: &mut Vec<u8>, field: &Field, value: &Value) {
     let content = match field.kind {
         Kind::Text => Bytes::copy_from_slice(text(value).as_bytes()),
-        Kind::Bytes => STANDARD.decode(text(value)).expect("base64").into(),
+        Kind::Bytes => STANDARD.decode(text(value)).expect("invalid base64").into(),
         Kind::Message(inner) => to_wire(inner, value),
         kind => {
             encode_key(field.number, WireType::Varint, wire);
@@ -122,8 +122,8 @@ fn json_to_number(kind: Kind, value: &Value) -> u64 {
             let found = names.values.iter().find(|(known, _)| known == name);
             found.unwrap_or_else(|| panic!("no such name: {name}")).1 as u64
         }
-        (Kind::Uint64, Value::String(digits)) => digits.parse().expect("a number"),
-        (_, Value::String(digits)) => digits.parse::<i64>().expect("a number") as u64,
-        (_, number) => number.as_i64().expect("a number") as u64,
+        (Kind::Uint64, Value::String(digits)) => digits.parse().expect("not a number"),
+        (_, Value::String(digits)) => digits.parse::<i64>().expect("not a number") as u64,
+        (_, number) => number.as_i64().expect("not an integer") as u64,
     }
 }

@@ -92,7 +92,7 @@ impl Stream {
         let responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
-            .expect("a watch opens");
+            .expect("failed to open the watch");
         Stream {
             requests,
             responses,
@@ -120,7 +120,7 @@ impl Stream {
             }
         };
         tokio::select! {
-            () = request_progress => unreachable!("the progress request loop never ends"),
+            () = request_progress => unreachable!("the progress request loop ended"),
             canceled = self.gather(until, events) => canceled,
         }
     }
@@ -132,7 +132,7 @@ impl Stream {
             if response.canceled {
                 return Some((response.compact_revision, response.cancel_reason));
             }
-            let header = response.header.expect("a header");
+            let header = response.header.expect("missing header");
             if response.watch_id == ALL_WATCHES {
                 assert!(
                     response.events.is_empty(),

@@ -35,7 +35,7 @@ impl Mask {
                 ));
             }
         }
-        let pattern = |text: &str| Regex::new(text).expect("a pattern");
+        let pattern = |text: &str| Regex::new(text).expect("invalid regex");
         mask.patterns.extend([
             (
                 pattern(r#""(raft_term|raftTerm)":[0-9]+"#),
@@ -57,7 +57,7 @@ impl Mask {
 
     /// Masks these ports. Add IDs with [`Mask::hide`].
     pub fn new(client_port: u16, peer_port: u16) -> Mask {
-        let pattern = |text: &str| Regex::new(text).expect("a pattern");
+        let pattern = |text: &str| Regex::new(text).expect("invalid regex");
         Mask {
             header: None,
             hides_client_log: false,
@@ -134,7 +134,7 @@ impl Mask {
             prost::encoding::encode_varint(value, &mut field);
             pattern.extend(field.iter().map(|byte| format!("\\x{byte:02x}")));
         }
-        self.header = Some(regex::bytes::Regex::new(&pattern).expect("a pattern"));
+        self.header = Some(regex::bytes::Regex::new(&pattern).expect("invalid regex"));
     }
 
     /// Returns the masked output. Bytes that are not valid UTF-8 become `\xNN`.
@@ -177,14 +177,14 @@ fn escaped(output: &[u8]) -> String {
 
 /// Removes the padding before masked IDs. etcdctl pads IDs to 16 digits with spaces, which affects one ID in sixteen.
 fn unpadded(text: &str) -> String {
-    let padded = Regex::new(r" {2,}<([A-Za-z]+)>").expect("a pattern");
+    let padded = Regex::new(r" {2,}<([A-Za-z]+)>").expect("invalid regex");
     padded.replace_all(text, " <$1>").into_owned()
 }
 
 /// Removes the padding of table cells and shortens the borders, because column widths depend on masked values.
 fn narrow(text: &str) -> String {
-    let rule = Regex::new(r"[-─]{3,}").expect("a pattern");
-    let padding = Regex::new(r" {2,}").expect("a pattern");
+    let rule = Regex::new(r"[-─]{3,}").expect("invalid regex");
+    let padding = Regex::new(r" {2,}").expect("invalid regex");
     let mut out = String::new();
     for line in text.split_inclusive('\n') {
         if line.contains('|') || line.contains('│') || line.starts_with('+') || line.contains('─')

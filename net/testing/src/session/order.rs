@@ -18,7 +18,7 @@ pub(super) fn normalized(words: &[String], output: Vec<u8>) -> Vec<u8> {
             let id = |member: &Value| member["ID"].as_u64();
             assert!(
                 members.is_sorted_by_key(id),
-                "not in the order of ids: {members:?}"
+                "members are not sorted by ID: {members:?}"
             );
             members.sort_by_key(|member| member["peerURLs"].to_string());
         }

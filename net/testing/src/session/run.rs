@@ -123,7 +123,7 @@ impl Subject for Server {
 
     fn mask(&self, etcdctl: &Etcdctl) -> Mask {
         let mut mask = Mask::new(self.client_port(), self.peer_port());
-        let [header] = headers(etcdctl).try_into().expect("one server");
+        let [header] = headers(etcdctl).try_into().expect("expected one server");
         mask.hide_identifiers(header.0, header.1);
         mask
     }
@@ -133,7 +133,7 @@ impl Subject for Server {
     }
 
     fn assert_running(&mut self) {
-        assert!(self.is_running(), "the server ended:\n{}", self.printed());
+        assert!(self.is_running(), "the server exited:\n{}", self.printed());
     }
 }
 
@@ -143,7 +143,7 @@ pub fn headers(etcdctl: &Etcdctl) -> Vec<(u64, u64)> {
     let response = etcdctl.run(&words, "");
     let statuses: serde_json::Value = serde_json::from_slice(&response.stdout)
         .unwrap_or_else(|error| panic!("endpoint status: {error}: {response:?}"));
-    let statuses = statuses.as_array().expect("a list of statuses");
+    let statuses = statuses.as_array().expect("not a JSON array");
     let header = |status: &serde_json::Value| {
         let identifier = |field: &str| {
             status["Status"]["header"][field]
@@ -231,11 +231,11 @@ impl<S: Subject> Run<S> {
                     .running(step.line, name)
                     .await_lines(*lines, STEP_TIMEOUT)
                 {
-                    let mistake = format!(
+                    let script_error = format!(
                         "line {}: the lines were not printed: {}",
                         step.line, step.text
                     );
-                    self.script_errors.push(mistake);
+                    self.script_errors.push(script_error);
                 }
                 self.awaited.insert(name.clone(), *lines);
             }
@@ -248,11 +248,11 @@ impl<S: Subject> Run<S> {
                 self.running(step.line, name);
                 let finished = self.background.remove(name)?.finish(STEP_TIMEOUT);
                 if finished.code.is_none() {
-                    let mistake = format!(
+                    let script_error = format!(
                         "line {}: the command did not exit: {}",
                         step.line, step.text
                     );
-                    self.script_errors.push(mistake);
+                    self.script_errors.push(script_error);
                 }
                 return Some(finished);
             }
@@ -277,14 +277,14 @@ impl<S: Subject> Run<S> {
             .count();
         if awaited != printed {
             self.script_errors.push(format!(
-                "line {line}: {awaited} lines of {name} were waited for, and it has printed {printed}"
+                "line {line}: expected {awaited} lines from {name}, got {printed}"
             ));
         }
         Some(response)
     }
 
     fn name(&mut self, line: usize, name: &str, pattern: &str) {
-        let pattern = Regex::new(pattern).expect("a pattern");
+        let pattern = Regex::new(pattern).expect("invalid regex");
         let found = pattern.captures(&self.last).and_then(|found| found.get(1));
         // If the pattern does not match, the previous step's output already differs. Later steps then use this placeholder.
         let value = found.map_or_else(

@@ -119,7 +119,7 @@ async fn fill_disk(disk: &SmallDisk, leader: &mut Client, follower: &mut Client)
     let value = incompressible(1 << 20);
     for _ in 0..30 {
         for _ in 0..16 {
-            leader.put(b"filler", &value).await.expect("a put");
+            leader.put(b"filler", &value).await.expect("put failed");
         }
         let status: pb::StatusResponse = call(follower, maintenance_methods::STATUS, ()).await;
         let read = timeout(Duration::from_secs(3), follower.get(b"key"));
@@ -139,10 +139,10 @@ async fn watch_secret(client: &mut Client) -> Streaming<Bytes> {
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     let request = tokio_stream::once(encoded(&pb::WatchRequest { request_union }));
     let stream = client.stream_raw(watch_methods::WATCH, request.chain(tokio_stream::pending()));
-    let mut responses = stream.await.expect("a stream");
-    let created = responses.message().await.expect("a response");
-    let created =
-        pb::WatchResponse::decode(created.expect("an open stream")).expect("a valid response");
+    let mut responses = stream.await.expect("failed to open the stream");
+    let created = responses.message().await.expect("no valid response");
+    let created = pb::WatchResponse::decode(created.expect("the stream must be open"))
+        .expect("invalid response");
     assert!(created.created && !created.canceled, "{created:?}");
     responses
 }
@@ -183,14 +183,17 @@ async fn set_up(cluster: &Cluster, change: Change) -> (Client, Client, Option<St
     let mut caller = Client::connect(&cluster.members[STALE].endpoint()).await;
     add_user(&mut root, "root", true).await;
     add_user(&mut root, "admin", true).await;
-    root.put(b"key", b"value").await.expect("a put");
+    root.put(b"key", b"value").await.expect("put failed");
     let grant = pb::LeaseGrantRequest {
         ttl: 600,
         id: LEASE,
     };
     let _: pb::LeaseGrantResponse = call(&mut root, lease_methods::LEASE_GRANT, grant).await;
     if change == Change::AuthEnabled {
-        caller.get(b"key").await.expect("the follower is current");
+        caller
+            .get(b"key")
+            .await
+            .expect("the follower must be up to date");
         // This request makes the follower confirm that auth is disabled. Later requests must not reuse that confirmation.
         let ttl = pb::LeaseTimeToLiveRequest {
             id: LEASE,
@@ -232,8 +235,8 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
     cluster.make_leader(LEADER);
     run(async {
         let mut healthy = Client::connect(&cluster.members[2].endpoint()).await;
-        let header = healthy.get(b"key").await.expect("a read").header;
-        let mut requests = requests(header.expect("a header").member_id);
+        let header = healthy.get(b"key").await.expect("read failed").header;
+        let mut requests = requests(header.expect("missing header").member_id);
         let (mut root, mut caller, token) = set_up(&cluster, change).await;
         if let Some(disk) = disk {
             fill_disk(disk, &mut root, &mut caller).await;
@@ -246,7 +249,7 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
         }
         let mut root = revoke_permissions(root, change).await;
         let mut watch = watch_secret(&mut caller).await;
-        root.put(b"secret", b"value").await.expect("a put");
+        root.put(b"secret", b"value").await.expect("put failed");
         let before = cluster_state(&mut root).await;
 
         let serializable = pb::RangeRequest {
@@ -265,7 +268,7 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
         let succeeded: Vec<&str> = attempts.join_all().await.into_iter().flatten().collect();
         assert_eq!(succeeded, [""; 0]);
         let end = timeout(TIMEOUT, watch.message()).await;
-        let end = end.expect("the follower catches up");
+        let end = end.expect("the follower must catch up");
         assert_eq!(end.as_ref().map_err(Status::code), Err(Code::Unavailable));
         assert_eq!(cluster_state(&mut root).await, before);
     });

@@ -39,7 +39,7 @@ async fn assert_login_works(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
     let token = log_in(&mut client, "root").await;
     let read = client.with("token", token).get(b"key").await;
-    read.expect("a new token is valid");
+    read.expect("a new token must be valid");
 }
 
 #[test]

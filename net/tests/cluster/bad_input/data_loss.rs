@@ -28,7 +28,7 @@ fn add(cluster: &Cluster, peer_port: u16) -> u64 {
         let added: Result<MemberAddResponse, _> =
             client.call(cluster_methods::MEMBER_ADD, &request).await;
         added
-            .expect("a member is added")
+            .expect("member add failed")
             .member
             .map_or(0, |member| member.id)
     })
@@ -40,7 +40,7 @@ fn remove(cluster: &Cluster, id: u64) {
         let request = MemberRemoveRequest { id };
         let removed: Result<MemberRemoveResponse, _> =
             client.call(cluster_methods::MEMBER_REMOVE, &request).await;
-        removed.expect("a member is removed");
+        removed.expect("member remove failed");
     });
 }
 
@@ -52,7 +52,7 @@ fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
     cluster.make_leader(others[0]);
     cluster.kill(emptied);
     let folder = cluster.members[emptied].data_dir().to_path_buf();
-    fs::remove_dir_all(folder).expect("data dir removal");
+    fs::remove_dir_all(folder).expect("failed to remove the directory");
     let before = LeaderView::of(cluster, &others);
     let exit = cluster.members[emptied].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
@@ -61,7 +61,7 @@ fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
     }
     run(async {
         let mut client = Client::connect(&cluster.members[others[0]].endpoint()).await;
-        client.put(b"key", b"value").await.expect("a put");
+        client.put(b"key", b"value").await.expect("put failed");
     });
     assert_eq!(LeaderView::of(cluster, &others), before);
 }

@@ -42,7 +42,7 @@ fn two_of_three_with_missing_id() -> (Cluster, u64) {
 }
 
 fn empty_folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir")
 }
 
 /// Starts an impostor at the third member's address. Checks that both the impostor and the cluster log the problem, and that the
@@ -56,7 +56,7 @@ fn assert_refused(cluster: &mut Cluster, impostor: Launch, words: &[&str]) -> Se
     assert_eq!(LeaderView::of(cluster, &[0, 1]), before);
     run(async {
         let mut client = Client::connect(&cluster.members[0].endpoint()).await;
-        client.put(b"key", b"value").await.expect("a put");
+        client.put(b"key", b"value").await.expect("put failed");
     });
     impostor
 }
@@ -96,7 +96,7 @@ fn a_new_token_replaces_a_cluster_member_by_member() {
     let put = |endpoint: String| {
         run(async {
             let mut client = Client::connect(&endpoint).await;
-            client.put(b"key", b"value").await.expect("a put")
+            client.put(b"key", b"value").await.expect("put failed")
         })
     };
     assert_eq!(put(cluster.members[0].endpoint()), 2);
@@ -147,11 +147,11 @@ fn a_copied_data_directory() {
     cluster.leader_other_than(Some(2));
     let before = LeaderView::of(&cluster, &[0, 1]);
     // The second member runs twice: at its own address and at the third member's.
-    let double = launch.data_dir(&copy).spawn();
-    assert_logs(&double, &["the same member runs twice"]);
+    let duplicate = launch.data_dir(&copy).spawn();
+    assert_logs(&duplicate, &["the same member runs twice"]);
     assert_logs(&cluster.members[0], &["the same member runs twice"]);
     assert_logs(&cluster.members[0], &["member ID mismatch"]);
-    assert_logs(&double, &["member ID mismatch"]);
+    assert_logs(&duplicate, &["member ID mismatch"]);
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
 }
 

@@ -73,7 +73,7 @@ pub fn identifiers(cluster: &Cluster) -> (u64, Vec<u64>) {
     let responses = responses(&cluster.endpoints());
     let headers = responses
         .into_iter()
-        .map(|status| status.header.expect("a response header"));
+        .map(|status| status.header.expect("missing header"));
     let pairs: Vec<(u64, u64)> = headers
         .map(|header| (header.cluster_id, header.member_id))
         .collect();

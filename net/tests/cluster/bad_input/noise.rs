@@ -1,4 +1,4 @@
-//! Traffic that no member would send: garbage, oversized frames and idle connections.
+//! Invalid peer traffic: garbage, oversized frames and idle connections.
 
 use std::collections::VecDeque;
 use std::io::Write as _;
@@ -19,7 +19,7 @@ use super::raw_peer::{RawPeer, hello};
 use super::{LeaderView, assert_logs, identifiers};
 
 /// The allowed growth of a member's memory.
-const BYTES: u64 = 96 << 20;
+const MAX_MEMORY_GROWTH: u64 = 96 << 20;
 const CLIENTS: usize = 6;
 /// The number of idle connections held open to two members.
 const IDLE_CONNECTIONS: usize = 3000;
@@ -49,7 +49,7 @@ fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mu
     assert_eq!(LeaderView::of(&cluster, &[0, 1, 2]), before);
     for (before, after) in memory_before.iter().zip(memory(&cluster)) {
         assert!(
-            after < before + BYTES,
+            after < before + MAX_MEMORY_GROWTH,
             "{before} bytes before, {after} after"
         );
     }
@@ -118,7 +118,7 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
     let ports = [0, 1].map(|member: usize| cluster.members[member].peer_port());
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
-    let (complete, all_are_there) = mpsc::channel();
+    let (complete, all_logged) = mpsc::channel();
     let flood = std::thread::spawn(move || {
         let mut flood = VecDeque::new();
         let mut number = 0;
@@ -139,14 +139,14 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
             number += 1;
         }
     });
-    let _ = all_are_there.recv_timeout(Duration::from_secs(3));
+    let _ = all_logged.recv_timeout(Duration::from_secs(3));
     std::thread::sleep(Duration::from_secs(1));
     // The member becomes ready only when it is connected in both directions.
     cluster.restart(2);
     assert_eq!(LeaderView::of(&cluster, &[0, 1]), before);
     assert_eq!(LeaderView::of(&cluster, &[2]).0[0], before.0[0]);
     stop.store(true, Ordering::Relaxed);
-    flood.join().expect("the flood stops");
+    flood.join().expect("the thread panicked");
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn protocol_violations_close_the_peer_connection() {
             cluster.members[0].peer_port(),
             &hello(id, members[2], members[0]),
         );
-        response.expect("the handshake is accepted");
+        response.expect("the handshake was rejected");
         misbehave(&mut link, &mut random);
         assert!(link.is_closed_within(super::LOG_TIMEOUT), "{text}");
         assert_logs(

@@ -34,11 +34,11 @@ pub fn hello(cluster: u64, from: MemberId, to: MemberId) -> Hello {
 impl RawPeer {
     /// Connects without sending anything.
     pub fn connect(port: u16) -> RawPeer {
-        let stream = TcpStream::connect(("127.0.0.1", port)).expect("the member listens");
-        stream.set_nodelay(true).expect("a socket option");
+        let stream = TcpStream::connect(("127.0.0.1", port)).expect("failed to connect");
+        stream.set_nodelay(true).expect("setsockopt failed");
         stream
             .set_write_timeout(Some(HANDSHAKE_TIMEOUT))
-            .expect("a socket option");
+            .expect("setsockopt failed");
         RawPeer { stream }
     }
 
@@ -74,24 +74,24 @@ impl RawPeer {
     fn response(&mut self, hello: &Hello) -> Result<Welcome, Refusal> {
         self.stream
             .set_read_timeout(Some(HANDSHAKE_TIMEOUT))
-            .expect("a socket option");
+            .expect("failed to set the read timeout");
         let mut magic = [0; MAGIC.len()];
-        self.stream.read_exact(&mut magic).expect("a response");
+        self.stream.read_exact(&mut magic).expect("read failed");
         assert_eq!(&magic, MAGIC);
         let mut reader = FrameReader::new(HANDSHAKE_BYTES);
         let mut byte = [0];
         loop {
-            self.stream
-                .read_exact(&mut byte)
-                .expect("a complete response");
-            let Some(frame) = reader.next(&mut &byte[..]).expect("a frame") else {
+            self.stream.read_exact(&mut byte).expect("read failed");
+            let Some(frame) = reader.next(&mut &byte[..]).expect("invalid frame") else {
                 continue;
             };
             return match frame.kind {
                 FrameKind::Welcome => {
-                    Ok(Welcome::read(&frame.content, hello).expect("a Welcome frame"))
+                    Ok(Welcome::read(&frame.content, hello).expect("invalid Welcome frame"))
                 }
-                FrameKind::Refusal => Err(Refusal::read(&frame.content).expect("a refusal")),
+                FrameKind::Refusal => {
+                    Err(Refusal::read(&frame.content).expect("invalid Refusal frame"))
+                }
                 kind => panic!("unexpected handshake response {kind:?}"),
             };
         }
@@ -108,7 +108,7 @@ impl RawPeer {
             }
             self.stream
                 .set_read_timeout(Some(left))
-                .expect("a socket option");
+                .expect("failed to set the read timeout");
             match self.stream.read(&mut buffer) {
                 Ok(0) => return true,
                 Ok(_) => {}

@@ -75,7 +75,7 @@ fn messages_of_old_terms() {
             let port = cluster.members[to].peer_port();
             let (mut link, response) =
                 RawPeer::handshake(port, &hello(id, members[2], members[to]));
-            response.expect("the handshake is accepted");
+            response.expect("the handshake was rejected");
             for message in old_term_messages(members[2], members[to]) {
                 assert!(link.send_message(&message));
             }
@@ -117,5 +117,5 @@ fn replayed_peer_connections() {
     assert!(workload.await_writes(50, super::LOG_TIMEOUT));
     cluster.assert_all_running();
     assert_consistent(test, &workload.finish(), &cluster);
-    notice(&format!("{test}: {} links replayed", recorded.len()));
+    notice(&format!("{test}: {} connections replayed", recorded.len()));
 }

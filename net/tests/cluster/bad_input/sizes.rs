@@ -10,7 +10,7 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::{run, scheduler};
 
 /// The highest value of `--max-request-bytes`.
-const LARGEST: usize = 31 << 20;
+const MAX_REQUEST_BYTES: usize = 31 << 20;
 
 /// An encoded compare (key "a" was created at revision 1). It takes more than twice as many bytes in a Raft entry as in the
 /// request.
@@ -20,7 +20,7 @@ const COMPARES: usize = 1_600_000;
 /// The success branch, a put. A read-only transaction would bypass the Raft log.
 const PUT: [u8; 7] = [0x12, 5, 0x12, 3, 0x0a, 1, b'a'];
 
-const REFUSAL: &str = "etcdserver: request is too large";
+const TOO_LARGE: &str = "etcdserver: request is too large";
 
 /// Both the leader and a follower return an error to the client, and no member stops.
 #[test]
@@ -32,33 +32,36 @@ fn requests_too_large_for_a_raft_entry_are_rejected() {
     }
     let mut cluster = Plan::new(3).without_proxies().start_with(|_, launch| {
         launch
-            .argument(format!("--max-request-bytes={LARGEST}"))
+            .argument(format!("--max-request-bytes={MAX_REQUEST_BYTES}"))
             .argument(format!("--max-txn-ops={COMPARES}"))
     });
     let leader = cluster.leader();
-    let value = incompressible(LARGEST - 1000);
+    let value = incompressible(MAX_REQUEST_BYTES - 1000);
     for member in [leader, (leader + 1) % 3] {
         let endpoint = cluster.members[member].endpoint();
         run(async {
             let mut client = Client::connect(&endpoint).await;
-            let longer = vec![b'x'; LARGEST];
+            let longer = vec![b'x'; MAX_REQUEST_BYTES];
             let refusal = client.put(b"large", &longer).await;
-            assert_eq!(refusal.expect_err("over the flag limit").message(), REFUSAL);
+            assert_eq!(
+                refusal.expect_err("must exceed the flag limit").message(),
+                TOO_LARGE
+            );
             let request = Bytes::from([COMPARE.repeat(COMPARES), PUT.to_vec()].concat());
             let refusal = client.call_raw(kv_methods::TXN, request).await;
             assert_eq!(
-                refusal.expect_err("over the entry limit").message(),
-                REFUSAL
+                refusal.expect_err("must exceed the entry limit").message(),
+                TOO_LARGE
             );
             let put = client.put(b"large", &value).await;
-            put.expect("a put of the maximum size");
+            put.expect("a maximum-size put must succeed");
         });
         cluster.assert_all_running();
     }
     for endpoint in cluster.endpoints() {
         run(async {
             let mut client = Client::connect(&endpoint).await;
-            let found = client.get(b"large").await.expect("a read");
+            let found = client.get(b"large").await.expect("read failed");
             assert_eq!(found.kvs[0].value.len(), value.len(), "{endpoint}");
         });
     }

@@ -38,7 +38,7 @@ async fn registered(registry: &Server, token: &str) -> Vec<(String, String)> {
     let response: RangeResponse = client
         .call(kv_methods::RANGE, &request)
         .await
-        .expect("a discovery response");
+        .expect("range failed");
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let pairs = response.kvs.iter();
     pairs
@@ -52,7 +52,7 @@ async fn names(endpoint: &str) -> Vec<String> {
     let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
-        .expect("the member list");
+        .expect("member list failed");
     let mut names: Vec<String> = response
         .members
         .into_iter()
@@ -89,7 +89,7 @@ fn bootstrap_cluster(
         client
             .put(size_key(token).as_bytes(), b"3")
             .await
-            .expect("the size");
+            .expect("put failed");
     });
     let launches =
         (0..3).map(|member| discovering_member(program, registry, token, member, at[member]));
@@ -99,13 +99,13 @@ fn bootstrap_cluster(
     assert_eq!(run(names(&endpoints[leader])), ["m1", "m2", "m3"]);
     run(async {
         let mut client = Client::connect(&endpoints[leader]).await;
-        client.put(b"met", b"yes").await.expect("a put");
+        client.put(b"met", b"yes").await.expect("put failed");
     });
     cluster.kill(leader);
     let other = cluster.leader_other_than(Some(leader));
     run(async {
         let mut client = Client::connect(&endpoints[other]).await;
-        let met = client.get(b"met").await.expect("a get");
+        let met = client.get(b"met").await.expect("get failed");
         assert_eq!(met.kvs[0].value, "yes");
     });
     cluster.restart(leader);
@@ -160,7 +160,7 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
             client
                 .put(size_key(token).as_bytes(), b"5")
                 .await
-                .expect("the size");
+                .expect("put failed");
         });
         let mut waiting = discovering_member(&program, &registry, token, 0, at).spawn();
         let end = Instant::now() + DISCOVERY_TIMEOUT;
@@ -202,7 +202,8 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     let Some(oracle) = programs::Oracle::find(test) else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let (ours, theirs) = (
         CertificateAuthority::new("ours"),
         CertificateAuthority::new("theirs"),
@@ -210,7 +211,8 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     let registry = secured_registry(oracle.etcd(), folder.path(), &ours, ports::free());
     let files = ours.issue(folder.path(), "member", Subject::LOCAL);
     let trusted_ca = ours.write(folder.path());
-    let other_folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let other_folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let other = theirs.write(other_folder.path());
     let put = Etcdctl {
         program: oracle.etcdctl(),
@@ -241,13 +243,13 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
             .argument(ca)
             .spawn()
     };
-    let stranger = member(format!("--discovery-cacert={}", other.display()));
-    let refused = stranger.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
-        let waits = "retry connecting to discovery service";
-        lines.iter().any(|line| line.contains(waits))
+    let with_wrong_ca = member(format!("--discovery-cacert={}", other.display()));
+    let refused = with_wrong_ca.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
+        let retry_line = "retry connecting to discovery service";
+        lines.iter().any(|line| line.contains(retry_line))
     });
-    assert!(refused, "{}", stranger.stderr.lines_so_far().concat());
-    drop(stranger);
+    assert!(refused, "{}", with_wrong_ca.stderr.lines_so_far().concat());
+    drop(with_wrong_ca);
     for believes in [
         format!("--discovery-cacert={}", trusted_ca.display()),
         "--discovery-insecure-skip-tls-verify".to_owned(),
@@ -255,11 +257,11 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
         let mut member = member(believes);
         // The second member finds the cluster full, which proves that its TLS connection was accepted.
         let notified = member.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
-            let ends = [
+            let final_lines = [
                 "ready to serve client requests",
                 "discovery: cluster is full",
             ];
-            let ended = |line: &String| ends.iter().any(|end| line.contains(end));
+            let ended = |line: &String| final_lines.iter().any(|end| line.contains(end));
             lines.iter().any(ended)
         });
         assert!(notified, "{}", member.printed());
@@ -284,7 +286,7 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
         client
             .put(size_key("one").as_bytes(), b"1")
             .await
-            .expect("the size");
+            .expect("put failed");
     });
     let first = discovering_member(&program, &registry, "one", 0, at[0]).start();
     let refused = discovering_member(&program, &registry, "one", 1, at[1]).run_until_exit();
@@ -324,7 +326,7 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     run(async {
         let mut client = Client::connect(&registry.endpoint()).await;
         let size = client.put(size_key("lost").as_bytes(), b"3").await;
-        size.expect("the size");
+        size.expect("failed to set the cluster size");
     });
     let launches =
         (0..3).map(|member| discovering_member(&program, &registry, "lost", member, at[member]));
@@ -332,11 +334,11 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     cluster.make_leader(0);
     run(async {
         let mut client = Client::connect(&cluster.endpoints()[0]).await;
-        client.put(b"kept", b"yes").await.expect("a put");
+        client.put(b"kept", b"yes").await.expect("put failed");
     });
     cluster.kill(1);
     let data = cluster.members[1].data_dir().to_path_buf();
-    fs::remove_dir_all(&data).expect("data dir removal");
+    fs::remove_dir_all(&data).expect("failed to remove the directory");
     let exit = cluster.members[1].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for notified in ["has already been bootstrapped", "reeve rebuild"] {
@@ -368,39 +370,37 @@ fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
     run(async {
         let mut client = Client::connect(&registry.endpoint()).await;
         let size = client.put(size_key("found").as_bytes(), b"1").await;
-        size.expect("the size");
+        size.expect("failed to set the cluster size");
     });
     let program = programs::under_test();
     let mut member = discovering_member(&program, &registry, "found", 0, at).start();
     member.terminate();
     registry.kill();
     let folder = member.data_dir().join("member");
-    fs::remove_dir_all(folder.join("reeve-wal")).expect("the log");
-    fs::remove_file(folder.join("reeve.pages")).expect("the pages");
-    fs::create_dir(folder.join("reeve-wal")).expect("a directory");
-    fs::write(folder.join("reeve-wal/next.spare"), [0; 4096]).expect("a file");
+    fs::remove_dir_all(folder.join("reeve-wal")).expect("failed to remove the directory");
+    fs::remove_file(folder.join("reeve.pages")).expect("failed to remove the file");
+    fs::create_dir(folder.join("reeve-wal")).expect("mkdir failed");
+    fs::write(folder.join("reeve-wal/next.spare"), [0; 4096]).expect("failed to write the file");
     let bootstrap_record = folder.join("reeve.entrance");
-    let text = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
+    let text = fs::read_to_string(&bootstrap_record).expect("failed to read the file");
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
     assert_ne!(unused, text);
-    fs::write(&bootstrap_record, unused).expect("a record write");
+    fs::write(&bootstrap_record, unused).expect("failed to write the file");
     member.restart();
     assert_eq!(run(names(&member.endpoint())), ["m1"]);
-    let kept = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
+    let kept = fs::read_to_string(&bootstrap_record).expect("failed to read the file");
     assert_eq!(kept, text);
 }
 
 /// The first byte that a member sends to the discovery endpoint.
 fn first_byte(program: &Path, setting: Option<&str>) -> u8 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let endpoint = listener.local_addr().expect("an address");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bind failed");
+    let endpoint = listener.local_addr().expect("getsockname failed");
     let (notified, first) = mpsc::channel();
     thread::spawn(move || {
-        let (mut socket, _) = listener.accept().expect("a connection");
+        let (mut socket, _) = listener.accept().expect("accept failed");
         let mut byte = [0];
-        socket
-            .read_exact(&mut byte)
-            .expect("the member sends a byte");
+        socket.read_exact(&mut byte).expect("read failed");
         notified.send(byte[0])
     });
     let at = (ports::free(), ports::free());
@@ -421,7 +421,7 @@ fn an_endpoint_without_a_scheme_follows_the_transport_flag() {
     for program in programs_for("an_endpoint_without_a_scheme_follows_the_transport_flag") {
         // An HTTP/2 connection starts with "PRI", and a TLS connection starts with a record type byte.
         assert_eq!(first_byte(&program, None), b'P');
-        let by_tls = Some("--discovery-insecure-transport=false");
-        assert_eq!(first_byte(&program, by_tls), 0x16);
+        let tls_flag = Some("--discovery-insecure-transport=false");
+        assert_eq!(first_byte(&program, tls_flag), 0x16);
     }
 }

@@ -36,21 +36,21 @@ fn first_warning(endpoint: SocketAddr, arguments: &[&str]) -> (String, Duration)
 /// A port whose listen backlog is full, so connections hang. Also returns the sockets that keep it full.
 fn full_backlog() -> (SocketAddr, impl Sized) {
     let listener = run(async {
-        let socket = TcpSocket::new_v4().expect("a socket");
+        let socket = TcpSocket::new_v4().expect("failed to create a socket");
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        socket.bind(any).expect("a port");
-        socket.listen(0).expect("a listening port").into_std()
+        socket.bind(any).expect("bind failed");
+        socket.listen(0).expect("listen failed").into_std()
     });
-    let listener = listener.expect("a listener");
-    let address = listener.local_addr().expect("its address");
-    let first = TcpStream::connect(address).expect("a free backlog slot");
+    let listener = listener.expect("failed to listen");
+    let address = listener.local_addr().expect("getsockname failed");
+    let first = TcpStream::connect(address).expect("failed to connect");
     (address, (listener, first))
 }
 
 /// An HTTP/2 server that sends its settings and then never responds.
 fn silent_server() -> SocketAddr {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a port");
-    let address = listener.local_addr().expect("its address");
+    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("bind failed");
+    let address = listener.local_addr().expect("getsockname failed");
     thread::spawn(move || {
         let mut kept = Vec::new();
         while let Ok((mut client, _)) = listener.accept() {
@@ -99,12 +99,12 @@ fn discovery_timeouts_follow_their_flags() {
         ),
     ];
     thread::scope(|scope| {
-        for (endpoint, arguments, least, text) in cases {
+        for (endpoint, arguments, min_wait, text) in cases {
             scope.spawn(move || {
                 let (warning, waited) = first_warning(endpoint, arguments);
-                let least = Duration::from_millis(least);
+                let min_wait = Duration::from_millis(min_wait);
                 assert!(
-                    warning.contains(text) && waited >= least,
+                    warning.contains(text) && waited >= min_wait,
                     "{arguments:?}: after {waited:?}: {warning}"
                 );
             });

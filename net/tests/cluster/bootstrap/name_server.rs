@@ -20,7 +20,7 @@ const HOST_ADDRESS: Ipv4Addr = Ipv4Addr::LOCALHOST;
 /// Serves SRV and address records until it is dropped.
 pub struct NameServer {
     address: Ipv4Addr,
-    ends: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -35,7 +35,7 @@ impl NameServer {
             (Ok(socket), Ok(status)) if status.success() => socket,
             (bound, unshared) => {
                 let text = format!(
-                    "skipped {test}: no name server of its own is permitted here: {:?}, unshare: {unshared:?}",
+                    "skipped {test}: cannot bind port 53 or create a mount namespace: {:?}, unshare: {unshared:?}",
                     bound.err()
                 );
                 assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
@@ -43,14 +43,14 @@ impl NameServer {
                 return None;
             }
         };
-        let ends = Arc::new(AtomicBool::new(false));
-        let until = Arc::clone(&ends);
+        let stop = Arc::new(AtomicBool::new(false));
+        let thread_stop = Arc::clone(&stop);
         socket
             .set_read_timeout(Some(Duration::from_millis(50)))
-            .expect("a timeout");
+            .expect("failed to set the read timeout");
         let thread = std::thread::spawn(move || {
             let mut buffer = [0; 1500];
-            while !until.load(Ordering::Relaxed) {
+            while !thread_stop.load(Ordering::Relaxed) {
                 if let Ok((length, from)) = socket.recv_from(&mut buffer) {
                     let response = response(&buffer[..length], &records);
                     let _ = socket.send_to(&response, from);
@@ -59,7 +59,7 @@ impl NameServer {
         });
         Some(NameServer {
             address,
-            ends,
+            stop,
             thread: Some(thread),
         })
     }
@@ -67,8 +67,9 @@ impl NameServer {
     /// Writes a script that runs `program` with this DNS server.
     pub fn wrapped(&self, program: &Path, folder: &Path) -> PathBuf {
         let resolv = folder.join("resolv.conf");
-        fs::write(&resolv, format!("nameserver {}\n", self.address)).expect("a file");
-        let name = program.file_name().expect("a name").to_string_lossy();
+        fs::write(&resolv, format!("nameserver {}\n", self.address))
+            .expect("failed to write the file");
+        let name = program.file_name().expect("no file name").to_string_lossy();
         let inner = folder.join(format!("{name}-inside"));
         let outer = folder.join(name.as_ref());
         script(
@@ -89,7 +90,7 @@ impl NameServer {
 
 impl Drop for NameServer {
     fn drop(&mut self) {
-        self.ends.store(true, Ordering::Relaxed);
+        self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let ended = thread.join();
             assert!(ended.is_ok() || std::thread::panicking());
@@ -98,35 +99,35 @@ impl Drop for NameServer {
 }
 
 fn script(path: &Path, text: &str) {
-    fs::write(path, format!("#!/bin/sh\nset -e\n{text}\n")).expect("a file");
-    fs::set_permissions(path, fs::Permissions::from_mode(0o700)).expect("its mode");
+    fs::write(path, format!("#!/bin/sh\nset -e\n{text}\n")).expect("failed to write the file");
+    fs::set_permissions(path, fs::Permissions::from_mode(0o700)).expect("chmod failed");
 }
 
 fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
-    let query = Packet::parse(query).expect("a DNS query");
+    let query = Packet::parse(query).expect("invalid DNS query");
     let question = query.questions[0].clone();
     let mut response = Packet::new_reply(query.id());
     response.set_flags(PacketFlag::RECURSION_AVAILABLE);
-    let is_asked = |name: &str| Name::new(name).expect("a name") == question.qname;
+    let is_queried = |name: &str| Name::new(name).expect("invalid name") == question.qname;
     let record = |data| ResourceRecord::new(question.qname.clone(), CLASS::IN, 1, data);
     let mut is_known = false;
     for (service, host, port) in records {
-        if is_asked(host) {
+        if is_queried(host) {
             is_known = true;
             if question.qtype == QTYPE::TYPE(TYPE::A) && response.answers.is_empty() {
-                let here = A {
+                let a_record = A {
                     address: HOST_ADDRESS.into(),
                 };
-                response.answers.push(record(RData::A(here)));
+                response.answers.push(record(RData::A(a_record)));
             }
         }
-        if is_asked(service) && question.qtype == QTYPE::TYPE(TYPE::SRV) {
+        if is_queried(service) && question.qtype == QTYPE::TYPE(TYPE::SRV) {
             is_known = true;
             let srv = SRV {
                 priority: 0,
                 weight: 0,
                 port: *port,
-                target: Name::new(host).expect("a name"),
+                target: Name::new(host).expect("invalid name"),
             };
             response.answers.push(record(RData::SRV(srv)));
         }
@@ -135,5 +136,5 @@ fn response(query: &[u8], records: &[(String, String, u16)]) -> Vec<u8> {
         *response.rcode_mut() = RCODE::NameError;
     }
     response.questions.push(question.clone());
-    response.build_bytes_vec().expect("a response")
+    response.build_bytes_vec().expect("no valid response")
 }

@@ -16,7 +16,7 @@ async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
     let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
-        .expect("the member list");
+        .expect("member list failed");
     let members = response.members.into_iter();
     let mut names_and_peer_urls: Vec<_> = members
         .map(|member| (member.name, member.peer_ur_ls))
@@ -36,7 +36,8 @@ fn members_bootstrap_from_srv_records() {
     let Some(server) = NameServer::start(test, records.collect()) else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let mut ids = Vec::new();
     for program in programs_for(test) {
         let program = server.wrapped(&program, folder.path());
@@ -71,7 +72,7 @@ fn members_bootstrap_from_srv_records() {
         ids.push(run(cluster_id(&endpoints[leader])));
         run(async {
             let mut client = Client::connect(&endpoints[leader]).await;
-            client.put(b"met", b"yes").await.expect("a put");
+            client.put(b"met", b"yes").await.expect("put failed");
         });
         // The records are read only on the first start.
         cluster.kill(leader);
@@ -83,6 +84,6 @@ fn members_bootstrap_from_srv_records() {
 
 async fn cluster_id(endpoint: &str) -> u64 {
     let mut client = Client::connect(endpoint).await;
-    let response = client.get(b"met").await.expect("a get");
-    response.header.expect("a header").cluster_id
+    let response = client.get(b"met").await.expect("get failed");
+    response.header.expect("missing header").cluster_id
 }

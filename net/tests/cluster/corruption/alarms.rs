@@ -7,7 +7,7 @@ use std::time::Instant;
 use reeve_api::etcdserverpb::{AlarmMember, AlarmType, alarm_request::AlarmAction};
 use tonic::Code;
 
-use super::{ALARM_TIMEOUT, PAUSE, await_listed, change, members_with_alarm, status};
+use super::{ALARM_TIMEOUT, POLL_INTERVAL, await_listed, change, members_with_alarm, status};
 use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
@@ -19,32 +19,40 @@ const UNKNOWN_MEMBER: u64 = 0xbad;
 
 /// The response of `/health`.
 fn health(endpoint: &str) -> String {
-    let mut stream = TcpStream::connect(endpoint).expect("a listening port");
+    let mut stream = TcpStream::connect(endpoint).expect("failed to connect");
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
-    stream
-        .write_all(request.as_bytes())
-        .expect("a socket write");
+    stream.write_all(request.as_bytes()).expect("write failed");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("a response");
+    stream
+        .read_to_string(&mut response)
+        .expect("no valid response");
     response
 }
 
 /// Asserts that the member rejects writes and serves reads.
 async fn assert_read_only(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
-    let refused = client.put(b"k", b"no").await.expect_err("a rejection");
+    let refused = client
+        .put(b"k", b"no")
+        .await
+        .expect_err("the request must fail");
     assert_eq!(refused.code(), Code::DataLoss, "{refused:?}");
     assert_eq!(refused.message(), "etcdserver: corrupt cluster");
-    let read = client.get(b"k").await.expect("reads still work");
+    let read = client.get(b"k").await.expect("reads must still work");
     assert_eq!(read.kvs[0].value, &b"v"[..]);
     let reported = status(endpoint).await;
     let text = format!("memberID:{UNKNOWN_MEMBER}");
-    let is_told = |error: &String| error.starts_with(&text) && error.contains("alarm:CORRUPT");
-    assert!(reported.errors.iter().any(is_told), "{:?}", reported.errors);
+    let is_alarm_error =
+        |error: &String| error.starts_with(&text) && error.contains("alarm:CORRUPT");
+    assert!(
+        reported.errors.iter().any(is_alarm_error),
+        "{:?}",
+        reported.errors
+    );
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
+#[allow(clippy::too_many_lines, reason = "one sequential scenario")]
 fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
     let _permit = scheduler::shared();
     let test = "a_corrupt_alarm_blocks_writes_until_it_is_disarmed";
@@ -60,7 +68,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
             client.put(b"k", b"v").await
         })
     };
-    write(leader).expect("a put");
+    write(leader).expect("put failed");
     let raised = AlarmMember {
         member_id: UNKNOWN_MEMBER,
         alarm: AlarmType::Corrupt as i32,
@@ -77,7 +85,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
             Ok(reported) => break reported,
             Err(refused) => assert!(Instant::now() < end, "{refused:?}"),
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     };
     assert_eq!(reported, [raised]);
     let again = run(change(
@@ -85,7 +93,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         AlarmAction::Activate,
         UNKNOWN_MEMBER,
     ));
-    assert_eq!(again.expect("an alarm response"), [raised]);
+    assert_eq!(again.expect("alarm request failed"), [raised]);
     for endpoint in &endpoints {
         run(assert_read_only(endpoint));
         let health = health(endpoint);
@@ -94,9 +102,9 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
             "{health}"
         );
         let reported = run(members_with_alarm(endpoint, AlarmType::Corrupt));
-        assert_eq!(reported.expect("a list"), [UNKNOWN_MEMBER]);
+        assert_eq!(reported.expect("alarm list failed"), [UNKNOWN_MEMBER]);
         let other = run(members_with_alarm(endpoint, AlarmType::Nospace));
-        assert_eq!(other.expect("a list"), [0_u64; 0]);
+        assert_eq!(other.expect("alarm list failed"), [0_u64; 0]);
     }
     // The alarm survives a restart of all members.
     for member in 0..3 {
@@ -115,7 +123,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         AlarmAction::Deactivate,
         UNKNOWN_MEMBER + 1,
     ));
-    assert_eq!(other.expect("a no-op disarm"), []);
+    assert_eq!(other.expect("disarm failed"), []);
     let disarmed = Etcdctl {
         program: oracle.etcdctl(),
         endpoint: endpoints[0].clone(),
@@ -128,7 +136,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
     assert!(is_printed, "{disarmed:?}");
     await_listed(&mut cluster, &[0, 1, 2], &[]);
     for (member, endpoint) in endpoints.iter().enumerate() {
-        write(member).expect("writes work again");
+        write(member).expect("writes must work again");
         let health = health(endpoint);
         assert!(health.contains("\"health\":\"true\""), "{health}");
     }

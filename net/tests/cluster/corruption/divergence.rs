@@ -21,15 +21,15 @@ use reeve_testing::{programs, scheduler};
 /// The possible exit codes of a diverged member, at startup or while serving.
 const FENCED_EXIT_CODES: [Option<i32>; 3] = [EXIT_CORRUPT, Some(1), Some(126)];
 /// Address space for the page file.
-const RANGE_BYTES: u64 = 1 << 40;
+const MMAP_BYTES: u64 = 1 << 40;
 
 /// Adds a write to the page file of a stopped member, without advancing its applied index.
 fn inject_write(pages: &Path) {
-    let mut disk = FileDisk::for_this_host().expect("a ring");
-    let source = MappedSource::open(pages, RANGE_BYTES).expect("the file can be mapped");
+    let mut disk = FileDisk::for_this_host().expect("failed to set up disk I/O");
+    let source = MappedSource::open(pages, MMAP_BYTES).expect("mmap failed");
     let options = StoreOptions::default();
     let opened = Store::open(&mut disk, pages, Box::new(source), &options, |_| true);
-    let opened = opened.expect("the file can be opened");
+    let opened = opened.expect("failed to open the file");
     let mut store = opened.store;
     let space = Arc::clone(store.space());
     if let Some(request) = store.space_wanted() {
@@ -38,11 +38,11 @@ fn inject_write(pages: &Path) {
             offset: request.offset,
             length: request.length,
         };
-        blocking::perform(&mut disk, allocate).expect("there is free space");
+        blocking::perform(&mut disk, allocate).expect("the disk must have free space");
         store.space_granted(request);
     }
     let applier = space.with_pages(|| Applier::open(&store));
-    let mut applier = applier.expect("the file is intact");
+    let mut applier = applier.expect("the file must be intact");
     let before = applier.state();
     let put = Body::Put(Put {
         key: b"nobody else has this",
@@ -51,8 +51,9 @@ fn inject_write(pages: &Path) {
     });
     let command = Encoder::new().encode(&Header::default(), &put);
     let (index, term) = (before.applied_index, before.applied_term);
-    let command = command.expect("a command");
-    let mut task = ApplyTask::new(index + 1, term, &command, Answer::Unwanted).expect("a command");
+    let command = command.expect("invalid command");
+    let mut task =
+        ApplyTask::new(index + 1, term, &command, Answer::Unwanted).expect("invalid command");
     let step = space.with_pages(|| {
         let mut events = Events::new();
         task.step(
@@ -68,7 +69,7 @@ fn inject_write(pages: &Path) {
         ..applier.state()
     };
     let saved = space.with_pages(|| state.save(&mut store));
-    saved.expect("the file is intact");
+    saved.expect("the file must be intact");
     store.publish();
     let plan = WritePlan {
         file: opened.file,
@@ -77,16 +78,18 @@ fn inject_write(pages: &Path) {
     };
     let mut job = store
         .begin_checkpoint((index, term), plan)
-        .expect("a checkpoint");
+        .expect("checkpoint failed");
     blocking::run_job(&mut disk, &mut job);
-    store.finish_write_out(job).expect("a file write");
+    store
+        .finish_write_out(job)
+        .expect("failed to write the file");
 }
 
 /// The ID of `member`, according to the member at index `asked`.
 fn id(cluster: &Cluster, queried_member: usize, member: usize) -> u64 {
     let listed = run(members(&cluster.endpoints()[queried_member]));
     let found = listed.iter().find(|entry| entry.name == name(member));
-    found.expect("a listed member").id
+    found.expect("the member is not listed").id
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
         super::AlarmAction::Deactivate,
         old,
     ));
-    assert_eq!(ended.expect("the alarm is disarmed").len(), 1);
+    assert_eq!(ended.expect("disarm failed").len(), 1);
     await_listed(&mut cluster, &[0, 1, 2], &[]);
     run(write(&endpoints[differing], 2000));
     std::thread::sleep(Duration::from_secs(2));

@@ -18,7 +18,7 @@ use reeve_testing::run;
 
 /// Time limit for members to raise or propagate an alarm.
 const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The IDs of the members with an alarm of this type, according to `endpoint`.
 async fn members_with_alarm(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>, Status> {
@@ -61,7 +61,7 @@ async fn status(endpoint: &str) -> StatusResponse {
     client
         .call(maintenance_methods::STATUS, &StatusRequest::default())
         .await
-        .expect("a status")
+        .expect("status failed")
 }
 
 /// Waits until each member in `queried_members` lists exactly the `expected` IDs as corrupt.
@@ -79,7 +79,7 @@ fn await_listed(cluster: &mut Cluster, queried_members: &[usize], expected: &[u6
                 Instant::now() < end,
                 "{reported:?}, not {expected:?}\n{printed}"
             );
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

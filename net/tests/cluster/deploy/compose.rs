@@ -19,13 +19,13 @@ struct Service {
 }
 
 fn services() -> Vec<Service> {
-    let documents = YamlLoader::load_from_str(&file("compose.yaml")).expect("YAML");
-    let services = documents[0]["services"].as_hash().expect("services");
-    let text = |yaml: &Yaml| yaml.as_str().expect("a text").to_string();
+    let documents = YamlLoader::load_from_str(&file("compose.yaml")).expect("invalid YAML");
+    let services = documents[0]["services"].as_hash().expect("no services");
+    let text = |yaml: &Yaml| yaml.as_str().expect("not a string").to_string();
     let service = |(name, service): (&Yaml, &Yaml)| {
         let volume = text(&service["volumes"][0]);
-        let (_, mounted) = volume.split_once(':').expect("VOLUME:MOUNT_POINT");
-        let command = service["command"].as_vec().expect("an argument list");
+        let (_, mounted) = volume.split_once(':').expect("expected VOLUME:MOUNT_POINT");
+        let command = service["command"].as_vec().expect("invalid argument list");
         Service {
             name: text(name),
             command: command.iter().map(text).collect(),
@@ -50,13 +50,14 @@ fn the_compose_file_starts_three_members() {
     let Some(hosts) = Host::several("the_compose_file_starts_three_members", &names) else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let path = path_with(&folder_with_reeve(folder.path()));
     let mut processes = Processes::default();
     let mut endpoints = Vec::new();
     for (number, (service, host)) in services.iter().zip(&hosts).enumerate() {
         let volume = folder.path().join(&service.name);
-        std::fs::create_dir(&volume).expect("a directory");
+        std::fs::create_dir(&volume).expect("mkdir failed");
         // These mounts are private, because `ip netns exec` creates a mount namespace.
         let script = r#"mount -t tmpfs none "$(dirname "$MOUNTED")" && mkdir "$MOUNTED" &&
             mount --bind "$VOLUME" "$MOUNTED" && exec "$@""#;
@@ -70,10 +71,10 @@ fn the_compose_file_starts_three_members() {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        processes.0.push(child.expect("a shell"));
+        processes.0.push(child.expect("failed to start the shell"));
         endpoints.push(format!("{}:2379", address(number)));
     }
-    let outside = hosts.last().expect("the bridge host");
+    let outside = hosts.last().expect("no bridge host");
     outside.within(|| assert_one_cluster(&endpoints));
     for service in &services {
         let data = folder.path().join(&service.name).join("data");

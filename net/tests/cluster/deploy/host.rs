@@ -57,11 +57,12 @@ impl Host {
 
     /// Runs `work` on a thread in this host's network namespace.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
-        let namespace = File::open(format!("/run/netns/{}", self.name)).expect("the namespace");
+        let namespace =
+            File::open(format!("/run/netns/{}", self.name)).expect("failed to open the file");
         thread::scope(|scope| {
             let entered = scope.spawn(|| {
                 let kind = Some(LinkNameSpaceType::Network);
-                move_into_link_name_space(namespace.as_fd(), kind).expect("the namespace");
+                move_into_link_name_space(namespace.as_fd(), kind).expect("setns failed");
                 work()
             });
             entered
@@ -110,8 +111,8 @@ fn join(hosts: &[Host], names: &[&str]) {
     }
     for (number, host) in hosts[..names.len()].iter().enumerate() {
         let port = format!("port{number}");
-        let cable = ["link", "add", "eth0", "type", "veth", "peer", "name", &port];
-        run(host, &[&cable[..], &["netns", &hub.name]].concat());
+        let add_veth = ["link", "add", "eth0", "type", "veth", "peer", "name", &port];
+        run(host, &[&add_veth[..], &["netns", &hub.name]].concat());
         run(
             host,
             &[
@@ -125,8 +126,8 @@ fn join(hosts: &[Host], names: &[&str]) {
         run(host, &["link", "set", "eth0", "up"]);
         run(hub, &["link", "set", &port, "master", "bridge"]);
         run(hub, &["link", "set", &port, "up"]);
-        std::fs::create_dir_all(host.config_dir()).expect("a directory");
-        std::fs::write(host.config_dir().join("hosts"), &known).expect("a file");
+        std::fs::create_dir_all(host.config_dir()).expect("mkdir failed");
+        std::fs::write(host.config_dir().join("hosts"), &known).expect("failed to write the file");
     }
 }
 

@@ -24,12 +24,14 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         let found = text.lines().find_map(|line| line.strip_prefix(name));
         found.unwrap_or_else(|| panic!("the image has no {name}"))
     };
-    let words: Vec<String> = serde_json::from_str(instruction("CMD ")).expect("an argument list");
+    let words: Vec<String> =
+        serde_json::from_str(instruction("CMD ")).expect("invalid argument list");
     assert_eq!(words, ["reeve-start"]);
-    let volume = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let volume =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let (mounted, volume_path) = (instruction("VOLUME "), volume.path().to_string_lossy());
     let server = programs::under_test();
-    let binaries = server.parent().expect("the server's directory");
+    let binaries = server.parent().expect("no parent directory");
     let mut command = Command::new("/bin/sh");
     command
         .args([
@@ -42,7 +44,7 @@ fn the_command_of_the_image_serves_and_keeps_its_data_in_the_volume() {
         .stderr(Stdio::null());
     host.within(|| {
         let child = under(&of_container_engines(), || command.spawn());
-        let _processes = Processes(vec![child.expect("the server")]);
+        let _processes = Processes(vec![child.expect("failed to run the server")]);
         // Traffic to a published port arrives at a different address than the advertised one.
         assert_one_cluster(&["127.0.0.2:2379".to_owned()]);
     });

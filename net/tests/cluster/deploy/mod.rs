@@ -33,8 +33,9 @@ fn file(name: &str) -> String {
 /// Creates a directory that contains the server under test as `reeve`, the name that the files use.
 fn folder_with_reeve(below: &Path) -> PathBuf {
     let folder = below.join("bin");
-    std::fs::create_dir(&folder).expect("a directory");
-    std::os::unix::fs::symlink(programs::under_test(), folder.join("reeve")).expect("a link");
+    std::fs::create_dir(&folder).expect("mkdir failed");
+    std::os::unix::fs::symlink(programs::under_test(), folder.join("reeve"))
+        .expect("failed to create the link");
     folder
 }
 
@@ -62,20 +63,20 @@ fn assert_one_cluster(endpoints: &[String]) {
     let end = Instant::now() + START_TIMEOUT;
     let clusters = loop {
         let statuses = run(statuses(endpoints));
-        let led = |status: &Option<_>| {
+        let has_leader = |status: &Option<_>| {
             let status: &Option<reeve_api::etcdserverpb::StatusResponse> = status;
             status.as_ref().filter(|status| status.leader != 0).cloned()
         };
-        if let Some(statuses) = statuses.iter().map(led).collect::<Option<Vec<_>>>() {
+        if let Some(statuses) = statuses.iter().map(has_leader).collect::<Option<Vec<_>>>() {
             break statuses;
         }
         assert!(
             Instant::now() < end,
-            "the members do not serve: {statuses:?}"
+            "the members are not ready: {statuses:?}"
         );
         std::thread::sleep(Duration::from_millis(50));
     };
-    let header = |at: usize| clusters[at].header.expect("a header");
+    let header = |at: usize| clusters[at].header.expect("missing header");
     let mut members: Vec<u64> = Vec::new();
     for at in 0..endpoints.len() {
         assert_eq!(header(at).cluster_id, header(0).cluster_id);
@@ -93,10 +94,13 @@ fn assert_one_cluster(endpoints: &[String]) {
         for (number, endpoint) in endpoints.iter().enumerate() {
             let value = format!("value {number}");
             let mut client = Client::connect(endpoint).await;
-            client.put(b"key", value.as_bytes()).await.expect("a put");
+            client
+                .put(b"key", value.as_bytes())
+                .await
+                .expect("put failed");
             for endpoint in endpoints {
                 let mut client = Client::connect(endpoint).await;
-                let response = client.get(b"key").await.expect("a get");
+                let response = client.get(b"key").await.expect("get failed");
                 assert_eq!(response.kvs[0].value, value.as_bytes(), "{endpoint}");
             }
         }

@@ -16,20 +16,21 @@ fn the_procfile_starts_three_members() {
     let Some(host) = Host::isolated("the_procfile_starts_three_members") else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let path = path_with(&folder_with_reeve(folder.path()));
     let text = file("Procfile");
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let mut processes = Processes::default();
     let mut endpoints = Vec::new();
     for line in lines {
-        let (_, command) = line.split_once(": ").expect("a name and a command");
+        let (_, command) = line.split_once(": ").expect("expected NAME: COMMAND");
         let url = command
             .split_whitespace()
             .skip_while(|word| *word != "--advertise-client-urls")
             .nth(1);
         let endpoint = url.and_then(|url| url.strip_prefix("http://"));
-        endpoints.push(endpoint.expect("an advertised URL").to_string());
+        endpoints.push(endpoint.expect("no advertised URL").to_string());
         let child = host
             .shell(&format!("exec {command}"))
             .current_dir(folder.path())
@@ -37,7 +38,7 @@ fn the_procfile_starts_three_members() {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        processes.0.push(child.expect("a shell"));
+        processes.0.push(child.expect("failed to start the shell"));
     }
     assert_eq!(endpoints.len(), 3, "{text}");
     host.within(|| assert_one_cluster(&endpoints));

@@ -13,7 +13,7 @@ pub fn under<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
         let confined = scope.spawn(|| {
             // The kernel runs all filters, and a denial takes precedence.
             for filter in &filters {
-                seccompiler::apply_filter(filter).expect("the filter is installed");
+                seccompiler::apply_filter(filter).expect("failed to install the filter");
             }
             work()
         });
@@ -29,7 +29,7 @@ fn filters(profile: &Value) -> Vec<BpfProgram> {
     let default = action(&profile["defaultAction"], &profile["defaultErrnoRet"]);
     let mut by_action: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     let mut allowed: Vec<Value> = Vec::new();
-    for entry in profile["syscalls"].as_array().expect("a syscall list") {
+    for entry in profile["syscalls"].as_array().expect("not a JSON array") {
         let action = action(&entry["action"], &entry["errnoRet"]);
         let rules = rules(entry);
         if action == json!("allow") {
@@ -45,7 +45,7 @@ fn filters(profile: &Value) -> Vec<BpfProgram> {
     }
     let mut filters = vec![compile(&default, &json!("allow"), &allowed)];
     for (action, rules) in by_action {
-        let action: Value = serde_json::from_str(&action).expect("valid JSON");
+        let action: Value = serde_json::from_str(&action).expect("invalid JSON");
         filters.push(compile(&json!("allow"), &action, &rules));
     }
     filters
@@ -67,7 +67,7 @@ fn rules(entry: &Value) -> Vec<Value> {
         .flatten()
         .map(condition)
         .collect();
-    let names = entry["names"].as_array().expect("a list of names");
+    let names = entry["names"].as_array().expect("not a JSON array");
     let rule = |name: &Value| {
         let mut rule = json!({ "syscall": name });
         if !arguments.is_empty() {
@@ -106,8 +106,8 @@ fn try_compile(
     let text = json!({
         "all": { "mismatch_action": mismatch, "match_action": matched, "filter": rules }
     });
-    let architecture = TargetArch::try_from(std::env::consts::ARCH).expect("a known architecture");
+    let architecture = TargetArch::try_from(std::env::consts::ARCH).expect("unknown architecture");
     let text = text.to_string();
     let mut compiled: BpfMap = seccompiler::compile_from_json(text.as_bytes(), architecture)?;
-    Ok(compiled.remove("all").expect("the compiled filter"))
+    Ok(compiled.remove("all").expect("no compiled filter"))
 }

@@ -12,7 +12,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 fn profile() -> Value {
-    serde_json::from_str(&file("seccomp.json")).expect("JSON")
+    serde_json::from_str(&file("seccomp.json")).expect("invalid JSON")
 }
 
 /// The profile without the calls that Docker, containerd and Kubernetes forbid by default: io_uring and NUMA memory policies. Their
@@ -20,16 +20,22 @@ fn profile() -> Value {
 pub(super) fn of_container_engines() -> Value {
     let mut profile = profile();
     let mut removed = 0;
-    for entry in profile["syscalls"].as_array_mut().expect("a syscall list") {
-        let names = entry["names"].as_array_mut().expect("a list of names");
+    for entry in profile["syscalls"]
+        .as_array_mut()
+        .expect("not a JSON array")
+    {
+        let names = entry["names"].as_array_mut().expect("not a JSON array");
         let before = names.len();
         names.retain(|name| {
-            let name = name.as_str().expect("a name");
+            let name = name.as_str().expect("not a string");
             !name.starts_with("io_uring_") && !name.ends_with("et_mempolicy")
         });
         removed += before - names.len();
     }
-    assert_eq!(removed, 5, "the profile allows io_uring");
+    assert_eq!(
+        removed, 5,
+        "the profile must list the io_uring and NUMA calls"
+    );
     profile
 }
 
@@ -39,8 +45,8 @@ fn a_member_serves_under_the_profile() {
     let mut server = under(&profile(), || Launch::under_test().start());
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"key", b"value").await.expect("a put");
-        let response = client.get(b"key").await.expect("a get");
+        client.put(b"key", b"value").await.expect("put failed");
+        let response = client.get(b"key").await.expect("get failed");
         assert_eq!(response.kvs[0].value, b"value".as_slice());
     });
     server.terminate();
@@ -50,7 +56,7 @@ fn a_member_serves_under_the_profile() {
     let server = under(&profile(), || launch.start());
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let response = client.get(b"key").await.expect("a get");
+        let response = client.get(b"key").await.expect("get failed");
         assert_eq!(response.kvs[0].value, b"value".as_slice());
     });
 }
@@ -64,7 +70,7 @@ fn the_profile_is_enforced() {
             .arg("true")
             .output()
     });
-    let output = output.expect("unshare runs");
+    let output = output.expect("failed to run unshare");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.contains("Operation not permitted"), "{text}");
 }
@@ -80,7 +86,7 @@ fn default_container_profiles_fall_back_to_the_thread_pool() {
     });
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"key", b"value").await.expect("a put");
+        client.put(b"key", b"value").await.expect("put failed");
     });
     server.terminate();
     server.assert_log_is_clean();
@@ -95,7 +101,7 @@ fn default_container_profiles_fall_back_to_the_thread_pool() {
     let server = server.launch().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let response = client.get(b"key").await.expect("a get");
+        let response = client.get(b"key").await.expect("get failed");
         assert_eq!(response.kvs[0].value, b"value".as_slice());
     });
     assert!(
@@ -116,14 +122,16 @@ fn any_io_uring_setup_error_falls_back_to_the_thread_pool() {
     }
     for errno in [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP].map(Errno::raw_os_error) {
         let mut sandbox = of_container_engines();
-        let entries = sandbox["syscalls"].as_array_mut().expect("a syscall list");
+        let entries = sandbox["syscalls"]
+            .as_array_mut()
+            .expect("not a JSON array");
         entries.push(
             json!({ "names": ["io_uring_setup"], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }),
         );
         let mut server = under(&sandbox, || Launch::under_test().io("auto").start());
         run(async {
             let mut client = Client::connect(&server.endpoint()).await;
-            client.put(b"key", b"value").await.expect("a put");
+            client.put(b"key", b"value").await.expect("put failed");
         });
         server.terminate();
         let log = server.stderr.finished();

@@ -13,22 +13,22 @@ use super::{assert_writes, start_workload};
 
 const MEGABYTES: u64 = 500;
 /// Free megabytes after the members have started.
-const LEFT: u64 = 96;
-const VALUE: usize = 256 << 10;
+const FREE_MEGABYTES: u64 = 96;
+const VALUE_BYTES: usize = 256 << 10;
 /// Every `SAMPLE`th value is read back from each member. The key count covers all values.
 const SAMPLE: usize = 23;
 /// The maximum number of attempted puts of large values before the test gives up.
-const ATTEMPTS: u64 = 4 * LEFT * (1 << 20) / VALUE as u64;
+const ATTEMPTS: u64 = 4 * FREE_MEGABYTES * (1 << 20) / VALUE_BYTES as u64;
 
 /// Writes large values through the other members until more has been acknowledged than the small disk can hold.
 async fn overfill(endpoints: &[String], member: usize) -> u64 {
-    let value = incompressible(VALUE);
-    let wanted = LEFT * (1 << 20) / VALUE as u64 + 100;
+    let value = incompressible(VALUE_BYTES);
+    let wanted = FREE_MEGABYTES * (1 << 20) / VALUE_BYTES as u64 + 100;
     let mut written = 0;
     for attempt in 0..ATTEMPTS {
-        let through = (member + 1 + attempt as usize % 2) % 3;
+        let via_member = (member + 1 + attempt as usize % 2) % 3;
         let Ok(mut client) =
-            Client::try_connect(&endpoints[through], super::RECOVERY_TIMEOUT).await
+            Client::try_connect(&endpoints[via_member], super::RECOVERY_TIMEOUT).await
         else {
             continue;
         };
@@ -62,7 +62,7 @@ fn fill_one_disk(test: &str, of_leader: bool) {
         cluster.leader_other_than(Some(leader));
         cluster.resume(leader);
     }
-    disk.fill_until_free(LEFT);
+    disk.fill_until_free(FREE_MEGABYTES);
     let written = run(overfill(&cluster.endpoints(), 0));
     let workload = start_workload(&cluster, &mut random);
     assert_writes(&workload, &mut cluster, "with one full disk");
@@ -70,7 +70,11 @@ fn fill_one_disk(test: &str, of_leader: bool) {
     notice(&format!(
         "{test}: {written} large values acknowledged, {} {}",
         name(0),
-        if is_running { "lives on" } else { "has ended" }
+        if is_running {
+            "is running"
+        } else {
+            "has exited"
+        }
     ));
     disk.grow();
     if is_running {
@@ -86,13 +90,16 @@ fn fill_one_disk(test: &str, of_leader: bool) {
 async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
     for endpoint in endpoints {
         let mut client = Client::connect(endpoint).await;
-        let count = client.count(b"large ", b"large!").await.expect("a read");
+        let count = client
+            .count(b"large ", b"large!")
+            .await
+            .expect("count failed");
         assert_eq!(count, written as i64, "on {endpoint}");
         for number in (0..written).step_by(SAMPLE) {
             let key = format!("large {number}");
-            let response = client.get(key.as_bytes()).await.expect("a read");
+            let response = client.get(key.as_bytes()).await.expect("read failed");
             let length = response.kvs.first().map(|pair| pair.value.len());
-            assert_eq!(length, Some(VALUE), "{key} on {endpoint}");
+            assert_eq!(length, Some(VALUE_BYTES), "{key} on {endpoint}");
         }
     }
 }

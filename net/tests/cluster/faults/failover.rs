@@ -50,10 +50,10 @@ fn a_put_that_was_forwarded_to_a_killed_leader_succeeds_without_an_election_time
         sleep(Duration::from_millis(300)).await;
         cluster.kill(0);
         let put = timeout(LONG_ELECTION / 2, put).await;
-        let put = put.expect("failover before the election timeout");
-        put.expect("no panic").expect("the put succeeds");
-        let read = client.get(b"key").await.expect("a read");
-        assert_eq!(read.kvs[0].version, 1, "it was applied once");
+        let put = put.expect("no failover before the election timeout");
+        put.expect("the task panicked").expect("put failed");
+        let read = client.get(b"key").await.expect("read failed");
+        assert_eq!(read.kvs[0].version, 1, "the put must be applied once");
     });
 }
 
@@ -67,11 +67,11 @@ fn resetting_the_connections_of_a_healthy_member_causes_no_election() {
         let term = |read: reeve_api::etcdserverpb::RangeResponse| {
             read.header.map(|header| header.raft_term)
         };
-        let before = client.get(b"key").await.map(term).expect("a read");
+        let before = client.get(b"key").await.map(term).expect("read failed");
         for member in [0, 2, 0, 0, 1, 0] {
             cluster.network().reset(member);
             sleep(Duration::from_millis(600)).await;
-            let after = client.get(b"key").await.map(term).expect("a read");
+            let after = client.get(b"key").await.map(term).expect("read failed");
             assert_eq!(after, before, "{:?}", statuses(&endpoints).await);
         }
     });
@@ -103,7 +103,7 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
     let outage = run(async {
         let follower = cluster.members[(leader + 1) % 3].endpoint();
         let mut client = Client::connect(&follower).await;
-        client.put(b"key", b"before").await.expect("a put");
+        client.put(b"key", b"before").await.expect("put failed");
         let killed_at = Instant::now();
         cluster.kill(leader);
         // Probes run concurrently, because a probe that is lost with the leader may block until its request timeout.

@@ -90,7 +90,11 @@ fn all_members_are_killed_at_once() {
         work_for_a_while(&mut random);
         (0..3).for_each(|member| cluster.kill(member));
         (0..3).for_each(|member| cluster.respawn(member));
-        assert_writes(&workload, &mut cluster, &format!("kill {kill} of all"));
+        assert_writes(
+            &workload,
+            &mut cluster,
+            &format!("full-cluster kill {kill}"),
+        );
     }
     assert_consistent(test, &workload.finish(), &cluster);
 }

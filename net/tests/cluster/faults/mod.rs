@@ -21,8 +21,8 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts the clients and waits for their first writes.
 pub fn start_workload(cluster: &Cluster, random: &mut Random) -> Workload {
     let workload = Workload::start(cluster.endpoints(), CLIENTS, random);
-    let works = workload.await_writes(20, RECOVERY_TIMEOUT);
-    assert!(works, "timed out: no writes are acknowledged");
+    let has_writes = workload.await_writes(20, RECOVERY_TIMEOUT);
+    assert!(has_writes, "timed out: no writes are acknowledged");
     workload
 }
 

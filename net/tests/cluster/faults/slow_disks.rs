@@ -11,9 +11,9 @@ use reeve_testing::{notice, scheduler};
 use super::{RECOVERY_TIMEOUT, assert_writes, start_workload, work_for_a_while};
 
 /// Write IOPS of an almost dead disk: an fsync takes one second.
-const NEARLY_DEAD: u64 = 1;
+const FAILING_IOPS: u64 = 1;
 /// Write IOPS of a disk that is about 100 times slower than one with 0.1 ms writes.
-const SLOW: u64 = 100;
+const SLOW_IOPS: u64 = 100;
 
 #[test]
 fn a_leader_with_a_slow_disk_transfers_leadership() {
@@ -30,7 +30,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     let Some(disk) = SlowDisk::of(test, member.pid(), member.data_dir()) else {
         return;
     };
-    disk.limit(NEARLY_DEAD);
+    disk.limit(FAILING_IOPS);
     let since = Instant::now();
     let is_transfer_line = |line: &String| line.contains("transferring leadership to");
     let handed_over = cluster.members[leader]
@@ -74,7 +74,7 @@ fn a_follower_with_a_slow_disk_does_not_block_commits() {
     let Some(disk) = SlowDisk::of(test, member.pid(), member.data_dir()) else {
         return;
     };
-    for limit in [SLOW, NEARLY_DEAD] {
+    for limit in [SLOW_IOPS, FAILING_IOPS] {
         disk.limit(limit);
         for _ in 0..5 {
             work_for_a_while(&mut random);

@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// The delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The longest pause between two operations of a client, in milliseconds.
-const PAUSE: u64 = 30;
+const MAX_PAUSE_MS: u64 = 30;
 /// The number of keys in use at a time. Each round uses new keys. This limits the number of unknown outcomes per key, on which the
 /// checker's run time depends.
 const KEYS: u64 = 4;
@@ -58,7 +58,7 @@ impl Workload {
             .worker_threads(1)
             .enable_all()
             .build()
-            .expect("a runtime");
+            .expect("failed to start tokio");
         let shared = Arc::new(Shared {
             endpoints,
             started_at: Instant::now(),
@@ -145,7 +145,7 @@ impl Worker {
             if operations % RETURN_AFTER == 0 {
                 self.switch_to(self.number % self.shared.endpoints.len());
             }
-            sleep(Duration::from_millis(self.random.below(PAUSE))).await;
+            sleep(Duration::from_millis(self.random.below(MAX_PAUSE_MS))).await;
         }
     }
 

@@ -6,7 +6,7 @@
 //! - Each key's history is linearizable (`porcupine.rs`).
 //! - Revisions increase in real time, across all keys (`revisions.rs`).
 //! - A watch from the first revision returns the same events on every member. They include every acknowledged write at its
-//!   acknowledged revision, and nothing that no client wrote (`recorded.rs`).
+//!   acknowledged revision, and only writes that a client sent (`recorded.rs`).
 
 mod clients;
 mod operation;

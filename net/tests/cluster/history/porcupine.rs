@@ -19,7 +19,7 @@ fn program(test: &str) -> Option<PathBuf> {
         return Some(program);
     }
     let text = format!(
-        "{test}: linearizability is not checked: net/tests/cluster/checker/build makes the checker (needs Go)"
+        "{test}: linearizability is not checked: net/tests/cluster/checker/build builds the checker (needs Go)"
     );
     assert!(std::env::var("REEVE_REQUIRE_ORACLE").is_err(), "{text}");
     notice(&text);
@@ -29,17 +29,18 @@ fn program(test: &str) -> Option<PathBuf> {
 /// Checks a history. Returns `None` if the checker is not built. An error names the offending operations.
 pub fn check(test: &str, history: &[Operation]) -> Option<Result<(), String>> {
     let program = program(test)?;
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let path = folder.path().join("history.json");
-    let mut file = BufWriter::new(File::create(&path).expect("a file"));
+    let mut file = BufWriter::new(File::create(&path).expect("failed to create the file"));
     for operation in history {
-        writeln!(file, "{}", operation.to_json()).expect("a file write");
+        writeln!(file, "{}", operation.to_json()).expect("failed to write the file");
     }
-    file.flush().expect("a file flush");
+    file.flush().expect("flush failed");
     let output = Command::new(program)
         .arg(&path)
         .output()
-        .expect("the checker runs");
+        .expect("failed to run the checker");
     let report = String::from_utf8_lossy(&output.stdout);
     if output.status.success() {
         notice(&format!("{test}: {}", report.trim_end()));

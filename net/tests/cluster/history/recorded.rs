@@ -51,7 +51,7 @@ pub async fn check(history: &[Operation], endpoints: &[String]) -> Result<usize,
         let changes = tokio::time::timeout(WATCH_TIMEOUT, changes(endpoint, revision))
             .await
             .map_err(|_| {
-                format!("{endpoint} has not shown revision {revision} in {WATCH_TIMEOUT:?}")
+                format!("{endpoint} did not deliver revision {revision} in {WATCH_TIMEOUT:?}")
             })??;
         let Some(first) = &first else {
             compare(history, &changes)?;
@@ -70,10 +70,12 @@ fn difference(one: &Changes, other: &Changes) -> Option<String> {
     let differs = |revision: &&i64| one.get(revision) != other.get(revision);
     let revision = revisions.iter().find(differs)?;
     let (one, other) = (one.get(revision), other.get(revision));
-    Some(format!("at revision {revision} {other:?} and {one:?}"))
+    Some(format!(
+        "events differ at revision {revision}: {other:?} and {one:?}"
+    ))
 }
 
-/// Checks that the events include every acknowledged write, and nothing that no client requested.
+/// Checks that the events include every acknowledged write, and only writes that a client requested.
 pub fn compare(history: &[Operation], changes: &Changes) -> Result<(), String> {
     for operation in history.iter().filter(|operation| operation.wrote()) {
         let expected = Change {
@@ -133,10 +135,10 @@ async fn changes(endpoint: &str, revision: i64) -> Result<Changes, String> {
     loop {
         let message = responses.message().await;
         let message = message.map_err(|status| format!("{endpoint}: {status}"))?;
-        let message = message.ok_or_else(|| format!("{endpoint} ends the watch"))?;
+        let message = message.ok_or_else(|| format!("{endpoint} closed the watch"))?;
         let response: WatchResponse = decode(watch_methods::WATCH, message);
         if response.canceled {
-            return Err(format!("{endpoint} cancels the watch: {response:?}"));
+            return Err(format!("{endpoint} canceled the watch: {response:?}"));
         }
         for event in response.events {
             let removed = event.r#type() == EventType::Delete;
@@ -147,7 +149,7 @@ async fn changes(endpoint: &str, revision: i64) -> Result<Changes, String> {
             let last = changes.last_key_value().map_or(1, |(last, _)| *last);
             if pair.mod_revision <= last {
                 return Err(format!(
-                    "{endpoint} shows revision {} after {last}",
+                    "{endpoint} delivered revision {} after {last}",
                     pair.mod_revision
                 ));
             }

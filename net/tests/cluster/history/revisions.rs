@@ -24,12 +24,12 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
             }
         }
         let Some(highest) = highest else { continue };
-        let behind = if operation.wrote() {
+        let is_stale = if operation.wrote() {
             operation.revision <= highest.revision
         } else {
             operation.revision < highest.revision
         };
-        if behind {
+        if is_stale {
             return Err(format!(
                 "the revision decreased: {operation:?} was called after {highest:?} had been answered"
             ));

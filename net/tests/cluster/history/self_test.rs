@@ -148,7 +148,7 @@ fn lost_and_unrequested_events_are_reported() {
     let history = [put("a", (0, 1), 2), put("b", (2, 3), 3)];
     let lost = recorded::compare(&history, &recorded);
     assert!(lost.is_err_and(|reason| reason.contains("lost") && reason.contains("\"b\"")));
-    let unasked = recorded::compare(&[], &recorded);
-    assert!(unasked.is_err_and(|reason| reason.contains("no client requested")));
+    let unrequested = recorded::compare(&[], &recorded);
+    assert!(unrequested.is_err_and(|reason| reason.contains("no client requested")));
     assert_eq!(recorded::compare(&history[..1], &recorded), Ok(()));
 }

@@ -23,10 +23,12 @@ fn a_moved_member_warns_and_serves_after_its_peer_url_is_updated() {
     let new_url = url(moved.peer_listen_port());
     let known = url(old.peer_listen_port());
     cluster.members[2] = moved.spawn();
-    let says = |line: &String| line.contains("member update") && line.contains(&known);
+    let is_warning = |line: &String| line.contains("member update") && line.contains(&known);
     let logged = cluster.members[2]
         .stderr
-        .wait(Duration::from_secs(30), |lines| lines.iter().any(says));
+        .wait(Duration::from_secs(30), |lines| {
+            lines.iter().any(is_warning)
+        });
     assert!(logged, "{}", cluster.printed());
     let endpoint = cluster.members[0].endpoint();
     let request = MemberUpdateRequest {

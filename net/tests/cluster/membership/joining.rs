@@ -52,12 +52,18 @@ async fn assert_learner_responses(endpoint: &str) {
     };
     let response: Result<RangeResponse, _> = client.call(kv_methods::RANGE, &serializable).await;
     assert!(response.is_ok(), "{response:?}");
-    let refused = client.get(b"any").await.expect_err("a linearizable read");
+    let refused = client
+        .get(b"any")
+        .await
+        .expect_err("a linearizable read must fail");
     assert_eq!(
         refused.message(),
         "etcdserver: rpc not supported for learner"
     );
-    let refused = client.put(b"any", b"value").await.expect_err("a write");
+    let refused = client
+        .put(b"any", b"value")
+        .await
+        .expect_err("a write must fail");
     assert_eq!(
         refused.message(),
         "etcdserver: rpc not supported for learner"
@@ -80,10 +86,13 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
     let refused = founding.run_until_exit().stderr;
     let wanted = "--initial-cluster-state=existing and the list";
     assert!(refused.contains(wanted), "{refused}");
-    assert!(!launch.folder().exists(), "the data directory exists");
+    assert!(!launch.folder().exists(), "the data directory was created");
     // The member's `--initial-cluster` omits one of the existing members.
     let mut membership = launch.cluster_config();
-    let (first, rest) = membership.initial_cluster.split_once(',').expect("a list");
+    let (first, rest) = membership
+        .initial_cluster
+        .split_once(',')
+        .expect("expected several members");
     let first = first.to_string();
     membership.initial_cluster = rest.to_string();
     let refused = launch
@@ -123,7 +132,7 @@ fn a_dead_member_is_replaced() {
         cluster_methods::MEMBER_ADD,
         &request,
     ));
-    let refused = refused.expect_err("adding a voter would break the quorum");
+    let refused = refused.expect_err("an add that breaks the quorum must fail");
     assert!(refused.message().contains("unhealthy cluster"), "{refused}");
     if under_test_is_reeve() {
         let is_logged =

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use super::{PAUSE, add, new_member, promote};
+use super::{RETRY_DELAY, add, new_member, promote};
 use crate::faults::{assert_writes, start_workload};
 use crate::history::assert_consistent;
 use crate::members::{Cluster, Plan, name, server_supports_clustering};
@@ -16,7 +16,7 @@ use reeve_testing::random::Random;
 use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
-const VALUE: usize = 16 << 10;
+const VALUE_BYTES: usize = 16 << 10;
 /// The number of large values. Their total size is far more than the Raft log retains: see [`with_short_log`].
 const LARGE_VALUES: u64 = 400;
 /// How long a snapshot may take on a busy machine.
@@ -32,10 +32,13 @@ fn with_short_log(launch: Launch) -> Launch {
 /// Writes large values through a member.
 async fn write_large_values(endpoint: &str, round: u64) {
     let mut client = Client::connect(endpoint).await;
-    let value = incompressible(VALUE);
+    let value = incompressible(VALUE_BYTES);
     for number in 0..LARGE_VALUES {
         let key = format!("large {round} {number}");
-        client.put(key.as_bytes(), &value).await.expect("a write");
+        client
+            .put(key.as_bytes(), &value)
+            .await
+            .expect("put failed");
     }
 }
 
@@ -45,9 +48,9 @@ async fn assert_has_values(endpoint: &str, rounds: u64) {
     for round in 0..rounds {
         for number in (0..LARGE_VALUES).step_by(37) {
             let key = format!("large {round} {number}");
-            let response = client.get(key.as_bytes()).await.expect("a read");
+            let response = client.get(key.as_bytes()).await.expect("read failed");
             let length = response.kvs.first().map(|pair| pair.value.len());
-            assert_eq!(length, Some(VALUE), "{key} on {endpoint}");
+            assert_eq!(length, Some(VALUE_BYTES), "{key} on {endpoint}");
         }
     }
 }
@@ -77,12 +80,12 @@ fn members_far_behind_get_snapshots() {
         .without_proxies()
         .start_with(|_, launch| with_short_log(launch));
     let workload = start_workload(&cluster, &mut random);
-    let away = cluster.follower();
-    cluster.kill(away);
+    let lagging = cluster.follower();
+    cluster.kill(lagging);
     let leader = cluster.leader();
     run(write_large_values(&cluster.endpoints()[leader], 0));
-    cluster.restart(away);
-    assert_installed(&mut cluster, away);
+    cluster.restart(lagging);
+    assert_installed(&mut cluster, lagging);
     assert_writes(&workload, &mut cluster, "after the first snapshot");
     let paused = cluster.follower();
     let before = cluster.members[paused].stderr.lines_so_far().len();
@@ -90,13 +93,13 @@ fn members_far_behind_get_snapshots() {
     let leader_lines = cluster.members[leader].stderr.lines_so_far().len();
     cluster.pause(paused);
     // Messages for the member stay buffered until the sender gives up on the connection.
-    let given_up = |lines: &[String]| {
+    let is_peer_inactive = |lines: &[String]| {
         let mut new = lines.iter().skip(leader_lines);
         new.any(|line| line.contains("became inactive"))
     };
     let log = cluster.members[leader].stderr.clone();
     assert!(
-        log.wait(SNAPSHOT_TIMEOUT, given_up),
+        log.wait(SNAPSHOT_TIMEOUT, is_peer_inactive),
         "{}",
         cluster.printed()
     );
@@ -161,23 +164,26 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
     let mut cluster = Plan::new(3)
         .without_proxies()
         .start_with(|_, launch| with_short_log(launch).argument("--reactors=4"));
-    let away = cluster.follower();
-    cluster.kill(away);
+    let lagging = cluster.follower();
+    cluster.kill(lagging);
     let leader = cluster.leader();
     run(write_large_values(&cluster.endpoints()[leader], 0));
-    cluster.restart(away);
-    assert_installed(&mut cluster, away);
-    let maps = format!("/proc/{}/maps", cluster.members[away].pid());
+    cluster.restart(lagging);
+    assert_installed(&mut cluster, lagging);
+    let maps = format!("/proc/{}/maps", cluster.members[lagging].pid());
     let end = Instant::now() + SNAPSHOT_TIMEOUT;
     loop {
-        let maps = fs::read_to_string(&maps).expect("the member runs");
+        let maps = fs::read_to_string(&maps).expect("the member must be running");
         let mut pages = maps.lines().filter(|line| line.contains("/reeve.pages"));
         assert!(pages.clone().count() > 0, "no page file in:\n{maps}");
         let Some(held) = pages.find(|line| line.ends_with("(deleted)")) else {
             break;
         };
-        assert!(Instant::now() < end, "still there: {held}");
-        std::thread::sleep(PAUSE);
+        assert!(
+            Instant::now() < end,
+            "the old page file is still mapped: {held}"
+        );
+        std::thread::sleep(RETRY_DELAY);
     }
     let counts = |member: usize| {
         let mut http = Http::connect(&cluster.members[member].endpoint());
@@ -190,7 +196,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
         });
         counts.collect::<BTreeMap<_, _>>()
     };
-    let received = counts(away);
+    let received = counts(lagging);
     assert_eq!(received["etcd_network_snapshot_receive_success"], "1");
     let installing = "etcd_server_snapshot_apply_in_progress_total";
     assert_eq!(received[installing], "0");
@@ -200,6 +206,6 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
     };
     while !sent(counts(leader)) {
         assert!(Instant::now() < end, "{:?}", counts(leader));
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_DELAY);
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::{CHANGE_TIMEOUT, PAUSE, id_of, list, remove};
+use super::{CHANGE_TIMEOUT, RETRY_DELAY, id_of, list, remove};
 use crate::faults::{assert_writes, start_workload};
 use crate::history::{assert_consistent, longest_outage};
 use crate::members::{Plan, name, server_supports_clustering, statuses};
@@ -38,7 +38,7 @@ fn a_stopping_leader_transfers_leadership() {
         ] {
             assert!(printed.contains(line), "stop {stop}: no {line}: {printed}");
         }
-        notice(&format!("{test}: {} has ended: {status}", name(leader)));
+        notice(&format!("{test}: {} exited: {status}", name(leader)));
         assert_writes(&workload, &mut cluster, &format!("stop {stop}"));
         cluster.restart(leader);
     }
@@ -65,8 +65,8 @@ fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
     run(async {
         let mut client = Client::connect(&stopped.endpoint()).await;
         let mut put = pin!(client.put(b"key", b"value"));
-        let waits = tokio::time::timeout(Duration::from_millis(300), &mut put).await;
-        assert!(waits.is_err(), "{waits:?}");
+        let early_result = tokio::time::timeout(Duration::from_millis(300), &mut put).await;
+        assert!(early_result.is_err(), "{early_result:?}");
         stopped.terminate();
     });
     let printed = stopped.stderr.finished();
@@ -122,21 +122,21 @@ fn pending_requests_fail_when_their_member_is_removed() {
     };
     while knows_a_leader() {
         assert!(Instant::now() < deadline, "the member still has a leader");
-        thread::sleep(PAUSE);
+        thread::sleep(RETRY_DELAY);
     }
     let (connected_sender, connected) = mpsc::channel();
     let waiting = thread::spawn(move || {
         run(async {
             let mut client = Client::connect(&endpoint).await;
-            connected_sender.send(()).expect("the receiver is alive");
+            connected_sender.send(()).expect("the channel is closed");
             client.put(b"key", b"value").await
         })
     });
-    connected.recv().expect("the client connects");
+    connected.recv().expect("the client did not connect");
     thread::sleep(Duration::from_millis(500));
     cluster.network().heal();
-    let result = waiting.join().expect("a client");
-    let error = result.expect_err("there is no leader");
+    let result = waiting.join().expect("the thread panicked");
+    let error = result.expect_err("must fail without a leader");
     assert_eq!(error.message(), "etcdserver: server stopped");
     let exit = cluster.members.remove(member).wait_for_exit();
     assert_eq!(exit.code, Some(0), "{}", exit.stderr);

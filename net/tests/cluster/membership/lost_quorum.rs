@@ -25,7 +25,7 @@ fn a_lost_quorum_is_recovered() {
     // After a linearizable read, this member has every acknowledged write.
     run(async {
         let mut client = Client::connect(&cluster.members[survivor].endpoint()).await;
-        client.get(b"any").await.expect("a read");
+        client.get(b"any").await.expect("read failed");
     });
     for member in 0..3 {
         cluster.kill(member);
@@ -98,10 +98,10 @@ fn a_leftover_force_new_cluster_flag_loses_no_data() {
             .put(b"key", b"without it")
             .await
     });
-    put.expect("a put");
+    put.expect("put failed");
     cluster.restart(0);
     let endpoint = cluster.members[0].endpoint();
     assert_eq!(list(&endpoint).len(), 3);
     let found = run(async { Client::connect(&endpoint).await.get(b"key").await });
-    assert_eq!(found.expect("a read").kvs.len(), 1);
+    assert_eq!(found.expect("read failed").kvs.len(), 1);
 }

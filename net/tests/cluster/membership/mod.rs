@@ -26,7 +26,7 @@ use reeve_testing::server::Launch;
 
 /// Time limit for a change that depends on other members. It only detects hangs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The error from etcd and Reeve while a learner has not caught up.
 const LEARNER_NOT_READY: &str = "can only promote a learner member which is in sync with leader";
@@ -41,7 +41,7 @@ pub fn add(endpoint: &str, peer_port: u16, learner: bool) -> Member {
     };
     let response: MemberAddResponse =
         retry_while_unhealthy("add", endpoint, cluster_methods::MEMBER_ADD, &request);
-    response.member.expect("the new member")
+    response.member.expect("no member in the response")
 }
 
 /// Removes a member through `endpoint`.
@@ -86,11 +86,11 @@ fn retry_while_unhealthy<R: prost::Message + Default>(
             Err(refusal) => refusal,
         };
         let text = refusal.message();
-        let waits =
+        let is_retryable =
             text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|error| text.contains(error));
-        assert!(waits, "{what}: {refusal}");
+        assert!(is_retryable, "{what}: {refusal}");
         assert!(Instant::now() < end, "{what}: still {refusal}");
-        thread::sleep(PAUSE);
+        thread::sleep(RETRY_DELAY);
     }
 }
 

@@ -39,7 +39,7 @@ fn a_cluster_is_upgraded_member_by_member() {
     }
     if cfg!(not(debug_assertions)) || !programs::under_test_is_reeve() {
         notice(&format!(
-            "skipped {test}: only a debug build plays the next release"
+            "skipped {test}: only a debug build can simulate the next release"
         ));
         return;
     }
@@ -77,8 +77,8 @@ fn a_cluster_is_upgraded_member_by_member() {
         .environment(FORMAT, &current_format());
     let exit = older.run_until_exit();
     assert_ne!(exit.code, Some(0));
-    let says_what_to_do = exit.stderr.contains("start this member with the release");
-    assert!(says_what_to_do, "{}", exit.stderr);
+    let has_advice = exit.stderr.contains("start this member with the release");
+    assert!(has_advice, "{}", exit.stderr);
     cluster.restart(second);
     assert_consistent(test, &workload.finish(), &cluster);
 }

@@ -105,7 +105,7 @@ async fn listen() -> (u16, TcpListener) {
             return (port, listener);
         }
     }
-    panic!("{ATTEMPTS} ports that were free could not be listened on");
+    panic!("failed to listen on a free port in {ATTEMPTS} attempts");
 }
 
 impl Network {
@@ -116,7 +116,7 @@ impl Network {
             .worker_threads(1)
             .enable_all()
             .build()
-            .expect("a runtime");
+            .expect("failed to start tokio");
         let (rules, followed) = watch::channel(Rules {
             members,
             rules: vec![Rule::Open; members * members],
@@ -225,7 +225,7 @@ impl MemberProxy {
         };
         let mut rules = self.rules.clone();
         let resets = rules.borrow().resets(direction);
-        let carried = async {
+        let forwarding = async {
             // Wait while either direction is held, because a TCP handshake could not complete then.
             for direction in [direction, direction.back()] {
                 let open = |rules: &Rules| rules.get(direction) != Rule::Held;
@@ -240,7 +240,7 @@ impl MemberProxy {
             pump::both_directions(near, far, direction, &self.rules, recording).await;
         };
         tokio::select! {
-            () = carried => {}
+            () = forwarding => {}
             _ = rules.wait_for(|rules| rules.is_cut(direction) || rules.resets(direction) != resets) => {}
         }
     }

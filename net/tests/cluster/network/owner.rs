@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// A member's process ID is registered shortly after it starts, so the lookup is retried.
 const ATTEMPTS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The index in `processes` of the process that opened a connection from local port `port`, or `None` if none of them did.
 pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option<usize> {
@@ -18,7 +18,7 @@ pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option
         if let Some(index) = processes().iter().position(owns) {
             return Some(index);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     None
 }

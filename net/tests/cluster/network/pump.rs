@@ -25,9 +25,9 @@ pub async fn both_directions(
     let _ = far.set_nodelay(true);
     let (near_read, near_write) = near.into_split();
     let (far_read, far_write) = far.into_split();
-    let there = one_direction(near_read, far_write, direction, rules.clone(), recording);
-    let back = one_direction(far_read, near_write, direction.back(), rules.clone(), None);
-    let _ = tokio::try_join!(there, back);
+    let forward = one_direction(near_read, far_write, direction, rules.clone(), recording);
+    let reverse = one_direction(far_read, near_write, direction.back(), rules.clone(), None);
+    let _ = tokio::try_join!(forward, reverse);
 }
 
 /// Bytes and the time at which to forward them. An empty chunk marks the end of the stream.

@@ -28,22 +28,22 @@ impl Recording {
 /// All recordings, each with the member that was dialed.
 #[derive(Clone, Default)]
 pub struct Recorder {
-    runs: Arc<AtomicBool>,
-    tapes: Arc<Mutex<Vec<(usize, Recording)>>>,
+    is_active: Arc<AtomicBool>,
+    recordings: Arc<Mutex<Vec<(usize, Recording)>>>,
 }
 
 impl Recorder {
     /// Starts recording new connections.
     pub fn start(&self) {
-        self.runs.store(true, Ordering::Relaxed);
+        self.is_active.store(true, Ordering::Relaxed);
     }
 
     /// Creates the recording for a connection to member `to`, if recording has started.
     pub fn recording(&self, to: usize) -> Option<Recording> {
-        self.runs.load(Ordering::Relaxed).then(|| {
+        self.is_active.load(Ordering::Relaxed).then(|| {
             let recording = Recording::default();
-            let tapes = self.tapes.lock();
-            tapes
+            let recordings = self.recordings.lock();
+            recordings
                 .unwrap_or_else(PoisonError::into_inner)
                 .push((to, recording.clone()));
             recording
@@ -52,8 +52,13 @@ impl Recorder {
 
     /// The recordings so far: the member that was dialed, and the bytes sent to it.
     pub fn recorded(&self) -> Vec<(usize, Vec<u8>)> {
-        let tapes = self.tapes.lock().unwrap_or_else(PoisonError::into_inner);
-        let recorded = tapes.iter().map(|(to, recording)| (*to, recording.bytes()));
+        let recordings = self
+            .recordings
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let recorded = recordings
+            .iter()
+            .map(|(to, recording)| (*to, recording.bytes()));
         recorded.filter(|(_, bytes)| !bytes.is_empty()).collect()
     }
 }

@@ -37,7 +37,8 @@ struct Pki {
 
 impl Pki {
     fn new() -> Pki {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let folder =
+            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
         let ca = CertificateAuthority::new("ours");
         let trusted = ca.write(folder.path());
         Pki {
@@ -124,7 +125,7 @@ fn start(arguments: impl Fn(usize) -> Vec<String>) -> (Cluster, Vec<u16>) {
 fn assert_puts(cluster: &Cluster, member: usize) {
     run(async {
         let mut client = Client::connect(&cluster.members[member].endpoint()).await;
-        client.put(b"key", b"value").await.expect("a put");
+        client.put(b"key", b"value").await.expect("put failed");
     });
 }
 
@@ -173,8 +174,8 @@ fn members_with_certificates_from_one_ca() {
         let added: MemberAddResponse = client
             .call(cluster_methods::MEMBER_ADD, &request)
             .await
-            .expect("a member is added");
-        added.member.expect("the new member").id
+            .expect("member add failed");
+        added.member.expect("no member in the response").id
     });
     let launch = secured(Launch::under_test(), 3, &ports, pki.arguments(3));
     let launch = launch.argument("--initial-cluster-state=existing");
@@ -214,20 +215,20 @@ fn members_with_auto_tls() {
     let (mut cluster, _) = start(|_| vec!["--peer-auto-tls".to_string()]);
     assert_survives_a_kill(test, &mut cluster);
     for member in &cluster.members {
-        let made = member.data_dir().join("fixtures/peer/cert.pem");
-        assert!(made.is_file(), "{}", made.display());
+        let generated = member.data_dir().join("fixtures/peer/cert.pem");
+        assert!(generated.is_file(), "{}", generated.display());
     }
 }
 
 /// Repeats TLS handshakes without a client certificate until `stop` is set. Returns the number of handshakes.
 fn repeat_handshakes(port: u16, trusted: &[u8], stop: &AtomicBool) -> u64 {
     let mut authorities = rustls::RootCertStore::empty();
-    let certificate = CertificateDer::from_pem_slice(trusted).expect("a certificate");
-    authorities.add(certificate).expect("a CA");
+    let certificate = CertificateDer::from_pem_slice(trusted).expect("invalid PEM");
+    authorities.add(certificate).expect("invalid CA");
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
-        .expect("versions")
+        .expect("unsupported TLS version")
         .with_root_certificates(authorities)
         .with_no_client_auth();
     let config = Arc::new(config);
@@ -236,9 +237,9 @@ fn repeat_handshakes(port: u16, trusted: &[u8], stop: &AtomicBool) -> u64 {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", port)) else {
             continue;
         };
-        let name = ServerName::try_from("127.0.0.1").expect("a name");
+        let name = ServerName::try_from("127.0.0.1").expect("invalid name");
         let session = rustls::ClientConnection::new(Arc::clone(&config), name);
-        let mut session = session.expect("a session");
+        let mut session = session.expect("TLS setup failed");
         let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
         let mut encrypted = rustls::Stream::new(&mut session, &mut stream);
         let refused = encrypted.read(&mut [0; 100]).is_err();
@@ -266,16 +267,16 @@ fn repeated_handshakes_do_not_disturb_the_cluster() {
     let trusted = pki.ca.pem.as_bytes();
     let count: u64 = std::thread::scope(|scope| {
         let stop = &stop;
-        let shaking: Vec<_> = ports
+        let handshakers: Vec<_> = ports
             .iter()
             .map(|port| scope.spawn(move || repeat_handshakes(*port, trusted, stop)))
             .collect();
         std::thread::sleep(Duration::from_secs(1));
-        let works = workload.await_writes(20, WAIT_TIMEOUT);
+        let has_writes = workload.await_writes(20, WAIT_TIMEOUT);
         stop.store(true, Ordering::Relaxed);
-        assert!(works, "no writes during the handshakes");
-        let counts = shaking.into_iter().map(|shaking| shaking.join());
-        counts.map(|count| count.expect("no panic")).sum()
+        assert!(has_writes, "no writes during the handshakes");
+        let counts = handshakers.into_iter().map(|thread| thread.join());
+        counts.map(|count| count.expect("the task panicked")).sum()
     });
     notice(&format!("{test}: {count} handshakes were refused"));
     assert!(count > 0);
@@ -288,8 +289,8 @@ fn repeated_handshakes_do_not_disturb_the_cluster() {
 fn assert_refused(
     cluster: &mut Cluster,
     arguments: Vec<String>,
-    it_says: &[&str],
-    others_say: &[&str],
+    own_message: &[&str],
+    peer_message: &[&str],
 ) {
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
@@ -297,11 +298,11 @@ fn assert_refused(
     let launch = cluster.members[2].launch();
     let with = |launch: Launch, argument: String| launch.argument(argument);
     cluster.members[2] = arguments.into_iter().fold(launch, with).spawn();
-    for text in it_says {
+    for text in own_message {
         assert_logs(&cluster.members[2], &[text]);
     }
     for other in [0, 1] {
-        for text in others_say {
+        for text in peer_message {
             assert_logs(&cluster.members[other], &[text]);
         }
     }
@@ -318,8 +319,8 @@ fn a_certificate_from_another_ca() {
     }
     let pki = Pki::new();
     let (mut cluster, _) = start(|member| pki.arguments(member));
-    let stranger = CertificateAuthority::new("theirs");
-    let files = stranger.issue(pki.folder.path(), "stranger", Subject::LOCAL);
+    let other_ca = CertificateAuthority::new("theirs");
+    let files = other_ca.issue(pki.folder.path(), "stranger", Subject::LOCAL);
     assert_refused(
         &mut cluster,
         certificate_flags(&files),
@@ -398,7 +399,8 @@ fn a_member_without_tls() {
         .enumerate()
         .map(|(member, port)| format!("{}=http://127.0.0.1:{port}", name(member)))
         .collect::<Vec<_>>();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     assert_refused(
         &mut cluster,
         vec![

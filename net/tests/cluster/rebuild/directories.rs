@@ -10,7 +10,7 @@ use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, run, scheduler};
 
 /// Enough space for the segments of both the corrupt WAL and the new one.
-const LOG_MEGABYTES: u64 = 600;
+const WAL_MEGABYTES: u64 = 600;
 
 /// The WAL directory is a mount point, which cannot be renamed.
 #[test]
@@ -20,7 +20,7 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     if !programs::only_for_reeve(test) {
         return;
     }
-    let Some(disk) = SmallDisk::mount(test, LOG_MEGABYTES) else {
+    let Some(disk) = SmallDisk::mount(test, WAL_MEGABYTES) else {
         return;
     };
     let wal = format!("--wal-dir={}", disk.path().display());
@@ -35,8 +35,8 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     let old = id_of(&cluster, 0, 1);
     cluster.members[1].terminate();
     let folders = || -> Vec<String> {
-        let entries = fs::read_dir(disk.path()).expect("the disk");
-        let names = entries.map(|entry| entry.expect("an entry").file_name());
+        let entries = fs::read_dir(disk.path()).expect("failed to list the directory");
+        let names = entries.map(|entry| entry.expect("readdir failed").file_name());
         let mut names: Vec<String> = names
             .map(|name| name.to_string_lossy().into_owned())
             .collect();
@@ -51,7 +51,7 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     let left = folders();
     assert_eq!(left.len(), 1, "{left:?}");
     assert!(left[0].starts_with("damaged-"), "{left:?}");
-    let kept = fs::read_dir(disk.path().join(&left[0])).expect("the old log");
+    let kept = fs::read_dir(disk.path().join(&left[0])).expect("failed to list the directory");
     assert_eq!(kept.count(), segments.len());
     cluster.restart(1);
     await_three_voters(&mut cluster, 0, old);
@@ -79,8 +79,8 @@ fn a_rebuilt_member_keeps_its_id_after_an_interrupted_first_start() {
     let wal = cluster.members[corrupted]
         .data_dir()
         .join("member/reeve-wal");
-    fs::create_dir_all(&wal).expect("a directory");
-    fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("a file");
+    fs::create_dir_all(&wal).expect("mkdir failed");
+    fs::write(wal.join("next.spare"), vec![0; 1 << 20]).expect("failed to write the file");
     cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
     assert_eq!(id_of(&cluster, leader, corrupted), unstarted_id);
@@ -106,8 +106,8 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     let lost = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     let member = cluster.members[corrupted].data_dir().join("member");
-    fs::remove_dir_all(member.join("reeve-wal")).expect("the log");
-    fs::remove_file(member.join("reeve.pages")).expect("the pages");
+    fs::remove_dir_all(member.join("reeve-wal")).expect("failed to remove the directory");
+    fs::remove_file(member.join("reeve.pages")).expect("failed to remove the file");
     let refused = |fragment: &str| {
         let exit = cluster.members[corrupted].launch().run_until_exit();
         assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
@@ -118,10 +118,10 @@ fn a_rebuilt_member_that_lost_its_wal_cannot_reuse_its_id() {
     refused("had a WAL, but it is missing");
     // Even if the bootstrap record is restored from an old copy, the other members know that the ID has been used.
     let bootstrap_record = member.join("reeve.entrance");
-    let text = fs::read_to_string(&bootstrap_record).expect("the bootstrap record");
+    let text = fs::read_to_string(&bootstrap_record).expect("failed to read the file");
     let unused = text.replace(r#""begun":true"#, r#""begun":false"#);
     assert_ne!(unused, text);
-    fs::write(&bootstrap_record, unused).expect("a record write");
+    fs::write(&bootstrap_record, unused).expect("failed to write the file");
     refused("has already been bootstrapped");
     rebuild(&cluster, corrupted);
     cluster.restart(corrupted);
@@ -147,7 +147,8 @@ fn a_rebuilt_member_that_lost_all_data_cannot_bootstrap_again() {
     await_three_voters(&mut cluster, leader, old);
     let lost = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
-    fs::remove_dir_all(cluster.members[corrupted].data_dir()).expect("data dir removal");
+    fs::remove_dir_all(cluster.members[corrupted].data_dir())
+        .expect("failed to remove the directory");
     let exit = cluster.members[corrupted].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for fragment in [&*format!("member {old:x} was removed"), "reeve rebuild"] {
@@ -174,7 +175,7 @@ fn startup_completes_a_rebuild_interrupted_in_its_last_step() {
     rebuild(&cluster, corrupted);
     let unstarted_id = unstarted_member_id(&cluster, leader);
     let data = cluster.members[corrupted].data_dir();
-    fs::rename(data.join("member"), data.join("member.new")).expect("a rename");
+    fs::rename(data.join("member"), data.join("member.new")).expect("rename failed");
     cluster.restart(corrupted);
     await_three_voters(&mut cluster, leader, old);
     assert_eq!(id_of(&cluster, leader, corrupted), unstarted_id);
@@ -195,7 +196,7 @@ fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     add(&endpoint, launch.peer_listen_port(), false);
     let joined = cluster.start_member(launch);
     cluster.kill(joined);
-    fs::remove_dir_all(cluster.members[joined].data_dir()).expect("data dir removal");
+    fs::remove_dir_all(cluster.members[joined].data_dir()).expect("failed to remove the directory");
     let exit = cluster.members[joined].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for fragment in ["has already been bootstrapped", "reeve rebuild"] {

@@ -30,7 +30,7 @@ pub async fn members(endpoint: &str) -> Vec<Member> {
     let response: MemberListResponse = client
         .call(cluster_methods::MEMBER_LIST, &request)
         .await
-        .expect("the member list");
+        .expect("member list failed");
     response.members
 }
 
@@ -48,23 +48,26 @@ pub async fn write(endpoint: &str, from: u32) -> i64 {
     for number in from..from + KEYS {
         let key = format!("key {number}");
         let value = [number as u8; 200];
-        revision = client.put(key.as_bytes(), &value).await.expect("a put");
+        revision = client
+            .put(key.as_bytes(), &value)
+            .await
+            .expect("put failed");
     }
     revision
 }
 
 /// Flips a byte in every used page or block of the file.
 fn corrupt(file: &PathBuf) {
-    let mut bytes = fs::read(file).expect("the file is readable");
-    let mut turned = 0;
+    let mut bytes = fs::read(file).expect("failed to read the file");
+    let mut flipped = 0;
     for block in bytes.chunks_mut(4096) {
         if let Some(byte) = block.iter_mut().skip(100).find(|byte| **byte != 0) {
             *byte ^= 0x10;
-            turned += 1;
+            flipped += 1;
         }
     }
-    assert!(turned > 1, "{}: nothing to corrupt", file.display());
-    fs::write(file, bytes).expect("the file is writable");
+    assert!(flipped > 1, "{}: nothing to corrupt", file.display());
+    fs::write(file, bytes).expect("failed to write the file");
 }
 
 /// The ID of `member`, according to the member at index `asked`.
@@ -148,12 +151,16 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
             std::thread::sleep(Duration::from_millis(100));
         }
     }
-    let aside: Vec<_> = fs::read_dir(&data)
-        .expect("the data directory")
-        .map(|entry| entry.expect("an entry").file_name())
+    let quarantined: Vec<_> = fs::read_dir(&data)
+        .expect("failed to list the directory")
+        .map(|entry| entry.expect("readdir failed").file_name())
         .collect();
     let kept = |name: &&std::ffi::OsString| name.to_string_lossy().starts_with("member.damaged-");
-    assert_eq!(aside.iter().filter(kept).count(), 1, "{aside:?}");
+    assert_eq!(
+        quarantined.iter().filter(kept).count(),
+        1,
+        "{quarantined:?}"
+    );
 
     // The rebuilt member is a voter: the cluster survives the loss of another member, even after the rebuilt one restarts.
     cluster.kill(other);
@@ -179,7 +186,7 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     cluster.members[fenced].terminate();
     // Write the marker file that a member leaves when the corruption check fences (stops) it.
     let data = cluster.members[fenced].data_dir().to_path_buf();
-    fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("the marker file");
+    fs::write(data.join("member/reeve.fenced"), "it differs\n").expect("failed to write the file");
     let exit = cluster.members[fenced].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     for error in ["reeve.fenced: it differs", "reeve rebuild"] {

@@ -33,7 +33,7 @@ fn value(number: usize) -> Vec<u8> {
 
 /// Flips a byte in the middle of a value, which must be in the file.
 fn corrupt(file: &Path, number: usize) {
-    let bytes = fs::read(file).expect("the file is readable");
+    let bytes = fs::read(file).expect("failed to read the file");
     let pattern = text(number);
     let middles = bytes.chunks_exact(4096).map(|block| &block[2048..2100]);
     let holds = |middle: &[u8]| {
@@ -49,9 +49,10 @@ fn corrupt(file: &Path, number: usize) {
     assert!(held.len() > 100, "{} blocks hold the value", held.len());
     let offset = held[held.len() / 2] * 4096 + 2060;
     let file = OpenOptions::new().write(true).open(file);
-    let file = file.expect("the file can be opened");
-    let turned = [bytes[offset] ^ 1];
-    file.write_all_at(&turned, offset as u64).expect("a write");
+    let file = file.expect("failed to open the file");
+    let flipped = [bytes[offset] ^ 1];
+    file.write_all_at(&flipped, offset as u64)
+        .expect("failed to write the file");
 }
 
 /// A serializable read of one key from this member.
@@ -87,7 +88,7 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         let mut client = Client::connect(&endpoints[0]).await;
         for number in 0..VALUES {
             let put = client.put(key(number).as_bytes(), &value(number)).await;
-            put.expect("a put");
+            put.expect("put failed");
         }
     });
     let file = cluster.members[1].data_dir().join("member/reeve.pages");

@@ -33,10 +33,10 @@ fn a_member_corrupted_again_while_catching_up_gets_a_new_id() {
     // The member starts, but is isolated and cannot catch up.
     cluster.network().isolate(corrupted, Rule::Cut);
     cluster.respawn(corrupted);
-    let begun = |line: &String| line.contains(r#""msg":"recovered""#);
+    let is_recovered = |line: &String| line.contains(r#""msg":"recovered""#);
     let log = cluster.members[corrupted].stderr.clone();
     assert!(
-        log.wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(begun)),
+        log.wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(is_recovered)),
         "{}",
         cluster.printed()
     );
@@ -86,10 +86,10 @@ fn is_interrupted(
         .launch()
         .subcommand("rebuild")
         .spawn();
-    let waits = |line: &String| line.contains("unhealthy cluster");
+    let is_retry_line = |line: &String| line.contains("unhealthy cluster");
     let seen = command
         .stderr
-        .wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(waits));
+        .wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(is_retry_line));
     if !seen {
         let done = command.wait_for_exit();
         assert_eq!(done.code, Some(0), "{}", done.stderr);
@@ -121,9 +121,9 @@ fn an_interrupted_rebuild_of_a_voter_still_promotes_it() {
     interrupt(&mut cluster, 1, 2, 0);
     // The old member ID cannot be read from the WAL either.
     let wal = cluster.members[1].data_dir().join("member/reeve-wal");
-    for entry in fs::read_dir(wal).expect("the log") {
-        let path = entry.expect("a file").path();
-        fs::write(path, b"damaged").expect("the file is writable");
+    for entry in fs::read_dir(wal).expect("failed to list the directory") {
+        let path = entry.expect("failed to read the file").path();
+        fs::write(path, b"damaged").expect("failed to write the file");
     }
     // Simulate a second run that is interrupted right after adding the member.
     let added = add(
@@ -180,11 +180,14 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     cluster.members[learner].terminate();
     interrupt(&mut cluster, learner, 2, 0);
     rebuild(&cluster, learner);
-    let note = cluster.members[learner]
+    let bootstrap_record = cluster.members[learner]
         .data_dir()
         .join("member/reeve.entrance");
-    let note = fs::read_to_string(note).expect("the bootstrap record");
-    assert!(note.contains(r#""rebuilt":"learner""#), "{note}");
+    let bootstrap_record = fs::read_to_string(bootstrap_record).expect("failed to read the file");
+    assert!(
+        bootstrap_record.contains(r#""rebuilt":"learner""#),
+        "{bootstrap_record}"
+    );
     let added = unstarted_member_id(&cluster, 0);
     cluster.restart(learner);
     // A former voter would have requested its promotion by now.

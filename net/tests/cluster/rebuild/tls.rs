@@ -16,7 +16,8 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     else {
         return;
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let ca = CertificateAuthority::new("ours");
     let files = ca.issue(folder.path(), "member", Subject::LOCAL);
     let [ca_file, certificate, key] = [ca.write(folder.path()), files.certificate, files.key]
@@ -38,7 +39,7 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         program: oracle.etcdctl(),
         endpoint: urls[0].clone(),
     };
-    let control = |command: &str| {
+    let run_etcdctl = |command: &str| {
         let tls = [("cacert", &ca_file), ("cert", &certificate), ("key", &key)];
         let mut words = tls.map(|(flag, path)| format!("--{flag}={path}")).to_vec();
         let command = format!("--command-timeout=30s --dial-timeout=30s {command}");
@@ -52,9 +53,9 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
         "user grant-role root root",
         "auth enable",
     ] {
-        control(command);
+        run_etcdctl(command);
     }
-    let list = || control("--user=root:hunter2 member list");
+    let list = || run_etcdctl("--user=root:hunter2 member list");
     let before = list();
     cluster.members[2].terminate();
     let rebuild = cluster.members[2].launch().subcommand("rebuild");

@@ -23,7 +23,7 @@ const SAMPLED_REVISIONS: i64 = 12;
 pub async fn state(endpoint: &str) -> String {
     let mut client = Client::connect(endpoint).await;
     let mut text = String::new();
-    let present = range(&mut client, 0).await.expect("a listing");
+    let present = range(&mut client, 0).await.expect("range failed");
     let revision = present.header.as_ref().map_or(0, |header| header.revision);
     let cluster = present
         .header
@@ -35,7 +35,10 @@ pub async fn state(endpoint: &str) -> String {
     for pair in present.kvs.iter().filter(is_listed) {
         let _ = writeln!(text, "key {}", format_key_value(pair));
     }
-    let compacted = hash(&mut client, 0).await.expect("a hash").compact_revision;
+    let compacted = hash(&mut client, 0)
+        .await
+        .expect("HashKV failed")
+        .compact_revision;
     let step = ((revision - compacted) / SAMPLED_REVISIONS).max(1) as usize;
     let past = (compacted..revision).step_by(step);
     for revision in [1, compacted - 1].into_iter().chain(past).chain([revision]) {
@@ -65,17 +68,17 @@ pub async fn state(endpoint: &str) -> String {
 async fn users(client: &mut Client) -> String {
     let request = AuthUserListRequest {};
     let listed = client.call(auth_methods::USER_LIST, &request).await;
-    let listed: AuthUserListResponse = listed.expect("a list of users");
+    let listed: AuthUserListResponse = listed.expect("user list failed");
     let mut text = String::new();
     for name in listed.users {
         let request = AuthUserGetRequest { name };
         let user = client.call(auth_methods::USER_GET, &request).await;
-        let user: AuthUserGetResponse = user.expect("a user");
+        let user: AuthUserGetResponse = user.expect("user get failed");
         for role in user.roles {
             let _ = write!(text, "user {} role {role}:", request.name);
             let request = AuthRoleGetRequest { role };
             let role = client.call(auth_methods::ROLE_GET, &request).await;
-            let role: AuthRoleGetResponse = role.expect("a role");
+            let role: AuthRoleGetResponse = role.expect("role get failed");
             for permission in role.perm {
                 let (key, end) = (
                     format_bytes(&permission.key),
@@ -131,14 +134,17 @@ fn format_key_value(pair: &KeyValue) -> String {
 async fn leases(client: &mut Client) -> String {
     let request = LeaseLeasesRequest {};
     let listed = client.call(lease_methods::LEASE_LEASES, &request).await;
-    let listed: LeaseLeasesResponse = listed.expect("a list of leases");
+    let listed: LeaseLeasesResponse = listed.expect("lease list failed");
     let mut ids: Vec<i64> = listed.leases.iter().map(|lease| lease.id).collect();
     ids.sort_unstable();
     let mut text = String::new();
     for id in ids {
         let request = LeaseTimeToLiveRequest { id, keys: true };
         let path = lease_methods::LEASE_TIME_TO_LIVE;
-        let lease: LeaseTimeToLiveResponse = client.call(path, &request).await.expect("a lease");
+        let lease: LeaseTimeToLiveResponse = client
+            .call(path, &request)
+            .await
+            .expect("TimeToLive failed");
         let mut keys: Vec<String> = lease.keys.iter().map(|key| format_bytes(key)).collect();
         keys.sort();
         let (granted, keys) = (lease.granted_ttl, keys.join(" "));
@@ -151,7 +157,7 @@ async fn leases(client: &mut Client) -> String {
 async fn members(client: &mut Client) -> String {
     let request = MemberListRequest::default();
     let listed = client.call(cluster_methods::MEMBER_LIST, &request).await;
-    let listed: MemberListResponse = listed.expect("a list of members");
+    let listed: MemberListResponse = listed.expect("member list failed");
     let mut lines: Vec<String> = listed
         .members
         .iter()

@@ -33,8 +33,9 @@ fn key(number: usize) -> String {
 
 fn meta_page(data_dir: &Path) -> [u8; 1024] {
     let mut page = [0; 1024];
-    let file = File::open(data_dir.join("member/reeve.pages")).expect("a page file");
-    file.read_exact_at(&mut page, 0).expect("a meta page");
+    let file = File::open(data_dir.join("member/reeve.pages")).expect("failed to open the file");
+    file.read_exact_at(&mut page, 0)
+        .expect("failed to read the file");
     page
 }
 
@@ -53,7 +54,7 @@ async fn put_all(client: &mut Client, numbers: Vec<usize>, value: &'static str) 
             ..TxnRequest::default()
         };
         let done = client.call(kv_methods::TXN, &request).await;
-        let _: TxnResponse = done.expect("a transaction");
+        let _: TxnResponse = done.expect("txn failed");
     }
 }
 
@@ -75,7 +76,7 @@ pub async fn grow_and_shrink(endpoint: &str, data_dir: &Path) {
     for number in 0..600 {
         let key = format!("zeros/{number}");
         let written = client.put(key.as_bytes(), &vec![0; 80_000]).await;
-        written.expect("a put");
+        written.expect("put failed");
     }
     put_all(&mut client, (0..REMAINING).step_by(3).collect(), "changed").await;
     purge(&mut client, "zeros/", "zeros0").await;
@@ -87,9 +88,9 @@ async fn purge(client: &mut Client, key: &str, end: &str) {
     let deleted = client
         .call(kv_methods::DELETE_RANGE, &delete(key, end))
         .await;
-    let _: DeleteRangeResponse = deleted.expect("a deletion");
+    let _: DeleteRangeResponse = deleted.expect("delete failed");
     compact(client, 0).await;
     let request = DefragmentRequest {};
     let defragmented = client.call(maintenance_methods::DEFRAGMENT, &request).await;
-    let _: DefragmentResponse = defragmented.expect("a defragmentation");
+    let _: DefragmentResponse = defragmented.expect("defragment failed");
 }

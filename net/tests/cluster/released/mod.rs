@@ -62,7 +62,7 @@ fn launches(program: &Path, folder: &Path, members: usize) -> Vec<Launch> {
 }
 
 fn temporary() -> TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir")
 }
 
 /// Asserts that two texts are equal, and reports the first line that differs.
@@ -88,11 +88,11 @@ fn data_from_earlier_releases_opens_intact() {
         for &(kept, members) in fixtures {
             let folder = temporary();
             let packed = fixtures_dir().join(release).join(format!("{kept}.tar.gz"));
-            let packed = File::open(&packed).expect("the fixture archive");
+            let packed = File::open(&packed).expect("failed to open the file");
             let unpacked = tar::Archive::new(GzDecoder::new(packed)).unpack(folder.path());
-            unpacked.expect("a valid archive");
+            unpacked.expect("invalid archive");
             let responses = fixtures_dir().join(release).join(format!("{kept}.answers"));
-            let mut expected = fs::read_to_string(responses).expect("the fixture's dump");
+            let mut expected = fs::read_to_string(responses).expect("failed to read the file");
             assert!(kept != "large" || large::has_layout(&folder.path().join(name(0))));
             let program = programs::under_test();
             let launches = launches(&program, folder.path(), members);
@@ -149,7 +149,8 @@ fn record() {
             .map(|endpoint| run(dump::state(endpoint)))
             .collect();
         assert!(responses.iter().all(|response| *response == responses[0]));
-        fs::write(folder.join(format!("{kept}.answers")), &responses[0]).expect("a file");
+        fs::write(folder.join(format!("{kept}.answers")), &responses[0])
+            .expect("failed to write the file");
         for member in 0..members {
             if matches!(kept, "stopped" | "three") && member == 0 {
                 cluster.members[member].terminate();
@@ -178,7 +179,7 @@ fn a_release_is_upgraded_member_by_member() {
             .join("reeve");
         if !older.is_file() {
             notice(&format!(
-                "skipped {test}: no build of {release}; net/tests/cluster/released/build makes it"
+                "skipped {test}: no build of {release}; net/tests/cluster/released/build builds it"
             ));
             continue;
         }

@@ -48,7 +48,7 @@ pub async fn populate(endpoint: &str) {
     for id in LEASES {
         let request = LeaseGrantRequest { id, ttl: TTL + id };
         let granted = client.call(lease_methods::LEASE_GRANT, &request).await;
-        let _: LeaseGrantResponse = granted.expect("a lease");
+        let _: LeaseGrantResponse = granted.expect("lease grant failed");
     }
     for round in 0..4 {
         write(&mut client, round).await;
@@ -66,7 +66,7 @@ pub async fn resume(endpoint: &str) {
     compact(&mut client, 20).await;
     for size in MEDIUM_SIZES.into_iter().step_by(2) {
         let found = client.get(format!("medium/{size}").as_bytes()).await;
-        assert!(found.expect("a get").kvs[0].value == medium_value(size, 5));
+        assert!(found.expect("get failed").kvs[0].value == medium_value(size, 5));
     }
 }
 
@@ -126,13 +126,13 @@ async fn write(client: &mut Client, round: u64) {
     puts.extend(sizes.map(|size| put(format!("medium/{size}"), medium_value(size, round), 0)));
     for request in &puts {
         let written = client.call(kv_methods::PUT, request).await;
-        let _: PutResponse = written.expect("a put");
+        let _: PutResponse = written.expect("put failed");
     }
     for (key, end) in [("key/010", ""), ("key/020", "key/025"), ("none", "")] {
         let deleted = client
             .call(kv_methods::DELETE_RANGE, &delete(key, end))
             .await;
-        let _: DeleteRangeResponse = deleted.expect("a deletion");
+        let _: DeleteRangeResponse = deleted.expect("delete failed");
     }
     let operation = |request| RequestOp {
         request: Some(request),
@@ -146,26 +146,26 @@ async fn write(client: &mut Client, round: u64) {
         ..TxnRequest::default()
     };
     let done = client.call(kv_methods::TXN, &transaction).await;
-    let _: TxnResponse = done.expect("a transaction");
+    let _: TxnResponse = done.expect("txn failed");
     // Revoking the lease deletes its key.
     let id = LEASES.end - 1 - round as i64 / 2;
     if round.is_multiple_of(2) {
         let request = put("leased", "for a while", id);
         let written = client.call(kv_methods::PUT, &request).await;
-        let _: PutResponse = written.expect("a put");
+        let _: PutResponse = written.expect("put failed");
         let request = LeaseRevokeRequest { id };
         let revoked = client.call(lease_methods::LEASE_REVOKE, &request).await;
-        let _: LeaseRevokeResponse = revoked.expect("a lease revocation");
+        let _: LeaseRevokeResponse = revoked.expect("lease revoke failed");
     }
 }
 
 /// Compacts all but the last `kept` revisions.
 pub async fn compact(client: &mut Client, kept: i64) {
-    let revision = client.put(b"txn/a", b"last").await.expect("a put") - kept;
+    let revision = client.put(b"txn/a", b"last").await.expect("put failed") - kept;
     let request = CompactionRequest {
         revision,
         physical: true,
     };
     let compacted = client.call(kv_methods::COMPACT, &request).await;
-    let _: CompactionResponse = compacted.expect("a compaction");
+    let _: CompactionResponse = compacted.expect("compaction failed");
 }

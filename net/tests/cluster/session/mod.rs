@@ -76,19 +76,19 @@ impl Subject for ScriptedCluster {
             ("gone", number) => {
                 let number = match number {
                     "last" => self.cluster.members.len(),
-                    number => number.parse().expect("the number of a member"),
+                    number => number.parse().expect("invalid member number"),
                 };
                 let exit = self.cluster.members.remove(number - 1).wait_for_exit();
                 assert_eq!(exit.code, Some(0), "{}", exit.stderr);
             }
             ("ask", "first") => self.selected_endpoint = self.first.clone(),
             ("ask", number) => {
-                let number: usize = number.parse().expect("the number of a member");
+                let number: usize = number.parse().expect("invalid member number");
                 self.selected_endpoint = self.cluster.members[number - 1].endpoint();
             }
             ("start", "") => self.cluster.restart(self.victim),
             ("lead", number) => {
-                let number: usize = number.parse().expect("the number of a member");
+                let number: usize = number.parse().expect("invalid member number");
                 self.cluster.make_leader(number - 1);
             }
             _ => panic!("unknown step for a cluster: {what}"),
@@ -132,7 +132,7 @@ fn assert_same(name: &str, expected: &Transcript, actual: &Transcript) {
     let script_errors = &expected.script_errors;
     assert!(
         script_errors.is_empty(),
-        "{name} is not sound: {}",
+        "{name} is an invalid script: {}",
         script_errors.join("\n")
     );
     let differences = expected.differences(actual);
@@ -162,7 +162,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     };
     let script = script(name);
     let ports = Ports::free(members);
-    let play = |program: PathBuf, victim: usize| {
+    let run_script = |program: PathBuf, victim: usize| {
         let cluster = ports.start(program);
         let first = cluster.endpoints().join(",");
         let scripted = ScriptedCluster {
@@ -175,12 +175,12 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
         };
         run::run(&script, scripted, oracle.etcdctl())
     };
-    let mut expected = play(oracle.etcd(), 0);
+    let mut expected = run_script(oracle.etcd(), 0);
     for victim in victims {
-        let actual = play(programs::under_test(), victim);
+        let actual = run_script(programs::under_test(), victim);
         if !expected.differences(&actual).is_empty() {
             // Run etcd again, because it is not deterministic either: a removed member may exit before it responds.
-            expected = play(oracle.etcd(), 0);
+            expected = run_script(oracle.etcd(), 0);
         }
         assert_same(
             &format!("{test}, member {} killed", victim + 1),

@@ -30,14 +30,14 @@ async fn lease_of_root(root: &mut Client) -> i64 {
     let granted: pb::LeaseGrantResponse = root
         .call(lease_methods::LEASE_GRANT, &grant)
         .await
-        .expect("a lease");
+        .expect("lease grant failed");
     let put = pb::PutRequest {
         key: Bytes::from_static(b"b"),
         lease: granted.id,
         ..Default::default()
     };
     let path = reeve_api::etcdserverpb::kv_methods::PUT;
-    let _: pb::PutResponse = root.call(path, &put).await.expect("a write");
+    let _: pb::PutResponse = root.call(path, &put).await.expect("write failed");
     granted.id
 }
 
@@ -49,17 +49,24 @@ fn cve_2023_32082_lease_keys_require_read_permission() {
         let id = lease_of_root(&mut auth.root).await;
         let fetch = |keys| pb::LeaseTimeToLiveRequest { id, keys };
         let path = lease_methods::LEASE_TIME_TO_LIVE;
-        let times: pb::LeaseTimeToLiveResponse =
-            auth.ann.call(path, &fetch(false)).await.expect("times");
-        assert!(times.keys.is_empty() && times.granted_ttl == 600);
-        let shown: Result<pb::LeaseTimeToLiveResponse, _> = auth.ann.call(path, &fetch(true)).await;
+        let ttl_only: pb::LeaseTimeToLiveResponse = auth
+            .ann
+            .call(path, &fetch(false))
+            .await
+            .expect("TimeToLive failed");
+        assert!(ttl_only.keys.is_empty() && ttl_only.granted_ttl == 600);
+        let with_keys: Result<pb::LeaseTimeToLiveResponse, _> =
+            auth.ann.call(path, &fetch(true)).await;
         assert_eq!(
-            shown.map_err(|status| describe(&status)),
+            with_keys.map_err(|status| describe(&status)),
             Err(DENIED.to_owned())
         );
-        let shown: pb::LeaseTimeToLiveResponse =
-            auth.root.call(path, &fetch(true)).await.expect("the keys");
-        assert_eq!(shown.keys, ["b"]);
+        let with_keys: pb::LeaseTimeToLiveResponse = auth
+            .root
+            .call(path, &fetch(true))
+            .await
+            .expect("TimeToLive failed");
+        assert_eq!(with_keys.keys, ["b"]);
     });
 }
 
@@ -111,12 +118,12 @@ fn cve_2026_73499_permission_on_one_key_does_not_cover_later_keys() {
             let path = watch_methods::WATCH;
             let responses = auth.ann.stream_raw(path, requests).await;
             let response = responses
-                .expect("a stream")
+                .expect("failed to open the stream")
                 .message()
                 .await
-                .expect("a response");
-            let response =
-                pb::WatchResponse::decode(response.expect("a response")).expect("a response");
+                .expect("no valid response");
+            let response = pb::WatchResponse::decode(response.expect("no valid response"))
+                .expect("no valid response");
             assert_eq!(response.canceled, is_refused, "{response:?}");
             assert!(
                 response
@@ -142,11 +149,14 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
         let refused = log_in(&mut auth.anonymous, "ann", wrong).await;
         let failed =
             "InvalidArgument: etcdserver: authentication failed, invalid user ID or password";
-        assert_eq!(describe(&refused.expect_err("a bad password")), failed);
+        assert_eq!(
+            describe(&refused.expect_err("a wrong password must fail")),
+            failed
+        );
         let token = log_in(&mut auth.anonymous, "ann", PASSWORD)
             .await
-            .expect("a token");
-        auth.ann.get(b"a").await.expect("ann may read this");
+            .expect("login failed");
+        auth.ann.get(b"a").await.expect("ann must have access");
         let mut outputs = vec![("the log", auth.server.stderr.lines_so_far().concat())];
         let mut http = Http::connect(&auth.server.endpoint());
         for (page, response) in [
@@ -187,7 +197,7 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
         // Only the password's hash may be on disk.
         let data = crate::bad_input::contents(auth.server.data_dir());
         let holds = |text: &str| {
-            let text = Regex::new(&regex::escape(text)).expect("a pattern");
+            let text = Regex::new(&regex::escape(text)).expect("invalid regex");
             data.values().any(|bytes| text.is_match(bytes))
         };
         assert!(!holds(wrong) && !holds("secret"));
@@ -201,7 +211,10 @@ fn cve_2018_16886_the_gateway_does_not_authenticate_by_common_name() {
     run(async {
         let auth = AuthServer::start(Launch::under_test(), &read_a()).await;
         let mut gateway = auth.anonymous.clone().with("grpcgateway-accept", "*/*");
-        let refused = gateway.get(b"a").await.expect_err("no user name");
+        let refused = gateway
+            .get(b"a")
+            .await
+            .expect_err("must fail without a user");
         assert_eq!(
             describe(&refused),
             "InvalidArgument: etcdserver: user name is empty"
@@ -235,7 +248,7 @@ fn unauthenticated_requests_leave_no_lease_behind() {
             .root
             .call(path, &pb::LeaseLeasesRequest {})
             .await
-            .expect("a list");
+            .expect("lease list failed");
         assert!(leases.leases.is_empty(), "{leases:?}");
     });
 }

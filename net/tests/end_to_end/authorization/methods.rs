@@ -189,7 +189,7 @@ fn requests() -> Vec<(&'static str, Bytes)> {
 /// The first response on a stream, or its final status.
 async fn first_stream_result(client: &mut Client, path: &str, request: Bytes) -> String {
     let (send, requests) = tokio::sync::mpsc::channel(1);
-    send.send(request).await.expect("an open stream");
+    send.send(request).await.expect("the stream must be open");
     if path == kv_methods::RANGE_STREAM {
         // etcd waits for the end of the request stream, even with only one request.
         drop(send);
@@ -203,7 +203,7 @@ async fn first_stream_result(client: &mut Client, path: &str, request: Bytes) ->
         Err(_) => "nothing".to_owned(),
         Ok(Ok(None)) => "the end".to_owned(),
         Ok(Ok(Some(response))) if path == watch_methods::WATCH => {
-            let response = pb::WatchResponse::decode(response).expect("a response");
+            let response = pb::WatchResponse::decode(response).expect("no valid response");
             format!(
                 "canceled: {}, {}",
                 response.canceled, response.cancel_reason
@@ -229,11 +229,11 @@ fn watch(key: &'static [u8], range_end: &'static [u8], start_revision: i64) -> B
 
 async fn call_all_methods(launch: Launch) -> BTreeMap<String, String> {
     let auth = AuthServer::start(launch, &[(0, "a", "b")]).await;
-    let stranger = auth.anonymous.clone().with("token", "abcdefghijklmnop.1");
+    let unknown_token = auth.anonymous.clone().with("token", "abcdefghijklmnop.1");
     let garbled = auth.anonymous.clone().with("authorization", "Bearer x.y.z");
     let callers = [
         ("nobody", auth.anonymous.clone()),
-        ("stranger", stranger),
+        ("stranger", unknown_token),
         ("garbled", garbled),
         ("ann", auth.ann.clone()),
         ("root", auth.root.clone()),

@@ -20,7 +20,7 @@ fn describe(status: &Status) -> String {
 }
 
 fn run<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = tokio::runtime::Runtime::new().expect("failed to start tokio");
     runtime.block_on(work)
 }
 
@@ -104,7 +104,7 @@ impl AuthServer {
             anonymous
                 .put(key.as_bytes(), b"value")
                 .await
-                .expect("a write");
+                .expect("put failed");
         }
         let enable = pb::AuthEnableRequest {};
         let path = auth_methods::AUTH_ENABLE;

@@ -18,13 +18,16 @@ fn login_fails_while_auth_is_disabled() {
         let mut client = Client::connect(&server.endpoint()).await;
         let refused = log_in(&mut client, "root", PASSWORD).await;
         let expected = "FailedPrecondition: etcdserver: authentication is not enabled";
-        assert_eq!(describe(&refused.expect_err("auth is disabled")), expected);
+        assert_eq!(
+            describe(&refused.expect_err("must fail with auth disabled")),
+            expected
+        );
         // A leftover token is ignored while auth is disabled.
         client
             .with("token", "abc.7")
             .get(b"a")
             .await
-            .expect("a response");
+            .expect("no valid response");
     });
 }
 
@@ -35,7 +38,7 @@ fn tokens_are_accepted_wherever_etcd_accepts_them() {
         let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
         let token = log_in(&mut auth.anonymous, "ann", PASSWORD)
             .await
-            .expect("a token");
+            .expect("login failed");
         let with = |name, value: String| auth.anonymous.clone().with(name, value);
         for mut client in [
             with("token", token.clone()),
@@ -44,7 +47,7 @@ fn tokens_are_accepted_wherever_etcd_accepts_them() {
             with("token", format!("Bearer {token}")),
             with("authorization", "nonsense".to_owned()).with("token", token.clone()),
         ] {
-            client.get(b"a").await.expect("ann may read this");
+            client.get(b"a").await.expect("ann must have access");
         }
         for mut client in [
             with("token", "nonsense".to_owned()).with("authorization", token.clone()),
@@ -52,7 +55,7 @@ fn tokens_are_accepted_wherever_etcd_accepts_them() {
             with("token", format!("bearer {token}")),
         ] {
             assert_eq!(
-                describe(&client.get(b"a").await.expect_err("a wrong token")),
+                describe(&client.get(b"a").await.expect_err("a wrong token must fail")),
                 INVALID
             );
         }
@@ -63,7 +66,10 @@ fn tokens_are_accepted_wherever_etcd_accepts_them() {
         let wrong = with("token", "nonsense".to_owned());
         for (mut client, expected) in [(wrong, INVALID), (auth.anonymous.clone(), too_large)] {
             let refused = client.put(b"a", &value).await;
-            assert_eq!(describe(&refused.expect_err("a rejection")), expected);
+            assert_eq!(
+                describe(&refused.expect_err("the request must fail")),
+                expected
+            );
         }
     });
 }
@@ -73,7 +79,7 @@ fn a_password_change_invalidates_tokens() {
     let _permit = scheduler::shared();
     run(async {
         let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
-        auth.ann.get(b"a").await.expect("ann may read this");
+        auth.ann.get(b"a").await.expect("ann must have access");
         let request = pb::AuthUserChangePasswordRequest {
             name: "ann".to_owned(),
             password: "other".to_owned(),
@@ -82,7 +88,13 @@ fn a_password_change_invalidates_tokens() {
         let path = auth_methods::USER_CHANGE_PASSWORD;
         let _: pb::AuthUserChangePasswordResponse = change(&mut auth.root, path, request).await;
         assert_eq!(
-            describe(&auth.ann.get(b"a").await.expect_err("a stale token")),
+            describe(
+                &auth
+                    .ann
+                    .get(b"a")
+                    .await
+                    .expect_err("a stale token must fail")
+            ),
             INVALID
         );
         assert!(log_in(&mut auth.anonymous, "ann", PASSWORD).await.is_err());
@@ -98,12 +110,16 @@ fn deleting_a_user_invalidates_tokens() {
     run(async {
         for launch in etcd.into_iter().chain([Launch::under_test()]) {
             let mut auth = AuthServer::start(launch, &[(2, "a", "")]).await;
-            auth.ann.get(b"a").await.expect("ann may read this");
+            auth.ann.get(b"a").await.expect("ann must have access");
             let name = "ann".to_owned();
             let request = pb::AuthUserDeleteRequest { name };
             let path = auth_methods::USER_DELETE;
             let _: pb::AuthUserDeleteResponse = change(&mut auth.root, path, request).await;
-            let refused = auth.ann.get(b"a").await.expect_err("the user was deleted");
+            let refused = auth
+                .ann
+                .get(b"a")
+                .await
+                .expect_err("a deleted user's token must fail");
             assert_eq!(describe(&refused), INVALID);
             // A new user with the same name does not inherit the old token.
             super::add_user(&mut auth.root, "ann", false).await;
@@ -111,7 +127,7 @@ fn deleting_a_user_invalidates_tokens() {
                 .ann
                 .get(b"a")
                 .await
-                .expect_err("the token belongs to the deleted user");
+                .expect_err("a deleted user's token must fail");
             assert_eq!(describe(&refused), INVALID);
         }
     });
@@ -127,14 +143,14 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
             let mut client = auth.anonymous.clone();
             tokio::spawn(async move {
                 let refused = log_in(&mut client, "ann", &format!("wrong {number}")).await;
-                describe(&refused.expect_err("the password is wrong"))
+                describe(&refused.expect_err("a wrong password must fail"))
             })
         });
         let tries: Vec<_> = tries.collect();
         let mut times = Vec::new();
         for _ in 0..50 {
             let sent_at = Instant::now();
-            auth.ann.get(b"a").await.expect("a response");
+            auth.ann.get(b"a").await.expect("no valid response");
             times.push(sent_at.elapsed());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -144,14 +160,14 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
         let sent_at = Instant::now();
         log_in(&mut auth.anonymous, "root", PASSWORD)
             .await
-            .expect("another user logs in");
+            .expect("another user's login failed");
         assert!(
             sent_at.elapsed() < Duration::from_secs(20),
             "{:?}",
             sent_at.elapsed()
         );
         for one in tries {
-            let describe = one.await.expect("a response");
+            let describe = one.await.expect("no valid response");
             let is_known = describe.contains("authentication failed")
                 || describe.contains("too many requests");
             assert!(is_known, "{describe}");
@@ -167,7 +183,8 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
 /// Configures a server to sign JWTs with a shared secret.
 fn signing(folder: &std::path::Path, program: Launch) -> Launch {
     let key = folder.join("key");
-    std::fs::write(&key, "a secret of the cluster, and not a short one").expect("a file");
+    std::fs::write(&key, "a secret of the cluster, and not a short one")
+        .expect("failed to write the file");
     let options = format!(
         "--auth-token=jwt,sign-method=HS256,ttl=10m,priv-key={}",
         key.display()
@@ -178,16 +195,16 @@ fn signing(folder: &std::path::Path, program: Launch) -> Launch {
 #[test]
 fn the_jwt_secret_is_reloaded_without_a_restart() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir().expect("a directory");
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
     run(async {
         let launch = signing(folder.path(), Launch::under_test());
         let mut auth = AuthServer::start(launch, &[(2, "a", "")]).await;
-        auth.ann.get(b"a").await.expect("ann may read this");
+        auth.ann.get(b"a").await.expect("ann must have access");
         std::fs::write(
             folder.path().join("key"),
             "another one, and as long as that",
         )
-        .expect("a file write");
+        .expect("failed to write the file");
         let end = Instant::now() + Duration::from_secs(20);
         let refused = loop {
             match auth.ann.get(b"a").await {
@@ -201,8 +218,8 @@ fn the_jwt_secret_is_reloaded_without_a_restart() {
         let mut ann = auth
             .anonymous
             .clone()
-            .with("token", token.expect("a token"));
-        ann.get(b"a").await.expect("ann may read this again");
+            .with("token", token.expect("login failed"));
+        ann.get(b"a").await.expect("ann must have access");
     });
 }
 
@@ -212,7 +229,7 @@ fn jwts_are_interchangeable_with_etcd() {
     let Some(oracle) = Oracle::find("jwts_are_interchangeable_with_etcd") else {
         return;
     };
-    let folder = tempfile::tempdir().expect("a directory");
+    let folder = tempfile::tempdir().expect("failed to create a temp dir");
     run(async {
         let mut sides = Vec::new();
         for program in [Launch::program(oracle.etcd()), Launch::under_test()] {
@@ -224,14 +241,14 @@ fn jwts_are_interchangeable_with_etcd() {
             tokens.push(
                 log_in(&mut side.anonymous, "ann", PASSWORD)
                     .await
-                    .expect("a token"),
+                    .expect("login failed"),
             );
         }
         for side in &sides {
             for token in &tokens {
                 let mut ann = side.anonymous.clone().with("token", token.clone());
-                ann.get(b"a").await.expect("ann may read this");
-                let refused = ann.get(b"b").await.expect_err("ann may not read b");
+                ann.get(b"a").await.expect("ann must have access");
+                let refused = ann.get(b"b").await.expect_err("ann must not read b");
                 assert_eq!(
                     describe(&refused),
                     "PermissionDenied: etcdserver: permission denied"
@@ -239,7 +256,12 @@ fn jwts_are_interchangeable_with_etcd() {
                 let forged = format!("{token}x");
                 let mut forger = side.anonymous.clone().with("token", forged);
                 assert_eq!(
-                    describe(&forger.get(b"a").await.expect_err("forged")),
+                    describe(
+                        &forger
+                            .get(b"a")
+                            .await
+                            .expect_err("a forged token must fail")
+                    ),
                     INVALID
                 );
             }
@@ -247,7 +269,11 @@ fn jwts_are_interchangeable_with_etcd() {
         // After a change to users, tokens with the old auth revision are rejected.
         for side in &mut sides {
             super::add_user(&mut side.root, "eve", false).await;
-            let refused = side.ann.get(b"a").await.expect_err("a stale token");
+            let refused = side
+                .ann
+                .get(b"a")
+                .await
+                .expect_err("a stale token must fail");
             assert_eq!(
                 describe(&refused),
                 "InvalidArgument: etcdserver: revision of auth store is old"

@@ -35,7 +35,7 @@ fn checkpointed_server() -> Server {
             let key = format!("key {number:05}");
             let value = value(number);
             let put = client.put(key.as_bytes(), value.as_bytes()).await;
-            put.expect("a put");
+            put.expect("put failed");
         }
     });
     server.terminate();
@@ -44,7 +44,7 @@ fn checkpointed_server() -> Server {
         let mut client = Client::connect(&server.endpoint()).await;
         for number in 0..KEYS {
             let key = format!("key {number:05}");
-            let response = client.get(key.as_bytes()).await.expect("a get");
+            let response = client.get(key.as_bytes()).await.expect("get failed");
             assert_eq!(response.kvs[0].value, value(number).as_bytes());
         }
     });
@@ -68,11 +68,12 @@ impl Change {
             Change::OnDisk => {
                 let direct = OFlags::DIRECT.bits().cast_signed();
                 let file = options.custom_flags(direct).open(path);
-                write_block(&file.expect("the page file can be written"), offset);
+                write_block(&file.expect("failed to open the file"), offset);
             }
             Change::InMemory => {
-                let file = options.open(path).expect("the page file can be written");
-                file.write_all_at(b"#", offset).expect("a byte is written");
+                let file = options.open(path).expect("failed to open the file");
+                file.write_all_at(b"#", offset)
+                    .expect("failed to write the file");
             }
         }
     }
@@ -86,17 +87,20 @@ fn write_block(file: &File, offset: u64) {
     let block = &mut memory[start..start + BLOCK];
     let block_offset = offset - offset % BLOCK as u64;
     file.read_exact_at(block, block_offset)
-        .expect("a block is read");
+        .expect("failed to read the file");
     block[(offset - block_offset) as usize] = b'#';
     file.write_all_at(block, block_offset)
-        .expect("a block is written");
+        .expect("failed to write the file");
 }
 
 /// Changes one byte in every copy of the value in the page file, and returns the page numbers. Some of those pages may belong only
 /// to an older checkpoint.
 fn corrupt(server: &Server, number: u32, change: Change) -> Vec<u64> {
     let path = server.data_dir().join("member/reeve.pages");
-    let (bytes, value) = (fs::read(&path).expect("the page file"), value(number));
+    let (bytes, value) = (
+        fs::read(&path).expect("failed to read the file"),
+        value(number),
+    );
     let mut pages = Vec::new();
     for (offset, window) in bytes.windows(value.len()).enumerate() {
         if window == value.as_bytes() {

@@ -11,7 +11,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{notice, ports, rounds, run, scheduler};
 
 /// The allowed server memory per connection.
-const BYTES_EACH: u64 = 256 << 10;
+const BYTES_PER_CONNECTION: u64 = 256 << 10;
 
 /// The longest that another client may wait.
 const LONGEST_WAIT: Duration = Duration::from_secs(20);
@@ -41,15 +41,15 @@ fn thousands_of_active_connections() {
         for number in 0..count {
             let mut client = Client::connect(&server.endpoint()).await;
             let key = format!("connection {number}");
-            client.put(key.as_bytes(), b"1").await.expect("a put");
+            client.put(key.as_bytes(), b"1").await.expect("put failed");
             clients.push(client);
         }
         for client in &mut clients {
-            client.get(b"connection 0").await.expect("a get");
+            client.get(b"connection 0").await.expect("get failed");
         }
         let grown = resident_bytes(server.pid()).saturating_sub(before);
         assert!(
-            grown <= count * BYTES_EACH,
+            grown <= count * BYTES_PER_CONNECTION,
             "{count} connections cost {grown} bytes"
         );
     });
@@ -78,7 +78,7 @@ fn running_out_of_file_descriptors_is_logged() {
     drop(connections);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.get(b"key").await.expect("the server recovers");
+        client.get(b"key").await.expect("the server must recover");
     });
 }
 
@@ -95,7 +95,7 @@ fn thousands_of_idle_connections() {
         .start();
     let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
-    let mut mute = Vec::new();
+    let mut idle = Vec::new();
     for number in 0..count {
         // Some connections send nothing. The others stall during or after the HTTP/2 preface, or during the TLS handshake.
         let (port, prefix) = match number % 5 {
@@ -107,21 +107,21 @@ fn thousands_of_idle_connections() {
         };
         let mut connection = Connection::without_preface(&format!("127.0.0.1:{port}"));
         connection.send(prefix);
-        mute.push(connection);
+        idle.push(connection);
     }
     // Connections are accepted in order, so once a later one is served, all have been accepted.
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.get(b"key").await.expect("a get");
+        client.get(b"key").await.expect("get failed");
     });
     let grown = resident_bytes(server.pid()).saturating_sub(before);
     let seen = background.finish();
     assert!(
-        grown <= count * BYTES_EACH,
+        grown <= count * BYTES_PER_CONNECTION,
         "{count} connections cost {grown} bytes"
     );
     assert!(seen.slowest < LONGEST_WAIT, "{seen:?}");
-    drop(mute);
+    drop(idle);
     let again = BackgroundClient::start(server.endpoint());
     again.finish();
     assert!(server.is_running());

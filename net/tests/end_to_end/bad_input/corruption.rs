@@ -28,7 +28,7 @@ async fn write(server: &Server) {
         client
             .put(key.as_bytes(), &value(number))
             .await
-            .expect("a put");
+            .expect("put failed");
     }
 }
 
@@ -37,7 +37,7 @@ async fn has_all_keys(server: &Server) -> bool {
     let mut client = Client::connect(&server.endpoint()).await;
     for number in KEYS / 2..KEYS {
         let key = format!("key {}", number % (KEYS / 2));
-        let response = client.get(key.as_bytes()).await.expect("a get");
+        let response = client.get(key.as_bytes()).await.expect("get failed");
         let right = response.kvs.first().is_some_and(|pair| {
             pair.value == value(number) && pair.mod_revision == number as i64 + 2
         });
@@ -102,16 +102,17 @@ fn start_with_corruption(clean: bool) {
     let (mut refused, mut survived) = (0, 0);
     let per_file = rounds("REEVE_DAMAGE_PER_FILE", 2, 4);
     for file in files(&original) {
-        let bytes = fs::read(&file).expect("the file is readable");
+        let bytes = fs::read(&file).expect("failed to read the file");
         for offset in offsets_to_corrupt(&bytes, per_file, &mut random) {
-            let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+            let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))
+                .expect("failed to create a temp dir");
             let data = folder.path().join("data");
             copy(&original, &data);
-            let target = data.join(file.strip_prefix(&original).expect("a subpath"));
+            let target = data.join(file.strip_prefix(&original).expect("not a subpath"));
             let changed = [bytes[offset] ^ 1 << random.below(8)];
             let file = File::options().write(true).open(&target);
             let written = file.and_then(|file| file.write_all_at(&changed, offset as u64));
-            written.expect("the file is writable");
+            written.expect("failed to write the file");
             if starts_complete_or_refuses(server.launch().data_dir(&data), &target, offset) {
                 survived += 1;
             } else {
@@ -142,11 +143,11 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, offset: usize) -> boo
     // The server does not report corruption for a file that appears to be from another release or another program.
     let is_refusal = [EXIT_CORRUPT, Some(1)].contains(&exit.code);
     assert!(is_refusal, "{exit:?}");
-    let name = file.file_name().expect("a name").to_string_lossy();
+    let name = file.file_name().expect("no file name").to_string_lossy();
     let wanted = format!("{}.*(byte|page) [0-9]+", regex::escape(&name));
     assert!(
         regex::Regex::new(&wanted)
-            .expect("a pattern")
+            .expect("invalid regex")
             .is_match(&exit.stderr),
         "{}: byte {offset}: does not name the file and the offset:\n{}",
         file.display(),

@@ -11,26 +11,26 @@ use tokio::task::JoinSet;
 
 const MEGABYTES: u64 = 600;
 /// Free megabytes after the server has started.
-const LEFT: u64 = 160;
-const VALUE: usize = 1 << 20;
+const FREE_MEGABYTES: u64 = 160;
+const VALUE_BYTES: usize = 1 << 20;
 /// The number of concurrent puts. Their total size exceeds the free space that remains when the first put fails.
-const AT_ONCE: u64 = 60;
+const CONCURRENT_PUTS: u64 = 60;
 
 fn key(number: u64) -> Vec<u8> {
     format!("full {number}").into_bytes()
 }
 
 fn value(number: u64) -> Vec<u8> {
-    Random::new(number).bytes(VALUE)
+    Random::new(number).bytes(VALUE_BYTES)
 }
 
 /// Writes until all puts fail, and returns the acknowledged revisions by key number. Some puts may succeed after the first failure,
 /// because the WAL and the page file can request the last free space at once and both be denied.
 async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
     let mut revisions = BTreeMap::new();
-    for first in (0..3 * LEFT).step_by(AT_ONCE as usize) {
+    for first in (0..3 * FREE_MEGABYTES).step_by(CONCURRENT_PUTS as usize) {
         let mut writers = JoinSet::new();
-        for number in first..first + AT_ONCE {
+        for number in first..first + CONCURRENT_PUTS {
             let endpoint = endpoint.to_owned();
             writers.spawn(async move {
                 let mut client = Client::connect(&endpoint).await;
@@ -56,7 +56,7 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
         }
     }
     panic!(
-        "{} MiB were written where {LEFT} were left",
+        "{} MiB were written with only {FREE_MEGABYTES} MiB free",
         revisions.len()
     );
 }
@@ -64,12 +64,18 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
 async fn check(server: &Server, revisions: &BTreeMap<u64, i64>) {
     let mut client = Client::connect(&server.endpoint()).await;
     for (number, revision) in revisions {
-        let response = client.get(&key(*number)).await.expect("reads still work");
+        let response = client
+            .get(&key(*number))
+            .await
+            .expect("reads must still work");
         let [pair] = response.kvs.as_slice() else {
             panic!("value {number} is missing");
         };
         assert_eq!(pair.mod_revision, *revision);
-        assert!(pair.value == value(*number), "{number} has another value");
+        assert!(
+            pair.value == value(*number),
+            "key {number} has the wrong value"
+        );
     }
 }
 
@@ -86,7 +92,7 @@ fn disk_full() {
     let mut server = Launch::under_test()
         .data_dir(disk.path().join("data"))
         .start();
-    disk.fill_until_free(LEFT);
+    disk.fill_until_free(FREE_MEGABYTES);
     let revisions = run(async {
         let revisions = fill(&server.endpoint()).await;
         let mut client = Client::connect(&server.endpoint()).await;
@@ -94,7 +100,7 @@ fn disk_full() {
         client
             .put(b"one more", &value(0))
             .await
-            .expect_err("the disk is full");
+            .expect_err("must fail on a full disk");
         revisions
     });
     assert!(!revisions.is_empty());
@@ -105,7 +111,10 @@ fn disk_full() {
     run(check(&server, &revisions));
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"one more", b"fits again").await.expect("a put");
+        client
+            .put(b"one more", b"fits again")
+            .await
+            .expect("put failed");
     });
     notice(&format!(
         "disk_full: refused after {} values",

@@ -14,7 +14,7 @@ use reeve_testing::server::{Launch, Server};
 /// Time limit for the server to close a connection after a protocol violation.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The allowed memory growth over all attacks.
-const MEMORY: u64 = 64 << 20;
+const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 
@@ -82,14 +82,14 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "a promise from a client",
+        name: "PUSH_PROMISE from a client",
         fatal: true,
         run: |connection| {
             connection.send(&frame(PUSH_PROMISE, END_HEADERS, 1, &[0, 0, 0, 2]));
         },
     },
     Attack {
-        name: "a continuation of nothing",
+        name: "CONTINUATION without HEADERS",
         fatal: true,
         run: |connection| {
             connection.send(&frame(CONTINUATION, END_HEADERS, 1, &call_headers(RANGE)));
@@ -128,7 +128,7 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "a header integer without end",
+        name: "an unterminated HPACK integer",
         fatal: true,
         run: |connection| {
             connection.send(&frame(HEADERS, END_HEADERS, 1, &[0xff; 64]));
@@ -282,7 +282,7 @@ const GARBAGE: &[(&str, Sending)] = &[
     ("zeros", |connection| {
         connection.send(&vec![0; 1 << 20]);
     }),
-    ("an HTTP/1.1 header without end", |connection| {
+    ("an unterminated HTTP/1.1 header", |connection| {
         connection.send(b"GET /health HTTP/1.1\r\nHost: localhost\r\nX-Filler: ");
         let more = vec![b'x'; 1 << 16];
         (0..1024).all(|_| connection.send(&more));
@@ -292,7 +292,7 @@ const GARBAGE: &[(&str, Sending)] = &[
         let more = b"X-Filler: x\r\n".repeat(1000);
         (0..5000).all(|_| connection.send(&more));
     }),
-    ("HTTP/1.1 to nowhere", |connection| {
+    ("HTTP/1.1 to an unknown path", |connection| {
         connection.send(b"BREW /pot HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     }),
     ("a TLS handshake", |connection| {
@@ -308,7 +308,7 @@ fn server_with_a_large_value() -> Server {
         client
             .put(b"large", &vec![b'v'; 1 << 20])
             .await
-            .expect("a put");
+            .expect("put failed");
     });
     server
 }
@@ -339,12 +339,12 @@ fn invalid_frames() {
         }
         assert!(
             server.is_running(),
-            "{} ended the server:\n{}",
+            "{} crashed the server:\n{}",
             attack.name,
             server.printed()
         );
         let grown = resident_bytes(server.pid()).saturating_sub(before);
-        if grown > MEMORY {
+        if grown > MAX_MEMORY_GROWTH {
             wrong.push(format!(
                 "{}: memory has grown by {grown} bytes",
                 attack.name
@@ -384,11 +384,11 @@ fn garbage_instead_of_http2() {
         }
         assert!(
             server.is_running(),
-            "{name} ended the server:\n{}",
+            "{name} crashed the server:\n{}",
             server.printed()
         );
         let grown = resident_bytes(server.pid()).saturating_sub(before);
-        if grown > MEMORY {
+        if grown > MAX_MEMORY_GROWTH {
             wrong.push(format!("{name}: memory has grown by {grown} bytes"));
         }
     }

@@ -47,7 +47,7 @@ fn nested_transactions(depth: usize) -> Bytes {
     Bytes::from(inner)
 }
 
-#[allow(clippy::too_many_lines, reason = "a row for each mistake")]
+#[allow(clippy::too_many_lines, reason = "a row for each invalid request")]
 fn invalid_requests() -> Vec<InvalidRequest> {
     let call = |name, path, request, text| InvalidRequest {
         name,
@@ -67,7 +67,7 @@ fn invalid_requests() -> Vec<InvalidRequest> {
         call("no method", "/etcdserverpb.KV", raw(b""), true),
         call("empty parts", "//", raw(b""), true),
         call("empty put", kv_methods::PUT, raw(b""), true),
-        call("cut short", kv_methods::PUT, raw(b"\x0a\x05abc"), false),
+        call("truncated", kv_methods::PUT, raw(b"\x0a\x05abc"), false),
         call(
             "wrong wire type",
             kv_methods::PUT,
@@ -77,7 +77,7 @@ fn invalid_requests() -> Vec<InvalidRequest> {
         call("field zero", kv_methods::PUT, raw(b"\x02\x01a"), false),
         call("endless varint", kv_methods::RANGE, raw(&[0xff; 40]), false),
         call(
-            "end of no group",
+            "unmatched end group",
             kv_methods::PUT,
             raw(b"\x0a\x01a\x7c"),
             false,
@@ -148,7 +148,9 @@ fn invalid_requests_get_etcds_errors() {
                     ));
                 }
             }
-            own.get(b"key").await.expect("the connection still serves");
+            own.get(b"key")
+                .await
+                .expect("the connection must stay usable");
         }
         wrong
     });
@@ -180,7 +182,7 @@ fn an_invalid_sort_option_is_rejected() {
         let refused = client
             .call::<reeve_api::etcdserverpb::RangeResponse>(kv_methods::RANGE, &request)
             .await
-            .expect_err("an invalid sort option");
+            .expect_err("an invalid sort option must fail");
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
         assert_eq!(refused.message(), "etcdserver: invalid sort option");
     });

@@ -16,7 +16,7 @@ use reeve_testing::programs::under_test_is_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, rounds, run, scheduler};
 
-const VALUE: usize = 64;
+const VALUE_BYTES: usize = 64;
 /// Puts in one transaction: etcd's limit.
 const BATCH: u64 = 128;
 const WRITERS: u64 = 8;
@@ -39,7 +39,7 @@ async fn load(endpoint: String, keys: u64) {
                 let put = |number| RequestOp {
                     request: Some(Request::RequestPut(PutRequest {
                         key: key(number),
-                        value: Bytes::from(vec![b'v'; VALUE]),
+                        value: Bytes::from(vec![b'v'; VALUE_BYTES]),
                         ..PutRequest::default()
                     })),
                 };
@@ -50,7 +50,7 @@ async fn load(endpoint: String, keys: u64) {
                 client
                     .call::<TxnResponse>(kv_methods::TXN, &request)
                     .await
-                    .expect("a transaction");
+                    .expect("txn failed");
                 first += BATCH * WRITERS;
             }
         });
@@ -80,7 +80,7 @@ fn range_and_delete_of_many_keys() {
     run(read_everything(server.endpoint(), keys));
     let reading = background.finish();
     let peak = peak_resident_bytes(server.pid());
-    let response = keys * (VALUE as u64 + 40);
+    let response = keys * (VALUE_BYTES as u64 + 40);
     assert!(
         !under_test_is_reeve() || peak <= loaded.max(response) + 2 * READERS * response,
         "{READERS} ranges of {response} bytes raised the memory from {loaded} to {peak}"
@@ -113,7 +113,7 @@ async fn read_everything(endpoint: String, keys: u64) {
             let response: RangeResponse = client
                 .call(kv_methods::RANGE, &everything())
                 .await
-                .expect("a range");
+                .expect("range failed");
             assert_eq!(response.count as u64, keys);
             assert!(
                 (0..)
@@ -136,18 +136,21 @@ async fn delete_everything(endpoint: String, keys: u64) {
     let response: DeleteRangeResponse = client
         .call(kv_methods::DELETE_RANGE, &request)
         .await
-        .expect("a delete");
+        .expect("delete failed");
     assert_eq!(response.deleted as u64, keys);
     let RangeRequest { key, range_end, .. } = everything();
-    assert_eq!(client.count(&key, &range_end).await.expect("a count"), 0);
+    assert_eq!(
+        client.count(&key, &range_end).await.expect("count failed"),
+        0
+    );
     let before = RangeRequest {
-        revision: response.header.expect("a header").revision - 1,
+        revision: response.header.expect("missing header").revision - 1,
         count_only: true,
         ..everything()
     };
     let before: RangeResponse = client
         .call(kv_methods::RANGE, &before)
         .await
-        .expect("a historical count");
+        .expect("count failed");
     assert_eq!(before.count as u64, keys);
 }

@@ -23,18 +23,18 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         notice(&format!("skipped {test}: needs root"));
         return;
     }
-    let temp_dir = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("failed to create a temp dir");
     let open = || fs::Permissions::from_mode(0o777);
-    fs::set_permissions(temp_dir.path(), open()).expect("permissions");
+    fs::set_permissions(temp_dir.path(), open()).expect("chmod failed");
     let program = temp_dir.path().join("server");
-    fs::copy(programs::under_test(), &program).expect("the program is copied");
+    fs::copy(programs::under_test(), &program).expect("failed to copy the program");
     let limited = temp_dir.path().join("limited");
     let script = format!(
         "#!/bin/sh\nulimit -l {LIMIT_KIB}\nexec {} \"$@\"\n",
         program.display()
     );
-    fs::write(&limited, script).expect("a script");
-    fs::set_permissions(&limited, open()).expect("permissions");
+    fs::write(&limited, script).expect("failed to write the file");
+    fs::set_permissions(&limited, open()).expect("chmod failed");
     let mut serving = Vec::new();
     for number in 0..SERVERS {
         let data = temp_dir.path().join(number.to_string());

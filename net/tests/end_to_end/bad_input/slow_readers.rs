@@ -19,10 +19,10 @@ use reeve_testing::server::Launch;
 use reeve_testing::{notice, run, scheduler};
 
 /// The number of requests that each of the two clients sends. The responses would total 600 MB.
-const CALLS: u32 = 1500;
+const REQUESTS: u32 = 1500;
 
 /// The server memory that those responses may use.
-const ALLOWED: u64 = 150 << 20;
+const MAX_MEMORY_GROWTH: u64 = 150 << 20;
 
 fn range(key: &[u8], range_end: &[u8]) -> Vec<u8> {
     let request = RangeRequest {
@@ -41,7 +41,10 @@ fn unread_responses_use_bounded_memory() {
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        client.put(b"large", &[b'v'; 200_000]).await.expect("a put");
+        client
+            .put(b"large", &[b'v'; 200_000])
+            .await
+            .expect("put failed");
         for first in (0..700).step_by(100) {
             let put = |number| RequestOp {
                 request: Some(Request::RequestPut(PutRequest {
@@ -55,34 +58,36 @@ fn unread_responses_use_bounded_memory() {
                 ..TxnRequest::default()
             };
             let put: Result<TxnResponse, _> = client.call(kv_methods::TXN, &request).await;
-            assert!(put.expect("a transaction").succeeded);
+            assert!(put.expect("txn failed").succeeded);
         }
     });
     let before = peak_resident_bytes(server.pid());
     let requests = [range(b"large", b""), range(b"small/", b"small0")];
     let headers = call_headers(kv_methods::RANGE);
-    let mut mutes = Vec::new();
+    let mut slow_readers = Vec::new();
     for body in &requests {
-        let mut mute = Connection::open(&server.endpoint());
-        for number in 0..CALLS {
+        let mut slow_reader = Connection::open(&server.endpoint());
+        for number in 0..REQUESTS {
             let stream = 2 * number + 1;
-            mute.send(&frame(HEADERS, END_HEADERS, stream, &headers));
-            mute.send(&frame(DATA, END_STREAM, stream, body));
+            slow_reader.send(&frame(HEADERS, END_HEADERS, stream, &headers));
+            slow_reader.send(&frame(DATA, END_STREAM, stream, body));
         }
-        mutes.push(mute);
+        slow_readers.push(slow_reader);
     }
     // Another client is still served. By the time it gets its response, the server has received all the requests.
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         for _ in 0..20 {
-            client.put(b"other", b"value").await.expect("a put");
+            client.put(b"other", b"value").await.expect("put failed");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
     let peak = peak_resident_bytes(server.pid());
-    notice(&format!("mute: memory before {before}, at most {peak}"));
+    notice(&format!(
+        "slow readers: memory before {before}, peak {peak}"
+    ));
     assert!(
-        !under_test_is_reeve() || peak <= before + ALLOWED,
+        !under_test_is_reeve() || peak <= before + MAX_MEMORY_GROWTH,
         "{before}, then {peak}"
     );
 }

@@ -16,9 +16,9 @@ use reeve_testing::server::{Launch, Server};
 use reeve_testing::{run, scheduler};
 
 const PUTS: i64 = 500;
-const VALUE: usize = 100_000;
+const VALUE_BYTES: usize = 100_000;
 /// The allowed increase in server memory, compared with the same writes without watches.
-const MEMORY: u64 = 64 << 20;
+const MAX_MEMORY_GROWTH: u64 = 64 << 20;
 const WATCHES: usize = 4;
 
 struct Watch {
@@ -38,12 +38,15 @@ impl Watch {
         };
         let (requests, receiver) = channel(1);
         let create = Bytes::from(create.encode_to_vec());
-        requests.send(create).await.expect("an open stream");
+        requests
+            .send(create)
+            .await
+            .expect("the stream must be open");
         let mut responses = client
             .stream_raw(watch_methods::WATCH, ReceiverStream::new(receiver))
             .await
-            .expect("a watch opens");
-        responses.message().await.expect("a watch opens");
+            .expect("failed to open the watch");
+        responses.message().await.expect("failed to open the watch");
         Watch {
             responses,
             _requests: requests,
@@ -58,15 +61,15 @@ impl Watch {
                 .responses
                 .message()
                 .await
-                .expect("the watch stays open");
+                .expect("the watch must stay open");
             let response: WatchResponse = decode(
                 watch_methods::WATCH,
-                response.expect("the watch stays open"),
+                response.expect("the watch must stay open"),
             );
             assert!(!response.canceled, "{}", response.cancel_reason);
             for event in response.events {
                 version += 1;
-                assert_eq!(event.kv.expect("a key-value").version, version);
+                assert_eq!(event.kv.expect("missing key-value").version, version);
             }
         }
     }
@@ -76,9 +79,9 @@ impl Watch {
 async fn write(server: &Server) -> u64 {
     let mut writer = Client::connect(&server.endpoint()).await;
     for number in 0..PUTS {
-        let mut value = vec![b'v'; VALUE];
+        let mut value = vec![b'v'; VALUE_BYTES];
         value[..8].copy_from_slice(&number.to_be_bytes());
-        writer.put(b"watched", &value).await.expect("a put");
+        writer.put(b"watched", &value).await.expect("put failed");
     }
     resident_bytes(server.pid())
 }
@@ -86,7 +89,7 @@ async fn write(server: &Server) -> u64 {
 #[test]
 fn an_unread_watch_uses_bounded_memory_and_loses_no_event() {
     let _permit = scheduler::exclusive();
-    let without = {
+    let baseline = {
         let server = Launch::under_test().small_checkpoints().start();
         run(write(&server))
     };
@@ -99,10 +102,10 @@ fn an_unread_watch_uses_bounded_memory_and_loses_no_event() {
             let mut client = Client::connect(&server.endpoint()).await;
             watches.push(Watch::open(&mut client).await);
         }
-        let with = write(&server).await;
+        let with_watches = write(&server).await;
         assert!(
-            with <= without + MEMORY,
-            "{without} bytes without the watches, {with} bytes with them"
+            with_watches <= baseline + MAX_MEMORY_GROWTH,
+            "{baseline} bytes without the watches, {with_watches} bytes with them"
         );
         for watch in &mut watches {
             watch.read().await;

@@ -18,13 +18,16 @@ pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     let mut folders = vec![folder.to_path_buf()];
     while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).expect("the folder is readable") {
-            let path = entry.expect("an entry").path();
+        for entry in fs::read_dir(&folder).expect("failed to list the directory") {
+            let path = entry.expect("readdir failed").path();
             if path.is_dir() {
                 found.insert(path.clone(), Vec::new());
                 folders.push(path);
             } else {
-                found.insert(path.clone(), fs::read(&path).expect("the file is readable"));
+                found.insert(
+                    path.clone(),
+                    fs::read(&path).expect("failed to read the file"),
+                );
             }
         }
     }
@@ -36,7 +39,7 @@ fn assert_exit(exit: &Exit, code: i32, texts: &[&str]) {
     for text in texts {
         assert!(
             exit.stderr.contains(text),
-            "does not say {text:?}:\n{}",
+            "the output lacks {text:?}:\n{}",
             exit.stderr
         );
     }
@@ -73,9 +76,10 @@ fn data_directory_of_a_running_server() {
 #[test]
 fn data_directory_that_cannot_be_written() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let file = folder.path().join("file");
-    fs::write(&file, "not a folder").expect("a file");
+    fs::write(&file, "not a folder").expect("failed to write the file");
     let below = file.join("data");
     let launch = || Launch::under_test().data_dir(&below);
     assert_exit(
@@ -88,11 +92,11 @@ fn data_directory_that_cannot_be_written() {
         return;
     }
     // Root can write anywhere, so run the server as an unprivileged user, from a directory that this user can access.
-    let temp_dir = tempfile::tempdir().expect("a directory");
+    let temp_dir = tempfile::tempdir().expect("failed to create a temp dir");
     let program = temp_dir.path().join("server");
-    fs::copy(programs::under_test(), &program).expect("the program is copied");
+    fs::copy(programs::under_test(), &program).expect("failed to copy the program");
     let open = fs::Permissions::from_mode(0o755);
-    fs::set_permissions(temp_dir.path(), open).expect("permissions");
+    fs::set_permissions(temp_dir.path(), open).expect("chmod failed");
     let data = temp_dir.path().join("data");
     let launch = Launch::program(program).data_dir(&data).user(65534);
     let exit = launch.run_until_exit();
@@ -184,13 +188,13 @@ fn invalid_arguments_exit_with_etcds_code() {
         let code = expected.map_or(exit.code, |exit| exit.code);
         if exit.code != code || !matches!(exit.code, Some(1 | 2)) {
             wrong.push(format!(
-                "{arguments:?} ends with {:?}, not {code:?}: {}",
+                "{arguments:?} exited with {:?}, not {code:?}: {}",
                 exit.code, exit.stderr
             ));
         }
         if !exit.stderr.contains(text) {
             wrong.push(format!(
-                "{arguments:?} does not say {text:?}: {}",
+                "{arguments:?} did not print {text:?}: {}",
                 exit.stderr
             ));
         }
@@ -236,12 +240,13 @@ fn an_unknown_flag_exits_with_2() {
 #[test]
 fn listen_client_urls_requires_advertise_client_urls() {
     let _permit = scheduler::shared();
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let output = Command::new(programs::under_test())
         .arg("--listen-client-urls=http://127.0.0.1:1")
         .current_dir(folder.path())
         .output()
-        .expect("the server runs");
+        .expect("failed to run the server");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{stderr}");
     let text = "--advertise-client-urls is required when --listen-client-urls is set explicitly";
@@ -257,7 +262,7 @@ fn version_and_help_exit_with_0() {
         Command::new(program)
             .arg(argument)
             .output()
-            .expect("the server runs")
+            .expect("failed to run the server")
     };
     let first_line = |output: &[u8]| {
         String::from_utf8_lossy(output)

@@ -12,23 +12,33 @@ use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 
 /// The extensions of a leaf certificate.
-const ORDINARY: &str = "basicConstraints=CA:FALSE\n";
+const LEAF_EXTENSIONS: &str = "basicConstraints=CA:FALSE\n";
 
 /// Name constraints limit a CA to certain addresses.
-const SITE: &str = "nameConstraints=critical,permitted;IP:127.0.0.0/255.0.0.0\n";
-const ELSEWHERE: &str = "nameConstraints=critical,permitted;IP:10.0.0.0/255.0.0.0\n";
+const LOOPBACK_ONLY: &str = "nameConstraints=critical,permitted;IP:127.0.0.0/255.0.0.0\n";
+const OTHER_SUBNET_ONLY: &str = "nameConstraints=critical,permitted;IP:10.0.0.0/255.0.0.0\n";
 
 /// Trusted signers: name, validity in days, extensions, and whether etcd accepts the certificates that they sign.
 const SIGNERS: [(&str, i32, &str, bool); 9] = [
-    ("an authority", 3, "", true),
-    ("a signer", 3, "keyUsage=critical,keyCertSign\n", true),
-    ("a signer of lists", 3, "keyUsage=critical,cRLSign\n", false),
-    ("one for clients", 3, "extendedKeyUsage=clientAuth\n", true),
-    ("one for servers", 3, "extendedKeyUsage=serverAuth\n", false),
-    ("one with a demand", 3, "1.2.3.4=critical,DER:0500\n", false),
-    ("an expired one", -1, "", false),
-    ("one for its site", 3, SITE, true),
-    ("one for others", 3, ELSEWHERE, false),
+    ("a CA", 3, "", true),
+    (
+        "a keyCertSign CA",
+        3,
+        "keyUsage=critical,keyCertSign\n",
+        true,
+    ),
+    ("a cRLSign CA", 3, "keyUsage=critical,cRLSign\n", false),
+    ("a clientAuth CA", 3, "extendedKeyUsage=clientAuth\n", true),
+    ("a serverAuth CA", 3, "extendedKeyUsage=serverAuth\n", false),
+    (
+        "a CA with an unknown extension",
+        3,
+        "1.2.3.4=critical,DER:0500\n",
+        false,
+    ),
+    ("an expired CA", -1, "", false),
+    ("a CA for loopback", 3, LOOPBACK_ONLY, true),
+    ("a CA for another subnet", 3, OTHER_SUBNET_ONLY, false),
 ];
 
 const PATH_LENGTH_1: &str = "basicConstraints=critical,CA:TRUE,pathlen:1\n";
@@ -39,10 +49,15 @@ const CANNOT_SIGN: &str = "basicConstraints=critical,CA:TRUE\nkeyUsage=critical,
 /// Intermediate CAs that clients present: name, the root's extensions, the intermediate's extensions, and whether etcd accepts the
 /// chain.
 const INTERMEDIATES: [(&str, &str, &str, bool); 4] = [
-    ("a branch", PATH_LENGTH_1, CA_EXTENSIONS, true),
-    ("a forbidden branch", PATH_LENGTH_0, CA_EXTENSIONS, false),
-    ("a branch that signs", CA_EXTENSIONS, CAN_SIGN, true),
-    ("a branch that does not", CA_EXTENSIONS, CANNOT_SIGN, false),
+    ("a sub-CA", PATH_LENGTH_1, CA_EXTENSIONS, true),
+    (
+        "a sub-CA beyond pathlen",
+        PATH_LENGTH_0,
+        CA_EXTENSIONS,
+        false,
+    ),
+    ("a signing sub-CA", CA_EXTENSIONS, CAN_SIGN, true),
+    ("a non-signing sub-CA", CA_EXTENSIONS, CANNOT_SIGN, false),
 ];
 
 /// The trusted certificates and the test clients.
@@ -77,33 +92,37 @@ impl Table<'_> {
 
     /// Adds a client with a leaf certificate signed by `by`.
     fn add_client(&mut self, name: &str, by: &Files, is_good: bool) {
-        let here = format!("{ORDINARY}subjectAltName=IP:127.0.0.1\n");
-        let files = self.make(name, by, 3, &here);
+        let loopback_leaf = format!("{LEAF_EXTENSIONS}subjectAltName=IP:127.0.0.1\n");
+        let files = self.make(name, by, 3, &loopback_leaf);
         self.test_clients.push((name.to_owned(), files, is_good));
     }
 
     /// Adds a client that presents a leaf certificate and the intermediate CA that signed it.
     fn add_client_with_chain(&mut self, name: &str, intermediate: &Files, is_good: bool) {
         self.add_client(name, intermediate, is_good);
-        let (_, files, _) = self.test_clients.last().expect("a test client");
+        let (_, files, _) = self.test_clients.last().expect("no test client");
         let both = [&files.certificate, &intermediate.certificate].map(std::fs::read);
-        let both = both.map(|text| text.expect("a file")).concat();
-        std::fs::write(&files.certificate, both).expect("a file write");
+        let both = both
+            .map(|text| text.expect("failed to read the file"))
+            .concat();
+        std::fs::write(&files.certificate, both).expect("failed to write the file");
     }
 
     /// Writes all trusted certificates to one file.
     fn trusted(&self) -> PathBuf {
         let files = self.trusted.iter().map(std::fs::read);
-        let texts: Vec<Vec<u8>> = files.map(|text| text.expect("a file")).collect();
+        let texts: Vec<Vec<u8>> = files
+            .map(|text| text.expect("failed to read the file"))
+            .collect();
         let path = self.fixture.path().join("trusted.pem");
-        std::fs::write(&path, texts.concat()).expect("a file write");
+        std::fs::write(&path, texts.concat()).expect("failed to write the file");
         path
     }
 }
 
 fn table(fixture: &Fixture) -> Table<'_> {
     let elsewhere = fixture.path().join("elsewhere");
-    std::fs::create_dir(&elsewhere).expect("a directory");
+    std::fs::create_dir(&elsewhere).expect("mkdir failed");
     let mut table = Table {
         fixture,
         unknown: CertificateAuthority::new("unknown").write_as_leaf(&elsewhere),
@@ -119,29 +138,29 @@ fn table(fixture: &Fixture) -> Table<'_> {
         table.add_client(&format!("by {name}"), &signer, is_good);
     }
     for (name, above, below, is_good) in INTERMEDIATES {
-        let ca = table.trust(&format!("over {name}"), 3, above);
-        table.add_client(&format!("by one over {name}"), &ca, true);
+        let ca = table.trust(&format!("root of {name}"), 3, above);
+        table.add_client(&format!("by the root of {name}"), &ca, true);
         let intermediate = table.make(name, &ca, 3, below);
         table.add_client_with_chain(&format!("by {name}"), &intermediate, is_good);
     }
-    let old = table.trust("one of version 1", 3, "");
-    table.add_client("by one of version 1", &old, true);
+    let old = table.trust("a version 1 CA", 3, "");
+    table.add_client("by a version 1 CA", &old, true);
     // Trusted server certificates: one has `CA:FALSE`, and the other has no basic constraints.
-    let server = table.trust("a server", 3, ORDINARY);
+    let server = table.trust("a server", 3, LEAF_EXTENSIONS);
     table.add_client("by a server", &server, false);
     table.add_client("by this server", &fixture.server, false);
     table
         .test_clients
         .push(("a server".to_owned(), server, true));
-    let expired = table.trust("an expired server", -1, ORDINARY);
+    let expired = table.trust("an expired server", -1, LEAF_EXTENSIONS);
     table
         .test_clients
         .push(("an expired server".to_owned(), expired, false));
-    let of_another_use = format!("{ORDINARY}extendedKeyUsage=serverAuth\n");
-    let other = table.trust("a mere server", 3, &of_another_use);
+    let server_only = format!("{LEAF_EXTENSIONS}extendedKeyUsage=serverAuth\n");
+    let other = table.trust("a serverAuth leaf", 3, &server_only);
     table
         .test_clients
-        .push(("a mere server".to_owned(), other, false));
+        .push(("a serverAuth leaf".to_owned(), other, false));
     table
 }
 
@@ -157,20 +176,20 @@ fn only_cas_can_sign_client_certificates() {
     let table = table(&fixture);
     let trusted = table.trusted();
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
-    let asks = "--client-cert-auth".to_owned();
+    let auth_flag = "--client-cert-auth".to_owned();
     for (which, program) in servers(&oracle) {
-        let arguments = [asks.clone(), flag("trusted-ca-file", &trusted)];
+        let arguments = [auth_flag.clone(), flag("trusted-ca-file", &trusted)];
         let named = launch(program.clone(), &fixture.server, &arguments);
         // Without `--trusted-ca-file`, the system's CAs are trusted.
-        let of_system = launch(program, &fixture.server, &arguments[..1])
+        let system_cas = launch(program, &fixture.server, &arguments[..1])
             .environment("SSL_CERT_FILE", &trusted.display().to_string());
-        for (whose, launch) in [("named", named), ("of the system", of_system)] {
+        for (ca_source, launch) in [("named", named), ("system", system_cas)] {
             let server = launch.start();
             for (who, files, is_good) in &table.test_clients {
                 assert_eq!(
                     is_accepted(&server.endpoint(), &trusted_ca, files, &TLS13),
                     *is_good,
-                    "{which}, authorities {whose}: {who}\n{}",
+                    "{which}, {ca_source} CAs: {who}\n{}",
                     server.stderr.lines_so_far().concat()
                 );
             }

@@ -26,10 +26,10 @@ fn cfssl_certificates_are_accepted() {
     let trusted_ca = chain(&ca).remove(0);
     for (version, is_spoken) in [(&TLS12, false), (&TLS13, true)] {
         // A server certificate is not valid for client authentication.
-        let tried = [&client, &server]
+        let accepted = [&client, &server]
             .map(|files| is_accepted(&running.endpoint(), &trusted_ca, files, version));
         assert_eq!(
-            tried,
+            accepted,
             [is_spoken, false],
             "{version:?}: {}",
             running.stderr.lines_so_far().concat()

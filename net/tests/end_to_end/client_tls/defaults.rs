@@ -47,8 +47,8 @@ impl CertificateRequest<'_> {
         let arguments = format!(
             "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {key} -out {request}"
         );
-        openssl::run(&arguments).expect("a request");
-        let mut made = format!(
+        openssl::run(&arguments).expect("openssl req failed");
+        let mut sign_command = format!(
             "x509 -req -in {request} -CA {} -CAkey {} -set_serial {} -days {} -out {}",
             self.by.certificate.display(),
             self.by.key.display(),
@@ -57,17 +57,19 @@ impl CertificateRequest<'_> {
             files.certificate.display()
         );
         if !self.extensions.is_empty() {
-            std::fs::write(at("ext"), self.extensions).expect("a file write");
-            made += &format!(" -extfile {}", at("ext").display());
+            std::fs::write(at("ext"), self.extensions).expect("failed to write the file");
+            sign_command += &format!(" -extfile {}", at("ext").display());
         }
-        openssl::run(&made).expect("a certificate");
+        openssl::run(&sign_command).expect("openssl x509 failed");
         files
     }
 }
 
 pub fn chain(path: &Path) -> Vec<CertificateDer<'static>> {
-    let found = CertificateDer::pem_file_iter(path).expect("a file");
-    found.map(|item| item.expect("a certificate")).collect()
+    let found = CertificateDer::pem_file_iter(path).expect("invalid PEM");
+    found
+        .map(|item| item.expect("no valid certificate"))
+        .collect()
 }
 
 /// Whether the endpoint accepts a client with this certificate and key.
@@ -89,20 +91,22 @@ pub fn fetch(
 ) -> Vec<u8> {
     let provider = Arc::new(ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(trusted_ca.clone()).expect("a CA");
-    let key = PrivateKeyDer::from_pem_file(&client_cert.key).expect("a key");
+    roots.add(trusted_ca.clone()).expect("invalid CA");
+    let key = PrivateKeyDer::from_pem_file(&client_cert.key).expect("invalid PEM");
     let key = provider.key_provider.load_private_key(key);
-    let certified = CertifiedKey::new(chain(&client_cert.certificate), key.expect("a key"));
+    let certified = CertifiedKey::new(chain(&client_cert.certificate), key.expect("no valid key"));
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
-        .expect("a version")
+        .expect("unsupported TLS version")
         .with_root_certificates(roots)
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-    let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let mut session = ClientConnection::new(Arc::new(config), name).expect("a session");
-    let mut socket = TcpStream::connect(endpoint).expect("the server listens");
+    let name = ServerName::try_from("127.0.0.1").expect("invalid name");
+    let mut session = ClientConnection::new(Arc::new(config), name).expect("TLS setup failed");
+    let mut socket = TcpStream::connect(endpoint).expect("failed to connect");
     let timeout = Some(Duration::from_secs(20));
-    socket.set_read_timeout(timeout).expect("a timeout");
+    socket
+        .set_read_timeout(timeout)
+        .expect("failed to set the read timeout");
     let mut stream = rustls::Stream::new(&mut session, &mut socket);
     // A rejection can surface at any point from here on.
     let request = "GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
@@ -115,11 +119,11 @@ pub fn fetch(
 /// A copy of the certificate with an invalid signature.
 fn forged(of: &Files, folder: &Path, name: &str) -> Files {
     let mut bytes = chain(&of.certificate).remove(0).to_vec();
-    *bytes.last_mut().expect("a signature") ^= 1;
+    *bytes.last_mut().expect("empty certificate") ^= 1;
     let text = base64::engine::general_purpose::STANDARD.encode(bytes);
     let certificate = folder.join(format!("{name}.pem"));
     let pem = format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n");
-    std::fs::write(&certificate, pem).expect("a file write");
+    std::fs::write(&certificate, pem).expect("failed to write the file");
     Files {
         certificate,
         key: of.key.clone(),
@@ -131,7 +135,7 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
     let folder = fixture.path();
     let ours = fixture.ca.write_as_leaf(folder);
     let elsewhere = folder.join("elsewhere");
-    std::fs::create_dir(&elsewhere).expect("a directory");
+    std::fs::create_dir(&elsewhere).expect("mkdir failed");
     // A different CA with the same name.
     let foreign = CertificateAuthority::new("ours").write_as_leaf(&elsewhere);
     let other_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth\n");
@@ -140,14 +144,14 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
     let mut test_clients = Vec::new();
     for (kind, extensions) in [("version 1", ""), ("CA:TRUE", CA_EXTENSIONS)] {
         let mut add = |what: &str, by, days, serial, extensions, is_good| {
-            let made = CertificateRequest {
+            let request = CertificateRequest {
                 by,
                 days,
                 serial,
                 extensions,
             };
             let what = format!("{kind}, {what}");
-            let files = made.make(folder, &what.replace([' ', ',', ':'], "-"));
+            let files = request.make(folder, &what.replace([' ', ',', ':'], "-"));
             test_clients.push((what, files.clone(), is_good));
             files
         };
@@ -158,9 +162,9 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
         // The server's certificate is in the trusted CA file too, but may not sign other certificates.
         add("by a server", &fixture.server, 3, 33, extensions, false);
         if !extensions.is_empty() {
-            add("of another use", &ours, 3, 34, &other_use, false);
-            add("of this use", &ours, 3, 35, &right_use, true);
-            add("with an unknown demand", &ours, 3, 36, &unknown, false);
+            add("wrong key usage", &ours, 3, 34, &other_use, false);
+            add("right key usage", &ours, 3, 35, &right_use, true);
+            add("unknown extension", &ours, 3, 36, &unknown, false);
         }
         let stolen = Files {
             certificate: good.certificate.clone(),
@@ -176,9 +180,11 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
 /// Writes a trusted CA file with the CA and a server certificate that is not a CA.
 fn trusted_with_server(fixture: &Fixture) -> PathBuf {
     let both = [&fixture.trusted_ca, &fixture.server.certificate].map(std::fs::read);
-    let both = both.map(|text| text.expect("a file")).concat();
+    let both = both
+        .map(|text| text.expect("failed to read the file"))
+        .concat();
     let path = fixture.path().join("believed.pem");
-    std::fs::write(&path, both).expect("a file write");
+    std::fs::write(&path, both).expect("failed to write the file");
     path
 }
 
@@ -188,7 +194,7 @@ fn default_openssl_certificates_are_validated_as_in_etcd() {
         return;
     };
     if openssl::run("version").is_none() {
-        return notice("skipped the certificates of openssl: it is not there");
+        return notice("skipped default certificates: openssl is not installed");
     }
     let fixture = Fixture::new();
     let test_clients = test_clients(&fixture);
@@ -222,10 +228,10 @@ fn default_openssl_certificates_are_validated_as_in_etcd() {
     }
     // A server can use a version 1 certificate too. It has no host names, so clients must skip verification.
     let (_, own, _) = &test_clients[0];
-    let blindly = ["--insecure-skip-tls-verify".to_owned()];
+    let skip_verify = ["--insecure-skip-tls-verify".to_owned()];
     for (which, program) in servers(&oracle) {
         let server = start(program, own, &[]);
-        let response = put(&oracle, &server, "https", &blindly);
+        let response = put(&oracle, &server, "https", &skip_verify);
         assert_eq!(response.code, Some(0), "{which}: a server with version 1");
     }
 }

@@ -29,7 +29,7 @@ const REQUESTS: [&[&str]; 13] = [
 
 /// Runs curl and returns the body, HTTP version, status and content type. Returns `None` if curl is missing.
 fn fetch(server: &Server, trust_arguments: &[String], arguments: &[&str]) -> Option<String> {
-    let (path, arguments) = arguments.split_last().expect("a path");
+    let (path, arguments) = arguments.split_last().expect("invalid path");
     let output = Command::new("curl")
         .args(["-sS", "--http2", "--path-as-is", "--max-time", "20"])
         .args(["-w", "\n%{http_version} %{http_code} %{content_type}"])
@@ -45,7 +45,7 @@ fn fetch(server: &Server, trust_arguments: &[String], arguments: &[&str]) -> Opt
     );
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let differing = r#"(?i)"(cluster_id|member_id|raft_term)": *"\d+"|date: .*"#;
-    let masked = Regex::new(differing).expect("a pattern");
+    let masked = Regex::new(differing).expect("invalid regex");
     let masked = masked.replace_all(&text, "#");
     let masked = masked.replace("proto:\u{a0}", "proto: ");
     // Headers come in any order.
@@ -75,7 +75,7 @@ fn http_endpoints_are_served_over_http2() {
         let [expected, response] =
             [&etcd, &own].map(|server| fetch(server, &trust_arguments, arguments));
         let Some(response) = response else {
-            return notice("HTTP over HTTP/2 is not tried: there is no curl");
+            return notice("skipped HTTP over HTTP/2: curl is not installed");
         };
         assert_eq!(Some(&response), expected.as_ref(), "{arguments:?}");
         assert!(response.contains("\n2 "), "{arguments:?}: {response}");
@@ -97,7 +97,7 @@ fn send_large_bodies(server: &Server, trust_arguments: &[String], folder: &Path)
     let value = "QUJD".repeat(300_000);
     let file = folder.join("large.json");
     let put = format!(r#"{{"key":"bGFyZ2U=","value":"{value}"}}"#);
-    std::fs::write(&file, put).expect("a file write");
+    std::fs::write(&file, put).expect("failed to write the file");
     let body = format!("@{}", file.display());
     let put = fetch(server, trust_arguments, &["-d", &body, "/v3/kv/put"]).unwrap_or_default();
     assert!(put.contains("\n2 200 "), "{put}");
@@ -105,7 +105,7 @@ fn send_large_bodies(server: &Server, trust_arguments: &[String], folder: &Path)
     let read = fetch(server, trust_arguments, &read).unwrap_or_default();
     assert!(read.contains(&value), "{} bytes", read.len());
     // curl reports an error if the server does not read its request body.
-    std::fs::write(&file, "A".repeat(60_000)).expect("a file write");
+    std::fs::write(&file, "A".repeat(60_000)).expect("failed to write the file");
     let version = fetch(server, trust_arguments, &["-d", &body, "/version"]).unwrap_or_default();
     assert!(version.contains("\n2 405 "), "{version}");
 }
@@ -132,7 +132,7 @@ fn the_gateway_rejects_a_certificate_with_a_common_name() {
         let server = start(program, &fixture.server, &arguments);
         let range = ["-d", r#"{"key":"YQ=="}"#, "/v3/kv/range"];
         let Some(before) = fetch(&server, &trust_arguments, &range) else {
-            return notice("names and the gateway are not tried: there is no curl");
+            return notice("skipped gateway common names: curl is not installed");
         };
         assert!(before.contains("\n2 200 "), "{which}: {before}");
         let etcdctl = reeve_testing::etcdctl::Etcdctl {

@@ -19,10 +19,10 @@ fn the_cipher_suite_list_may_include_obsolete_suites() {
     let fixture = Fixture::new();
     let suites =
         "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_GCM_SHA256";
-    let trusts = [flag("cacert", &fixture.trusted_ca)];
+    let ca_flag = [flag("cacert", &fixture.trusted_ca)];
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &[suites.to_owned()]);
-        let response = put(&oracle, &server, "https", &trusts);
+        let response = put(&oracle, &server, "https", &ca_flag);
         assert_eq!(response.code, Some(0), "{which}");
     }
 }
@@ -62,10 +62,12 @@ fn handshakes_time_out_after_ten_seconds() {
             for said in [&b""[..], b"\x16\x03\x01\x02\x00\x01"] {
                 scope.spawn(move || {
                     let mut socket =
-                        TcpStream::connect(server.endpoint()).expect("a listening port");
+                        TcpStream::connect(server.endpoint()).expect("failed to connect");
                     let timeout = Some(Duration::from_secs(60));
-                    socket.set_read_timeout(timeout).expect("a timeout");
-                    socket.write_all(said).expect("a socket write");
+                    socket
+                        .set_read_timeout(timeout)
+                        .expect("failed to set the read timeout");
+                    socket.write_all(said).expect("write failed");
                     let started_at = Instant::now();
                     let ended = socket.read_to_end(&mut Vec::new());
                     let took = started_at.elapsed();

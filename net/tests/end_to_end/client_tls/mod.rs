@@ -51,7 +51,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Fixture {
-        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let folder =
+            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
         let ca = CertificateAuthority::new("ours");
         Fixture {
             trusted_ca: ca.write(folder.path()),
@@ -74,8 +75,8 @@ impl Fixture {
     /// Writes a CRL in DER, the only encoding that etcd reads.
     fn revoke(&self, serials: &[u64]) -> PathBuf {
         let list = self.ca.revoke(self.path(), serials);
-        let der = CertificateRevocationListDer::from_pem_file(&list).expect("a list");
-        std::fs::write(&list, der).expect("a file write");
+        let der = CertificateRevocationListDer::from_pem_file(&list).expect("invalid PEM");
+        std::fs::write(&list, der).expect("failed to write the file");
         list
     }
 }
@@ -154,15 +155,16 @@ fn clients_that_trust_the_server_certificate_are_served() {
         return;
     };
     let fixture = Fixture::new();
-    let trusts = vec![flag("cacert", &fixture.trusted_ca)];
-    let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
-    let doubts = vec![flag(
+    let right_ca = vec![flag("cacert", &fixture.trusted_ca)];
+    let other =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
+    let wrong_ca = vec![flag(
         "cacert",
         &CertificateAuthority::new("other").write(other.path()),
     )];
     let clients = [
-        ("trusts the server's CA", trusts.clone(), true),
-        ("trusts another CA", doubts, false),
+        ("trusts the server's CA", right_ca.clone(), true),
+        ("trusts another CA", wrong_ca, false),
         (
             "skips verification",
             vec!["--insecure-skip-tls-verify".to_owned()],
@@ -172,7 +174,7 @@ fn clients_that_trust_the_server_certificate_are_served() {
     assert_accepts(&oracle, &fixture.server, &[], &clients);
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &[]);
-        let response = put(&oracle, &server, "http", &trusts);
+        let response = put(&oracle, &server, "http", &right_ca);
         assert_ne!(response.code, Some(0), "{which}: without TLS");
     }
 }
@@ -183,7 +185,8 @@ fn client_cert_auth_requires_a_valid_certificate() {
         return;
     };
     let fixture = Fixture::new();
-    let other = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let other =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let foreign = CertificateAuthority::new("other").issue(other.path(), "foreign", CLIENT);
     let expired = Subject {
         days: -1,
@@ -194,7 +197,7 @@ fn client_cert_auth_requires_a_valid_certificate() {
         serial: 22,
         ..CLIENT
     };
-    let here = Subject {
+    let loopback = Subject {
         serial: 23,
         hosts: &["127.0.0.1"],
         ..CLIENT
@@ -209,15 +212,23 @@ fn client_cert_auth_requires_a_valid_certificate() {
         arguments.extend(files.iter().flat_map(certificate_flags));
         arguments
     };
-    let made = |name: &str, subject| with(Some(fixture.client(name, subject)));
+    let flags_for = |name: &str, subject| with(Some(fixture.client(name, subject)));
     let clients = [
         ("without a certificate", with(None), false),
-        ("with a good one", made("good", CLIENT), true),
+        ("with a good one", flags_for("good", CLIENT), true),
         ("from another CA", with(Some(foreign)), false),
-        ("with one that has expired", made("expired", expired), false),
-        ("with a revoked one", made("revoked", revoked), false),
-        ("from where its certificate says", made("here", here), true),
-        ("from elsewhere", made("elsewhere", elsewhere), true),
+        (
+            "with one that has expired",
+            flags_for("expired", expired),
+            false,
+        ),
+        ("with a revoked one", flags_for("revoked", revoked), false),
+        (
+            "from an address in its SANs",
+            flags_for("here", loopback),
+            true,
+        ),
+        ("from elsewhere", flags_for("elsewhere", elsewhere), true),
     ];
     let arguments = [
         "--client-cert-auth".to_owned(),
@@ -270,12 +281,12 @@ fn common_private_key_formats_are_accepted() {
     };
     let fixture = Fixture::new();
     let Some(written) = openssl::write_all(fixture.path()) else {
-        notice("skipped the keys of openssl: it is not there");
+        notice("skipped key formats: openssl is not installed");
         return;
     };
     for (form, files) in written {
-        let trusts = vec![flag("cacert", &files.certificate)];
-        assert_accepts(&oracle, &files, &[], &[(form, trusts, true)]);
+        let right_ca = vec![flag("cacert", &files.certificate)];
+        assert_accepts(&oracle, &files, &[], &[(form, right_ca, true)]);
     }
 }
 
@@ -297,7 +308,8 @@ fn changed_files_are_reloaded_without_a_restart() {
 
     // Replace the files with a new CA and its certificates.
     let next = CertificateAuthority::new("next");
-    let own = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let own =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let mut second = vec![flag("cacert", &next.write(own.path()))];
     second.extend(certificate_flags(&next.issue(own.path(), "client", CLIENT)));
     next.issue(fixture.path(), "server", SERVER);
@@ -317,7 +329,7 @@ fn changed_files_are_reloaded_without_a_restart() {
     );
 
     // An invalid file is ignored, and clients are still served.
-    std::fs::write(&fixture.server.key, "not a key").expect("a file write");
+    std::fs::write(&fixture.server.key, "not a key").expect("failed to write the file");
     std::thread::sleep(Duration::from_secs(3));
     assert_eq!(put(&oracle, &server, "https", &second).code, Some(0));
 }
@@ -336,13 +348,13 @@ fn auto_tls_generates_a_certificate() {
             .argument(format!("--advertise-client-urls={url}"))
             .argument("--auto-tls")
             .start();
-        let made = server
+        let flags_for = server
             .data_dir()
             .join("fixtures")
             .join("client")
             .join("cert.pem");
-        let trusts = [flag("cacert", &made)];
-        let response = put(&oracle, &server, "https", &trusts);
+        let right_ca = [flag("cacert", &flags_for)];
+        let response = put(&oracle, &server, "https", &right_ca);
         let error = String::from_utf8_lossy(&response.stderr);
         assert_eq!(response.code, Some(0), "{which}: {error}");
     }
@@ -353,7 +365,7 @@ fn invalid_tls_files_are_refused_at_startup() {
     let fixture = Fixture::new();
     let url = "--listen-client-urls=https://127.0.0.1:1";
     let broken = fixture.path().join("broken");
-    std::fs::write(&broken, "not a key").expect("a file write");
+    std::fs::write(&broken, "not a key").expect("failed to write the file");
     let cases: [(&[String], &str); 4] = [
         (&[], "KeyFile and CertFile are not presented"),
         (
@@ -401,7 +413,7 @@ fn one_port_serves_clients_with_and_without_tls() {
             .client_port(port)
             .start();
         // A client that sends nothing must not hold up the others.
-        let _silent = std::net::TcpStream::connect(server.endpoint()).expect("a connection");
+        let _silent = std::net::TcpStream::connect(server.endpoint()).expect("failed to connect");
         let timeout = "--command-timeout=30s".to_owned();
         let secure = [timeout.clone(), flag("cacert", &fixture.trusted_ca)];
         for (scheme, arguments) in [("http", &[timeout][..]), ("https", &secure)] {

@@ -20,7 +20,7 @@ const USERS: [&str; 8] = [
     "auth enable",
 ];
 
-const TRIED: [&str; 4] = ["get a", "get b", "put a other", "user list"];
+const COMMANDS: [&str; 4] = ["get a", "get b", "put a other", "user list"];
 
 #[test]
 #[allow(clippy::too_many_lines, reason = "a row for each name")]
@@ -40,16 +40,16 @@ fn the_common_name_identifies_the_user() {
         request.display()
     );
     if openssl::run(&openssl_arguments).is_none() {
-        return notice("skipped logins by certificates: openssl is not there");
+        return notice("skipped logins by certificates: openssl is not installed");
     }
-    let made = format!(
+    let sign_command = format!(
         "x509 -req -in {} -CA {} -CAkey {} -set_serial 77 -days 3 -out {}",
         request.display(),
         ours.certificate.display(),
         ours.key.display(),
         anonymous.certificate.display()
     );
-    openssl::run(&made).expect("a certificate");
+    openssl::run(&sign_command).expect("openssl x509 failed");
     let arguments = [
         "--client-cert-auth".to_owned(),
         flag("trusted-ca-file", &fixture.trusted_ca),
@@ -84,16 +84,16 @@ fn the_common_name_identifies_the_user() {
             ("eve", &eve),
             ("nobody", &anonymous),
         ];
-        let tried = test_clients.iter().flat_map(|(who, files)| {
+        let outcomes = test_clients.iter().flat_map(|(who, files)| {
             let run = &run;
-            TRIED.map(|command| (format!("{who}: {command}"), run(files, command)))
+            COMMANDS.map(|command| (format!("{who}: {command}"), run(files, command)))
         });
-        tried.collect::<Vec<_>>()
+        outcomes.collect::<Vec<_>>()
     });
     let [etcd, own] = results;
     assert_eq!(own, etcd);
     let is_done = |what: &str| {
-        let found = own.iter().find(|(tried, _)| tried == what);
+        let found = own.iter().find(|(label, _)| label == what);
         found.map(|(_, (code, ..))| *code == Some(0))
     };
     assert_eq!(
@@ -133,9 +133,9 @@ fn revoked_certificates_are_refused_on_every_port() {
         ];
         let server = start(program, &fixture.server, &arguments);
         for address in &addresses {
-            let tried =
+            let outcomes =
                 [&good, &revoked].map(|files| is_accepted(address, &trusted_ca, files, &TLS13));
-            assert_eq!(tried, [true, false], "{which}: {address}");
+            assert_eq!(outcomes, [true, false], "{which}: {address}");
         }
         let mut tls_flags = vec![flag("cacert", &fixture.trusted_ca)];
         tls_flags.extend(certificate_flags(&revoked));
@@ -156,10 +156,10 @@ fn a_file_may_hold_several_crls() {
     let fixture = Fixture::new();
     let lists = [22, 23].map(|serial| {
         let list = fixture.ca.revoke(fixture.path(), &[serial]);
-        std::fs::read(list).expect("a list")
+        std::fs::read(list).expect("failed to read the file")
     });
     let both = fixture.path().join("both.pem");
-    std::fs::write(&both, lists.concat()).expect("a file write");
+    std::fs::write(&both, lists.concat()).expect("failed to write the file");
     let arguments = [
         "--client-cert-auth".to_owned(),
         flag("trusted-ca-file", &fixture.trusted_ca),
@@ -169,7 +169,7 @@ fn a_file_may_hold_several_crls() {
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     for (serial, is_good) in [(22, false), (23, false), (24, true)] {
         let files = fixture.client("client", Subject { serial, ..CLIENT });
-        let tried = is_accepted(&server.endpoint(), &trusted_ca, &files, &TLS13);
-        assert_eq!(tried, is_good, "{serial}");
+        let outcomes = is_accepted(&server.endpoint(), &trusted_ca, &files, &TLS13);
+        assert_eq!(outcomes, is_good, "{serial}");
     }
 }

@@ -14,7 +14,7 @@ fn peer_certificates_are_validated_as_configured() {
         return;
     };
     let fixture = Fixture::new();
-    let made = |file, serial, hosts: &'static [&'static str]| {
+    let issue = |file, serial, hosts: &'static [&'static str]| {
         let subject = Subject {
             serial,
             hosts,
@@ -23,11 +23,11 @@ fn peer_certificates_are_validated_as_configured() {
         fixture.client(file, subject)
     };
     let test_clients = [
-        (made("good", 40, &["127.0.0.1", "a.example"]), true),
-        (made("revoked", 22, &["127.0.0.1", "a.example"]), false),
-        (made("unnamed", 41, &["127.0.0.1"]), false),
+        (issue("good", 40, &["127.0.0.1", "a.example"]), true),
+        (issue("revoked", 22, &["127.0.0.1", "a.example"]), false),
+        (issue("unnamed", 41, &["127.0.0.1"]), false),
         // Accepted because of `--peer-skip-client-san-verification`.
-        (made("elsewhere", 42, &["10.9.8.7", "a.example"]), true),
+        (issue("elsewhere", 42, &["10.9.8.7", "a.example"]), true),
     ];
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     for (which, program) in servers(&oracle) {

@@ -22,15 +22,15 @@ fn negotiated(
     known: &[&'static SupportedProtocolVersion],
 ) -> Option<ProtocolVersion> {
     let mut roots = RootCertStore::empty();
-    roots.add(chain(trusted_ca).remove(0)).expect("a CA");
+    roots.add(chain(trusted_ca).remove(0)).expect("invalid CA");
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(known)
-        .expect("versions")
+        .expect("unsupported TLS version")
         .with_root_certificates(roots)
         .with_no_client_auth();
-    let name = ServerName::try_from("127.0.0.1").expect("a name");
-    let mut session = ClientConnection::new(Arc::new(config), name).expect("a session");
-    let mut socket = TcpStream::connect(endpoint).expect("the server listens");
+    let name = ServerName::try_from("127.0.0.1").expect("invalid name");
+    let mut session = ClientConnection::new(Arc::new(config), name).expect("TLS setup failed");
+    let mut socket = TcpStream::connect(endpoint).expect("failed to connect");
     session.complete_io(&mut socket).ok()?;
     session.protocol_version()
 }

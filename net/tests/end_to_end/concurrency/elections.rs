@@ -75,7 +75,7 @@ impl Scenario {
             let leaders = client
                 .stream_raw(OBSERVE, tokio_stream::once(request))
                 .await;
-            leaders.expect("an Observe stream")
+            leaders.expect("Observe failed")
         });
         tokio::time::sleep(BLOCKED_AFTER).await;
         observing
@@ -83,9 +83,11 @@ impl Scenario {
 
     async fn observed(&mut self, leaders: &mut Streaming<Bytes>) {
         let message = tokio::time::timeout(RESPONSE_TIMEOUT, leaders.message()).await;
-        let message = message.expect("a message in time");
-        let message = message.expect("a message").expect("an open stream");
-        let leader = LeaderResponse::decode(message).expect("a leader");
+        let message = message.expect("no message in time");
+        let message = message
+            .expect("no message")
+            .expect("the stream must be open");
+        let leader = LeaderResponse::decode(message).expect("invalid response");
         self.record(describe(OBSERVE, Ok(leader)));
     }
 }
@@ -125,9 +127,9 @@ fn observers_see_every_leader() {
         scenario.grant(&[1, 2]).await;
         let early = scenario.observe().await;
         scenario.campaign(1, "one").await;
-        let mut early = early.await.expect("no panic");
+        let mut early = early.await.expect("the task panicked");
         scenario.observed(&mut early).await;
-        let mut late = scenario.observe().await.await.expect("no panic");
+        let mut late = scenario.observe().await.await.expect("the task panicked");
         scenario.observed(&mut late).await;
         scenario.proclaim(key(1, 2), "more").await;
         scenario.observed(&mut early).await;

@@ -98,17 +98,20 @@ fn a_lock_request_without_a_lease_gets_a_new_lease() {
     let server = Launch::under_test().start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let locked: LockResponse = client.call(LOCK, &lock_request(0)).await.expect("a lock");
-        let key = std::str::from_utf8(&locked.key).expect("a name");
-        let lease = key.strip_prefix("jobs/").expect("the lock's prefix");
+        let locked: LockResponse = client
+            .call(LOCK, &lock_request(0))
+            .await
+            .expect("lock failed");
+        let key = std::str::from_utf8(&locked.key).expect("invalid UTF-8");
+        let lease = key.strip_prefix("jobs/").expect("wrong lock prefix");
         let request = LeaseTimeToLiveRequest {
-            id: i64::from_str_radix(lease, 16).expect("a lease"),
+            id: i64::from_str_radix(lease, 16).expect("invalid hex number"),
             keys: true,
         };
         let lease: LeaseTimeToLiveResponse = client
             .call(LEASE_TIME_TO_LIVE, &request)
             .await
-            .expect("a lease");
+            .expect("TimeToLive failed");
         assert_eq!(
             (lease.granted_ttl, &lease.keys[..]),
             (60, &[locked.key][..])

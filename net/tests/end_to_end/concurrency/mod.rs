@@ -35,7 +35,7 @@ struct Scenario {
 
 /// Runs a scenario against the server under test, and against etcd if it is available.
 fn compare(name: &str, scenario: impl AsyncFn(&mut Scenario)) {
-    let tell = |launch: Launch| {
+    let transcript_of = |launch: Launch| {
         let server = launch.start();
         run(async {
             let client = Client::connect(&server.endpoint()).await;
@@ -45,10 +45,13 @@ fn compare(name: &str, scenario: impl AsyncFn(&mut Scenario)) {
             state.lines
         })
     };
-    let own = tell(Launch::under_test());
+    let own = transcript_of(Launch::under_test());
     if let Some(oracle) = Oracle::find(name) {
-        let expected = tell(Launch::program(oracle.etcd()));
-        assert_eq!(own, expected, "{name}: under test, etcd");
+        let expected = transcript_of(Launch::program(oracle.etcd()));
+        assert_eq!(
+            own, expected,
+            "{name} differs (left: under test, right: etcd)"
+        );
     }
 }
 
@@ -63,7 +66,7 @@ impl Scenario {
             let request = LeaseGrantRequest { id, ttl: 1000 };
             let granted: Result<LeaseGrantResponse, _> =
                 self.client.call(lease_methods::LEASE_GRANT, &request).await;
-            granted.expect("a lease");
+            granted.expect("lease grant failed");
         }
     }
 
@@ -73,7 +76,7 @@ impl Scenario {
             .client
             .call(lease_methods::LEASE_REVOKE, &request)
             .await;
-        revoked.expect("a lease revocation");
+        revoked.expect("lease revoke failed");
     }
 
     /// Sends a request and records the result.
@@ -83,8 +86,8 @@ impl Scenario {
     }
 
     async fn revision(&mut self) -> i64 {
-        let response = self.client.get(b"any").await.expect("a read");
-        response.header.expect("a header").revision
+        let response = self.client.get(b"any").await.expect("read failed");
+        response.header.expect("missing header").revision
     }
 
     /// Sends a request that must write its key and then block. [`Scenario::end`] records its result.
@@ -99,7 +102,7 @@ impl Scenario {
             let response = client.call_raw(path, request).await;
             describe(
                 path,
-                response.map(|response| A::decode(response).expect("a response")),
+                response.map(|response| A::decode(response).expect("no valid response")),
             )
         });
         // Later requests must not overtake the write, however slow the server is.
@@ -116,19 +119,29 @@ impl Scenario {
     /// Records the result of a blocked request.
     async fn end(&mut self, waiting: Waiting) {
         let line = tokio::time::timeout(RESPONSE_TIMEOUT, waiting.0).await;
-        self.record(line.expect("a response in time").expect("no panic"));
+        self.record(
+            line.expect("no response in time")
+                .expect("the task panicked"),
+        );
     }
 
     /// Waits until a key is deleted, and records that.
     async fn until_gone(&mut self, key: &[u8]) {
         let gone = async {
-            while !self.client.get(key).await.expect("a read").kvs.is_empty() {
+            while !self
+                .client
+                .get(key)
+                .await
+                .expect("read failed")
+                .kvs
+                .is_empty()
+            {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
         tokio::time::timeout(RESPONSE_TIMEOUT, gone)
             .await
-            .expect("the key is deleted");
+            .expect("the key was not deleted");
         self.record(format!("{} is gone", key.escape_ascii()));
     }
 }
@@ -152,7 +165,7 @@ trait Comparable: Message + Default + std::fmt::Debug + 'static {
 fn describe<A: Comparable>(path: &str, response: Result<A, tonic::Status>) -> String {
     match response {
         Ok(mut response) => {
-            let header = response.header().as_mut().expect("a header");
+            let header = response.header().as_mut().expect("missing header");
             assert!(header.cluster_id != 0 && header.member_id != 0 && header.raft_term != 0);
             (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
             format!("{path}: {response:?}")

@@ -62,7 +62,10 @@ impl Store {
         let acknowledged = || written.iter().flat_map(|writer| &writer.acknowledged);
         let mut seen = BTreeSet::new();
         for (revision, pairs) in acknowledged() {
-            assert!(seen.insert(revision), "{pairs:?}: {revision} is taken");
+            assert!(
+                seen.insert(revision),
+                "{pairs:?}: revision {revision} is already used"
+            );
             assert!(
                 *revision > self.revision,
                 "{pairs:?} got revision {revision}, but the store had already reached {}",
@@ -78,7 +81,10 @@ impl Store {
         let mut client = Client::connect(endpoint).await;
         for (round, expected) in (0..).zip(&self.rounds) {
             let (found, _) = read(&mut client, round).await;
-            assert!(found == *expected, "round {round} has changed since");
+            assert!(
+                found == *expected,
+                "round {round} changed after it was verified"
+            );
         }
     }
 }
@@ -94,12 +100,15 @@ async fn read(client: &mut Client, round: u64) -> (BTreeMap<String, Version>, i6
     let response: RangeResponse = client
         .call(kv_methods::RANGE, &request)
         .await
-        .expect("a range");
+        .expect("range failed");
     let pairs = response.kvs.into_iter().map(|pair| {
-        let key = String::from_utf8(pair.key.to_vec()).expect("keys are text");
+        let key = String::from_utf8(pair.key.to_vec()).expect("invalid UTF-8");
         (key, (pair.mod_revision, pair.value))
     });
-    (pairs.collect(), response.header.expect("a header").revision)
+    (
+        pairs.collect(),
+        response.header.expect("missing header").revision,
+    )
 }
 
 fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut BTreeSet<String>) {
@@ -109,7 +118,7 @@ fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut
             last.insert(&pair.key, (*revision, pair));
         }
     }
-    let mut carried_out = BTreeSet::new();
+    let mut applied = BTreeSet::new();
     for pair in &writer.unanswered {
         let before = last.remove(pair.key.as_str());
         let now = found.get(&pair.key);
@@ -121,11 +130,11 @@ fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut
             }
             _ => assert_found(before, now),
         }
-        carried_out.insert(done);
+        applied.insert(done);
         known.insert(pair.key.clone());
     }
     assert!(
-        carried_out.len() <= 1,
+        applied.len() <= 1,
         "a transaction was partly applied: {:?}",
         writer.unanswered
     );
@@ -167,7 +176,7 @@ async fn check_old_values(client: &mut Client, writer: &Written, random: &mut Ra
         let response: RangeResponse = client
             .call(kv_methods::RANGE, &request)
             .await
-            .expect("a historical range");
+            .expect("range failed");
         let found = response.kvs.first();
         let found = found.map(|found| (found.mod_revision, found.value.clone()));
         assert_found(Some((*revision, pair)), found.as_ref());

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 const CONNECTIONS: usize = 1_000;
 /// The allowed server memory per connection.
-const BYTES_EACH: u64 = 256 << 10;
+const BYTES_PER_CONNECTION: u64 = 256 << 10;
 
 #[test]
 fn unfinished_requests_use_little_memory() {
@@ -16,16 +16,16 @@ fn unfinished_requests_use_little_memory() {
     raise_open_file_limit();
     let (mut server, mut background) = fresh();
     let before = resident_bytes(server.pid());
-    let beginnings = [
+    let partial_requests = [
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n{\"key\":\"".to_owned(),
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"key\":\"\r\n".to_owned(),
         format!("GET /health HTTP/1.1\r\nA: {}", "a".repeat(10_000)),
         "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n{\"create_request\":".to_owned(),
     ];
-    let mute: Vec<Http> = (0..CONNECTIONS)
+    let stalled: Vec<Http> = (0..CONNECTIONS)
         .map(|number| {
             let mut http = Http::connect(&server.endpoint());
-            assert!(http.send(beginnings[number % beginnings.len()].as_bytes()));
+            assert!(http.send(partial_requests[number % partial_requests.len()].as_bytes()));
             http
         })
         .collect();
@@ -37,8 +37,11 @@ fn unfinished_requests_use_little_memory() {
         started_at.elapsed()
     );
     let grown = resident_bytes(server.pid()).saturating_sub(before);
-    assert!(grown <= CONNECTIONS as u64 * BYTES_EACH, "{grown} bytes");
-    drop(mute);
+    assert!(
+        grown <= CONNECTIONS as u64 * BYTES_PER_CONNECTION,
+        "{grown} bytes"
+    );
+    drop(stalled);
     assert!(server.is_running());
     server.assert_log_is_clean();
 }
@@ -58,7 +61,7 @@ fn unread_responses_are_not_buffered() {
         "POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
-    let mute: Vec<Http> = (0..40)
+    let stalled: Vec<Http> = (0..40)
         .map(|_| {
             let mut http = Http::connect(&server.endpoint());
             assert!(http.send(request.as_bytes()));
@@ -69,7 +72,7 @@ fn unread_responses_are_not_buffered() {
     // Each response is 32 MiB of JSON.
     let grown = resident_bytes(server.pid()).saturating_sub(before);
     assert!(grown < 400 << 20, "{grown} bytes");
-    drop(mute);
+    drop(stalled);
 }
 
 #[test]

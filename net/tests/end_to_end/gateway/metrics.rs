@@ -14,7 +14,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 /// The metrics that etcd's own alerts and dashboard use.
-const WATCHED: &[&str] = &[
+const DASHBOARD_METRICS: &[&str] = &[
     "etcd_server_has_leader",
     "etcd_server_proposals_committed_total",
     "etcd_server_proposals_applied_total",
@@ -51,15 +51,15 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
     let mut shapes: BTreeMap<String, Shape> = BTreeMap::new();
     for line in text.lines() {
         if let Some(declared) = line.strip_prefix("# TYPE ") {
-            let (name, kind) = declared.split_once(' ').expect("a type");
+            let (name, kind) = declared.split_once(' ').expect("missing type");
             let before = shapes.insert(name.to_owned(), Shape::default());
             assert!(before.is_none(), "{name} is declared twice");
-            kind.clone_into(&mut shapes.get_mut(name).expect("a known name").kind);
+            kind.clone_into(&mut shapes.get_mut(name).expect("unknown name").kind);
         }
         if line.starts_with('#') {
             continue;
         }
-        let (series, value) = line.rsplit_once(' ').expect("a value");
+        let (series, value) = line.rsplit_once(' ').expect("missing value");
         assert!(value.parse::<f64>().is_ok() || value == "+Inf", "{line}");
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
         let family = ["_bucket", "_sum", "_count"]
@@ -89,7 +89,7 @@ fn shapes(text: &str) -> BTreeMap<String, Shape> {
 fn scrape(endpoint: &str) -> String {
     let response = Http::connect(endpoint).request("GET", "/metrics", &[], "");
     assert_eq!(response.status, 200);
-    let kind = response.header("content-type").expect("a type");
+    let kind = response.header("content-type").expect("missing type");
     assert!(kind.starts_with("text/plain; version=0.0.4"), "{kind}");
     response.body
 }
@@ -113,7 +113,7 @@ fn metrics_used_by_etcd_dashboards_exist() {
     });
     let text = scrape(&server.endpoint());
     let known = shapes(&text);
-    let missing: Vec<_> = WATCHED
+    let missing: Vec<_> = DASHBOARD_METRICS
         .iter()
         .filter(|name| !known.contains_key(**name))
         .collect();
@@ -122,7 +122,7 @@ fn metrics_used_by_etcd_dashboards_exist() {
         let found = text
             .lines()
             .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        found.map_or(-1.0, |value| value.parse::<f64>().expect("a number"))
+        found.map_or(-1.0, |value| value.parse::<f64>().expect("not a number"))
     };
     assert_eq!(value("etcd_server_has_leader"), 1.0);
     assert_eq!(value("etcd_server_proposals_pending"), 0.0);
@@ -182,10 +182,10 @@ fn request_counters(text: &str, names: &[&str]) -> Vec<String> {
         let labels = line.strip_prefix("etcd_server_request_duration_seconds_count{")?;
         let (labels, count) = labels.rsplit_once(' ')?;
         // etcd also times its internal requests, such as revoking expired leases.
-        let is_its_own = ["\"Cluster", "\"LeaseRevoke"]
+        let is_internal = ["\"Cluster", "\"LeaseRevoke"]
             .iter()
             .any(|label| labels.contains(label));
-        (!is_its_own).then(|| format!("{labels} {count}"))
+        (!is_internal).then(|| format!("{labels} {count}"))
     });
     let is_applied = |line: &&str| {
         let labels = line.strip_prefix("etcd_server_apply_duration_seconds_count{op=\"");
@@ -247,7 +247,7 @@ fn watch(endpoint: &str) -> Http {
     let head = format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
     http.send(format!("{head}{create}").as_bytes());
     assert_eq!(http.head().status, 200);
-    http.chunk().expect("the first chunk");
+    http.chunk().expect("no first chunk");
     http
 }
 
@@ -313,10 +313,12 @@ fn scrapes_are_compressed_on_request_and_do_not_block_others() {
     let length = head
         .header("content-length")
         .and_then(|text| text.parse().ok());
-    let packed = http.take(length.expect("a length"));
+    let packed = http.take(length.expect("invalid length"));
     let mut text = String::new();
     let mut unpacking = flate2::read::GzDecoder::new(&packed[..]);
-    unpacking.read_to_string(&mut text).expect("gzip");
+    unpacking
+        .read_to_string(&mut text)
+        .expect("invalid gzip data");
     assert!(text.contains("\netcd_server_has_leader 1\n"), "{text}");
     assert!(
         packed.len() * 5 < text.len(),
@@ -325,15 +327,15 @@ fn scrapes_are_compressed_on_request_and_do_not_block_others() {
         text.len()
     );
     // Clients that scrape repeatedly without reading the responses are delayed, and do not block other clients.
-    let greedy = (0..10).map(|_| {
+    let scrapers = (0..10).map(|_| {
         let mut http = Http::connect(&server.endpoint());
         http.send(&b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(3));
         http
     });
-    let greedy: Vec<Http> = greedy.collect();
+    let scrapers: Vec<Http> = scrapers.collect();
     let put = http.request("POST", "/v3/kv/put", &[], r#"{"key":"YQ=="}"#);
     assert_eq!(put.status, 200);
-    for mut http in greedy {
+    for mut http in scrapers {
         assert_eq!([(); 3].map(|()| http.response("GET").status), [200; 3]);
     }
 }

@@ -20,8 +20,8 @@ impl Mask {
     fn of(server: &Server) -> Mask {
         let mut http = Http::connect(&server.endpoint());
         let response = http.request("POST", "/v3/maintenance/status", &[], "{}");
-        let status: serde_json::Value = serde_json::from_str(&response.body).expect("JSON");
-        let id = |value: &serde_json::Value| value.as_str().expect("an id").to_owned();
+        let status: serde_json::Value = serde_json::from_str(&response.body).expect("invalid JSON");
+        let id = |value: &serde_json::Value| value.as_str().expect("not a string").to_owned();
         let header = &status["header"];
         Mask {
             ids: vec![
@@ -108,7 +108,8 @@ impl Side {
             self.http = Http::connect(&self.endpoint);
         }
         if path.ends_with("authenticate") && response.status == 200 {
-            let parsed: serde_json::Value = serde_json::from_str(&response.body).expect("JSON");
+            let parsed: serde_json::Value =
+                serde_json::from_str(&response.body).expect("invalid JSON");
             self.token = parsed["token"].as_str().map(str::to_owned);
             return (200, String::new(), None);
         }
@@ -199,9 +200,9 @@ fn large_responses_are_chunked_and_complete() {
         r#"{"key":"YQ==","range_end":"eg=="}"#,
     );
     assert_eq!(response.status, 200);
-    let parsed: serde_json::Value = serde_json::from_str(&response.body).expect("JSON");
+    let parsed: serde_json::Value = serde_json::from_str(&response.body).expect("invalid JSON");
     assert_eq!(parsed["count"], "4");
-    let values = parsed["kvs"].as_array().expect("a list").iter();
+    let values = parsed["kvs"].as_array().expect("not a JSON array").iter();
     assert!(
         values
             .map(|pair| &pair["value"])
@@ -258,8 +259,13 @@ fn http_1_0_and_absolute_urls_are_handled_as_in_etcd() {
             let response = http.response(method);
             let header = |name| response.header(name).map(str::to_owned);
             let headers = ["content-type", "grpc-metadata-content-type"].map(header);
-            let stays = response.header("connection") == Some("keep-alive");
-            (response.status, stays, headers, mask.apply(&response.body))
+            let is_keep_alive = response.header("connection") == Some("keep-alive");
+            (
+                response.status,
+                is_keep_alive,
+                headers,
+                mask.apply(&response.body),
+            )
         });
         assert!(!http.more(), "the connection is still open");
         responses

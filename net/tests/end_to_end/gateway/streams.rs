@@ -9,13 +9,13 @@ use reeve_testing::server::Launch;
 use std::time::{Duration, Instant};
 
 fn line(http: &mut Http) -> serde_json::Value {
-    let chunk = http.chunk().expect("the stream stays open");
-    let text = String::from_utf8(chunk).expect("text");
+    let chunk = http.chunk().expect("the stream must be open");
+    let text = String::from_utf8(chunk).expect("invalid UTF-8");
     assert!(
         text.ends_with("}\n") && text.lines().count() == 1,
         "{text:?}"
     );
-    serde_json::from_str(&text).expect("JSON")
+    serde_json::from_str(&text).expect("invalid JSON")
 }
 
 fn put(endpoint: &str, body: &str) {
@@ -37,10 +37,10 @@ fn first_responses(launch: Launch) -> Vec<(u16, String)> {
         let response = http.head();
         let length = response.header("content-length").map(str::parse);
         let first = match length {
-            Some(length) => http.take(length.expect("a length")),
-            None => http.chunk().expect("a response"),
+            Some(length) => http.take(length.expect("invalid length")),
+            None => http.chunk().expect("no valid response"),
         };
-        let text = String::from_utf8(first).expect("text");
+        let text = String::from_utf8(first).expect("invalid UTF-8");
         (response.status, mask.apply(&text))
     };
     STREAMS.iter().map(first).collect()
@@ -58,7 +58,10 @@ fn first_stream_responses_match_etcd() {
         .zip(expected)
         .zip(first_responses(Launch::under_test()))
     {
-        assert_eq!(actual, expected, "{request:?}: under test, etcd");
+        assert_eq!(
+            actual, expected,
+            "{request:?} differs (left: under test, right: etcd)"
+        );
     }
 }
 
@@ -152,7 +155,7 @@ fn a_watch_over_a_websocket() {
     assert!(next_frame(&mut http).1.contains(r#""watch_id":"1""#));
     http.send(&frame(8, &1000_u16.to_be_bytes()));
     assert_eq!(next_frame(&mut http).0, 8);
-    assert!(!http.more(), "it closes");
+    assert!(!http.more(), "the connection must close");
 }
 
 #[test]

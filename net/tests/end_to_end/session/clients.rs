@@ -43,12 +43,13 @@ fn compare_clients(names: &[&str]) {
             let own = scope.spawn(|| run_with(reevectl.clone()));
             (theirs.join(), own.join())
         });
-        let expected = expected.expect("the session runs with etcdctl");
-        let actual = actual.expect("the session runs with reevectl");
+        let expected = expected.expect("the etcdctl session panicked");
+        let actual = actual.expect("the reevectl session panicked");
         let found = expected.differences_of_clients(&actual).into_iter();
         let is_intended = |text: &String| {
-            let meant = |(script, line): &(&str, &str)| script == name && text.contains(line);
-            INTENDED_DIFFERENCES.iter().any(meant)
+            let matches_entry =
+                |(script, line): &(&str, &str)| script == name && text.contains(line);
+            INTENDED_DIFFERENCES.iter().any(matches_entry)
         };
         let found = found.filter(|text| !is_intended(text));
         differences.extend(found.map(|text| format!("{name}.session, {text}")));
@@ -102,7 +103,7 @@ fn make_mirror_and_snapshot_save_work() {
         let response = client.run(&words, "");
         let stderr = String::from_utf8_lossy(&response.stderr);
         assert_eq!(response.code, Some(0), "{words:?}: {stderr}");
-        String::from_utf8(response.stdout).expect("text")
+        String::from_utf8(response.stdout).expect("invalid UTF-8")
     };
     for key in ["m/1", "m/2", "other"] {
         run(&source, &format!("put {key} before"));
@@ -128,7 +129,8 @@ fn make_mirror_and_snapshot_save_work() {
     run(&source, "put m/3 after");
     await_copy("c/1\nafter\nc/3\nafter\n");
     drop(mirror.stop());
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let file = folder.path().join("snapshot");
     let printed = run(&source, &format!("snapshot save {}", file.display()));
     let expected = format!(
@@ -136,7 +138,15 @@ fn make_mirror_and_snapshot_save_work() {
         file.display()
     );
     assert_eq!(printed, expected);
-    let database = Database::open(std::fs::read(&file).expect("a file")).expect("a snapshot");
+    let database = Database::open(std::fs::read(&file).expect("failed to read the file"))
+        .expect("invalid snapshot");
     assert!(database.has_hash());
-    assert_eq!(folder.path().read_dir().expect("a directory").count(), 1);
+    assert_eq!(
+        folder
+            .path()
+            .read_dir()
+            .expect("failed to list the directory")
+            .count(),
+        1
+    );
 }

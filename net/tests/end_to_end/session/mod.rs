@@ -39,8 +39,8 @@ fn compare(name: &str, arguments: &[&str]) {
         let own = scope.spawn(|| run(Launch::under_test()));
         (etcd.join(), own.join())
     });
-    let expected = expected.expect("the session runs against etcd");
-    let actual = actual.expect("the session runs against the server under test");
+    let expected = expected.expect("the session against etcd panicked");
+    let actual = actual.expect("the session against the server under test panicked");
     assert!(
         expected.script_errors.is_empty(),
         "{} is an invalid script; its run against etcd shows:\n{}",

@@ -94,7 +94,8 @@ fn progress_notifications_follow_the_configured_interval() {
             format!("POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
         http.send(format!("{head}{watch}").as_bytes());
         assert_eq!(http.head().status, 200);
-        let mut chunk = || String::from_utf8(http.chunk().expect("a response")).expect("text");
+        let mut chunk =
+            || String::from_utf8(http.chunk().expect("no valid response")).expect("invalid UTF-8");
         let (first, second) = (chunk(), chunk());
         (
             first.contains("created"),
@@ -163,9 +164,9 @@ fn self_signed_certificates_have_the_configured_validity() {
             .argument("--auto-tls")
             .argument("--self-signed-cert-validity=3")
             .spawn();
-        let made = server.data_dir().join("fixtures/client/cert.pem");
+        let generated = server.data_dir().join("fixtures/client/cert.pem");
         let end = std::time::Instant::now() + Duration::from_secs(30);
-        while !made.exists() {
+        while !generated.exists() {
             assert!(
                 std::time::Instant::now() < end,
                 "{}",
@@ -174,17 +175,20 @@ fn self_signed_certificates_have_the_configured_validity() {
             std::thread::sleep(Duration::from_millis(50));
         }
         // Whether the certificate is still valid after this many days.
-        let lasts = |days: u32| {
+        let is_valid_after = |days: u32| {
             let seconds = (days * 86_400).to_string();
             let mut openssl = Command::new("openssl");
             openssl
                 .args(["x509", "-noout", "-checkend", &seconds, "-in"])
-                .arg(&made);
+                .arg(&generated);
             openssl.output().map(|output| output.status.success())
         };
-        let Ok(two_years) = lasts(2 * 365) else {
-            return notice("skipped the validity of certificates: openssl is not there");
+        let Ok(two_years) = is_valid_after(2 * 365) else {
+            return notice("skipped the validity of certificates: openssl is not installed");
         };
-        assert_eq!((two_years, lasts(4 * 365).ok()), (true, Some(false)));
+        assert_eq!(
+            (two_years, is_valid_after(4 * 365).ok()),
+            (true, Some(false))
+        );
     }
 }

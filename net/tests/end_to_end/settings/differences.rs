@@ -7,7 +7,7 @@ pub const ALL: &[(&str, &str, &str)] = &[
     ("log rotation that is no JSON", "a different JSON parser words the error", r#"{"exit": 1, "text": "improperly formatted log rotation config: EOF while parsing an object at line 1 column 1"}"#),
     ("compaction by revisions of a time", "etcd would never compact", r#"{"exit": 1, "text": "error parsing CompactionRetention: mode 'revision' takes a number of revisions"}"#),
     ("all names by an empty list", "etcd's help says that this allows all, and it allows none", r#"{"host-whitelist": []}"#),
-    ("members with blanks between them", "no name begins with a blank", r#"{"data-dir": "a.etcd", "initial-cluster": "a=http://localhost:2380,b=http://127.0.0.1:2", "name": "a"}"#),
+    ("members with blanks between them", "a name cannot start with a space", r#"{"data-dir": "a.etcd", "initial-cluster": "a=http://localhost:2380,b=http://127.0.0.1:2", "name": "a"}"#),
     ("name in quotes", QUOTES, M1),
     ("name with a carriage return", QUOTES, M1),
     ("address in quotes", QUOTES, r#"{"advertise-client-urls": ["http://a:1"]}"#),

@@ -11,7 +11,7 @@ use reeve_testing::{notice, scheduler};
 const READY: &str = "ready to serve client requests";
 
 fn folder() -> tempfile::TempDir {
-    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir")
 }
 
 #[test]
@@ -23,7 +23,7 @@ fn the_log_goes_to_the_configured_outputs() {
     let mut server = Launch::under_test().argument(outputs).start();
     server.terminate();
     let (written, printed) = (
-        fs::read_to_string(&file).expect("a log"),
+        fs::read_to_string(&file).expect("failed to read the file"),
         server.stderr.finished(),
     );
     assert!(
@@ -64,7 +64,7 @@ fn the_console_log_format_has_columns() {
     let ready = lines
         .iter()
         .find(|line| line.contains(READY) && !line.contains("not ready"))
-        .expect("the line");
+        .expect("no readiness line");
     let columns: Vec<&str> = ready.trim_end().split('\t').collect();
     assert_eq!((columns[1], columns[3]), ("info", READY), "{ready}");
 }
@@ -74,25 +74,30 @@ fn a_full_log_file_is_rotated() {
     let _permit = scheduler::shared();
     let folder = folder();
     let file = folder.path().join("reeve.log");
-    fs::write(&file, vec![b'\n'; 1 << 20]).expect("a file");
+    fs::write(&file, vec![b'\n'; 1 << 20]).expect("failed to write the file");
     let _server = Launch::under_test()
         .argument(format!("--log-outputs=stderr,{}", file.display()))
         .argument("--enable-log-rotation")
         .argument("--log-rotation-config-json={\"maxsize\": 1}")
         .start();
-    let count = || fs::read_dir(folder.path()).expect("a directory").count();
+    let count = || {
+        fs::read_dir(folder.path())
+            .expect("failed to list the directory")
+            .count()
+    };
     assert_eq!(count(), 2);
-    assert!(fs::metadata(&file).expect("a file").len() < 1 << 20);
+    assert!(fs::metadata(&file).expect("stat failed").len() < 1 << 20);
 }
 
 /// The process's locked memory in kilobytes.
 fn locked(server: &Server) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", server.pid())).expect("a status");
+    let status = fs::read_to_string(format!("/proc/{}/status", server.pid()))
+        .expect("failed to read the file");
     let line = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
     let number = line.and_then(|line| line.trim().strip_suffix(" kB"));
     number
         .and_then(|number| number.parse().ok())
-        .expect("a number")
+        .expect("not a number")
 }
 
 #[test]

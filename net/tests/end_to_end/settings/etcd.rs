@@ -30,7 +30,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const CONCURRENCY: usize = 6;
 
 /// Log fields that are not settings, or that do not apply to Reeve.
-const LEFT_OUT: [&str; 21] = [
+const IGNORED_FIELDS: [&str; 21] = [
     "level",
     "ts",
     "caller",
@@ -56,7 +56,8 @@ const LEFT_OUT: [&str; 21] = [
 
 /// Runs etcd in its own network namespace, where all ports are free.
 fn run(oracle: &Oracle, case: &Case) -> Value {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let mut command = Command::new("unshare");
     command
         .args([
@@ -78,11 +79,11 @@ fn run(oracle: &Oracle, case: &Case) -> Value {
     if case.file_in(folder.path()).is_some() {
         command.arg("--config-file=settings.yaml");
     }
-    let mut child = command.spawn().expect("unshare runs");
-    let stdout = Log::read(child.stdout.take().expect("a pipe"));
-    let stderr = Log::read(child.stderr.take().expect("a pipe"));
-    let tells = |line: &String| line.contains(STARTING) || line.contains(STARTED);
-    let has_started = |lines: &[String]| lines.iter().any(tells);
+    let mut child = command.spawn().expect("failed to run unshare");
+    let stdout = Log::read(child.stdout.take().expect("missing pipe"));
+    let stderr = Log::read(child.stderr.take().expect("missing pipe"));
+    let is_startup_line = |line: &String| line.contains(STARTING) || line.contains(STARTED);
+    let has_started = |lines: &[String]| lines.iter().any(is_startup_line);
     if stderr.wait(START_TIMEOUT, has_started) || has_started(&stdout.lines_so_far()) {
         let _ = child.kill();
         let _ = child.wait();
@@ -101,8 +102,8 @@ fn run(oracle: &Oracle, case: &Case) -> Value {
 fn settings(line: &str) -> Value {
     let mut fields: Value =
         serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-    let fields = fields.as_object_mut().expect("an object");
-    fields.retain(|name, _| !LEFT_OUT.contains(&name.as_str()));
+    let fields = fields.as_object_mut().expect("not a JSON object");
+    fields.retain(|name, _| !IGNORED_FIELDS.contains(&name.as_str()));
     Value::Object(std::mem::take(fields))
 }
 
@@ -162,13 +163,13 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
                     let result = run(oracle, case);
                     found
                         .lock()
-                        .expect("no panic")
+                        .expect("poisoned mutex")
                         .insert(case.name.to_string(), result);
                 }
             });
         }
     });
-    let mut found = found.into_inner().expect("no panic");
+    let mut found = found.into_inner().expect("poisoned mutex");
     let defaults = found[cases::DEFAULTS].clone();
     for (_, result) in found
         .iter_mut()
@@ -190,10 +191,10 @@ fn results(oracle: &Oracle, cases: &[Case]) -> Results {
 
 /// Creating a network namespace requires root.
 fn can_create_namespaces() -> bool {
-    let made = Command::new("unshare")
+    let probe = Command::new("unshare")
         .args(["--net", "--", "ip", "link", "set", "lo", "up"])
         .output();
-    made.is_ok_and(|output| output.status.success())
+    probe.is_ok_and(|output| output.status.success())
 }
 
 #[test]
@@ -213,8 +214,8 @@ fn the_recorded_results_match_etcd() {
     if regenerates() {
         let path =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/settings/etcd.json");
-        let text = serde_json::to_string_pretty(&found).expect("JSON");
-        std::fs::write(path, text + "\n").expect("the recorded results");
+        let text = serde_json::to_string_pretty(&found).expect("failed to encode JSON");
+        std::fs::write(path, text + "\n").expect("failed to write the file");
         return;
     }
     let recorded = expected_results();

@@ -23,14 +23,14 @@ type Results = BTreeMap<String, Value>;
 
 fn expected_results() -> Results {
     let text = include_str!("etcd.json");
-    serde_json::from_str(text).expect("the results of etcd")
+    serde_json::from_str(text).expect("invalid etcd.json")
 }
 
 fn described(config: &Config) -> Map<String, Value> {
     let value = |value: &dyn reeve_net::log::LogValue| {
         let mut text = String::new();
         value.push_json(&mut text);
-        serde_json::from_str(&text).expect("JSON")
+        serde_json::from_str(&text).expect("invalid JSON")
     };
     let fields = config.described();
     let fields = fields
@@ -77,7 +77,8 @@ fn agree(case: &Case, etcd: &Value, reeve: &Value) -> bool {
 
 #[test]
 fn settings_are_read_as_etcd_reads_them() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let folder =
+        tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let expected = expected_results();
     let mut wrong = Vec::new();
     for case in cases::all() {
@@ -86,7 +87,8 @@ fn settings_are_read_as_etcd_reads_them() {
         let difference = differences::ALL
             .iter()
             .find(|(name, ..)| *name == case.name);
-        let known = difference.map(|(_, _, result)| serde_json::from_str(result).expect("JSON"));
+        let known =
+            difference.map(|(_, _, result)| serde_json::from_str(result).expect("invalid JSON"));
         let wanted: &Value = known.as_ref().unwrap_or(etcd);
         if !agree(&case, wanted, &result) {
             wrong.push(format!(
@@ -108,7 +110,7 @@ fn settings_are_read_as_etcd_reads_them() {
                 || case.warning.is_empty() && !is_silent)
         {
             wrong.push(format!(
-                "{}: says {warnings:?} instead of {:?}",
+                "{}: logged {warnings:?} instead of {:?}",
                 case.name, case.warning
             ));
         }
@@ -123,7 +125,7 @@ impl Case {
             return None;
         }
         let path = folder.join("settings.yaml");
-        std::fs::write(&path, &self.file).expect("a file");
+        std::fs::write(&path, &self.file).expect("failed to write the file");
         Some(path)
     }
 }

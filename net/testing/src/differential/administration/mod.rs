@@ -111,8 +111,8 @@ impl Side {
         for member in 0..side.anonymous_clients.len() {
             side.servers.select(member);
             let status = side.send(maintenance_methods::STATUS, &nothing, 0, false);
-            let header = status.await.expect("a status")["header"].clone();
-            let id = |field: &str| header[field].as_str().expect("an id").to_owned();
+            let header = status.await.expect("status failed")["header"].clone();
+            let id = |field: &str| header[field].as_str().expect("not a string").to_owned();
             let own = (id("member_id"), format!("@MEMBER-{member}"));
             let cluster = (id("cluster_id"), "@CLUSTER".to_owned());
             side.names.extend([own, cluster]);
@@ -121,7 +121,7 @@ impl Side {
             let grant = json!({"ID": lease, "TTL": "100000"});
             let path = reeve_api::etcdserverpb::lease_methods::LEASE_GRANT;
             let granted = side.send(path, &grant, 0, false).await;
-            granted.expect("a lease");
+            granted.expect("lease grant failed");
         }
         side
     }
@@ -134,7 +134,7 @@ impl Side {
         caller: usize,
         as_json: bool,
     ) -> Result<Value, ErrorStatus> {
-        let method = schema::method(path).expect("a method");
+        let method = schema::method(path).expect("unknown method");
         let token = self.tokens[caller].clone();
         if as_json && gateway::has_path(self.servers.routes, method) {
             return gateway::call(&mut self.servers, token.as_deref(), method, request);
@@ -181,13 +181,16 @@ impl Side {
         if step.path == auth_methods::AUTHENTICATE {
             let mut callers = CALLERS.iter();
             let caller = callers.position(|name| step.request["name"] == *name);
-            let token = result["token"].as_str().expect("a token");
+            let token = result["token"].as_str().expect("not a string");
             if let Some(caller) = caller {
                 self.tokens[caller] = Some(token.to_owned());
             }
         }
         if step.path == cluster_methods::MEMBER_ADD {
-            let id = result["member"]["ID"].as_str().expect("an id").to_owned();
+            let id = result["member"]["ID"]
+                .as_str()
+                .expect("not a string")
+                .to_owned();
             self.names.push((id, format!("@LEARNER-{}", self.learners)));
             self.learners += 1;
         }
@@ -198,7 +201,7 @@ impl Side {
             Value::String(text) if text.starts_with('@') => {
                 let mut names = self.names.iter();
                 let found = names.find(|(_, name)| name == text);
-                *text = found.expect("a known name").0.clone();
+                *text = found.expect("unknown name").0.clone();
             }
             Value::Object(fields) => fields.values_mut().for_each(|item| self.fill_in(item)),
             _ => {}

@@ -283,7 +283,7 @@ impl Requests {
                 json!({"name": base64(&lock), "lease": lock_lease}),
             ),
             1 => {
-                let lease: i64 = lock_lease.parse().expect("a number");
+                let lease: i64 = lock_lease.parse().expect("not a number");
                 let key = format!("{lock}/{lease:x}");
                 (lock::UNLOCK, json!({"key": base64(&key)}))
             }
@@ -358,19 +358,23 @@ impl Requests {
                 }
             }
             lock::LOCK | election::CAMPAIGN => {
-                let name = STANDARD.decode(text(&request["name"])).expect("base64");
-                let name = String::from_utf8(name).expect("text");
+                let name = STANDARD
+                    .decode(text(&request["name"]))
+                    .expect("invalid base64");
+                let name = String::from_utf8(name).expect("invalid UTF-8");
                 self.held.insert(name.clone(), text(&request["lease"]));
                 self.leaders.insert(name, result["leader"].clone());
             }
             lock::UNLOCK => {
-                let key = STANDARD.decode(text(&request["key"])).expect("base64");
-                let key = String::from_utf8(key).expect("text");
+                let key = STANDARD
+                    .decode(text(&request["key"]))
+                    .expect("invalid base64");
+                let key = String::from_utf8(key).expect("invalid UTF-8");
                 self.held.retain(|name, _| !key.starts_with(name.as_str()));
             }
             election::RESIGN => {
                 let name = STANDARD.decode(text(&request["leader"]["name"]));
-                let name = String::from_utf8(name.expect("base64")).expect("text");
+                let name = String::from_utf8(name.expect("invalid base64")).expect("invalid UTF-8");
                 self.held.remove(&name);
             }
             _ => {}

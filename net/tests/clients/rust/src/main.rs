@@ -34,11 +34,14 @@ async fn main() -> Outcome {
 async fn put_and_get(client: &mut Client) -> Outcome {
     client.put("rust/a", "1", None).await?;
     let options = PutOptions::new().with_prev_key();
-    let answer = client.put("rust/a", "2", Some(options)).await?;
-    assert_eq!(answer.prev_key().map(|pair| pair.value()), Some(&b"1"[..]));
-    let answer = client.get("rust/a", None).await?;
-    let [pair] = answer.kvs() else {
-        panic!("one pair, not {:?}", answer.kvs());
+    let response = client.put("rust/a", "2", Some(options)).await?;
+    assert_eq!(
+        response.prev_key().map(|pair| pair.value()),
+        Some(&b"1"[..])
+    );
+    let response = client.get("rust/a", None).await?;
+    let [pair] = response.kvs() else {
+        panic!("expected one key-value, got {:?}", response.kvs());
     };
     assert_eq!((pair.key_str()?, pair.value_str()?), ("rust/a", "2"));
     assert_eq!(pair.version(), 2);
@@ -97,17 +100,20 @@ async fn transactions(client: &mut Client) -> Outcome {
     assert!(done.succeeded());
     let not_done = client.txn(swap("1", "3")).await?;
     assert!(!not_done.succeeded());
-    for answer in [done, not_done] {
-        match answer.op_responses().last() {
+    for response in [done, not_done] {
+        match response.op_responses().last() {
             Some(TxnOpResponse::Get(get)) => assert_eq!(get.kvs()[0].value(), b"2"),
-            other => panic!("the last operation is a get, not {other:?}"),
+            other => panic!("expected a get response, got {other:?}"),
         }
     }
     let twice = Txn::new().and_then([
         TxnOp::put("rust/t", "4", None),
         TxnOp::put("rust/t", "5", None),
     ]);
-    let refused = client.txn(twice).await.expect_err("one key put twice");
+    let refused = client
+        .txn(twice)
+        .await
+        .expect_err("a duplicate put must fail");
     assert!(
         refused
             .to_string()
@@ -126,10 +132,10 @@ async fn watch(client: &mut Client) -> Outcome {
     client.delete("rust/w/a", None).await?;
     let mut seen = Vec::new();
     while seen.len() < 3 {
-        let answer = timeout(WATCH_TIMEOUT, stream.message())
+        let response = timeout(WATCH_TIMEOUT, stream.message())
             .await??
             .ok_or("the watch ended")?;
-        for event in answer.events() {
+        for event in response.events() {
             let value = event.kv().map(|pair| pair.value().to_vec());
             let before = event.prev_kv().map(|pair| pair.value().to_vec());
             seen.push((event.event_type() == EventType::Delete, value, before));
@@ -160,10 +166,10 @@ async fn leases(client: &mut Client) -> Outcome {
     client.put("rust/l", "1", Some(options)).await?;
     let (mut keeper, mut kept) = client.lease_keep_alive(lease.id()).await?;
     keeper.keep_alive().await?;
-    let answer = timeout(WATCH_TIMEOUT, kept.message())
+    let response = timeout(WATCH_TIMEOUT, kept.message())
         .await??
-        .ok_or("no answer")?;
-    assert_eq!(answer.ttl(), 600);
+        .ok_or("no keepalive response")?;
+    assert_eq!(response.ttl(), 600);
     let options = LeaseTimeToLiveOptions::new().with_keys();
     let left = client.lease_time_to_live(lease.id(), Some(options)).await?;
     assert_eq!(
@@ -194,10 +200,10 @@ async fn lock(client: &mut Client) -> Outcome {
     let mut stream = client.watch("rust/lock", Some(options)).await?;
     client.delete("rust/lock", None).await?;
     let event = loop {
-        let answer = timeout(WATCH_TIMEOUT, stream.message())
+        let response = timeout(WATCH_TIMEOUT, stream.message())
             .await??
             .ok_or("the watch ended")?;
-        if let Some(event) = answer.events().first() {
+        if let Some(event) = response.events().first() {
             break event.event_type();
         }
     };
@@ -213,13 +219,13 @@ async fn lock(client: &mut Client) -> Outcome {
 
 async fn compaction(client: &mut Client) -> Outcome {
     client.put("rust/c", "1", None).await?;
-    let answer = client.put("rust/c", "2", None).await?;
-    let revision = answer.header().ok_or("no header")?.revision();
+    let response = client.put("rust/c", "2", None).await?;
+    let revision = response.header().ok_or("no header")?.revision();
     let options = CompactionOptions::new().with_physical();
     client.compact(revision, Some(options)).await?;
     let options = GetOptions::new().with_revision(revision - 1);
     let refused = client.get("rust/c", Some(options)).await;
-    let refused = refused.expect_err("the revision is compacted");
+    let refused = refused.expect_err("the revision must be compacted");
     assert!(
         refused
             .to_string()
