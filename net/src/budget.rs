@@ -102,7 +102,7 @@ impl MemoryBudget {
         self.results.limit().saturating_mul(4)
     }
 
-    /// The most memory that the responses to writes use together if their sizes were estimated correctly. The last reservation that
+    /// The upper bound on the total memory of write responses, assuming correct size estimates. The last reservation that
     /// a pool grants may exceed the pool's limit.
     pub(crate) fn write_responses_ceiling(&self) -> usize {
         self.results.limit() + self.write_response_limit() as usize

@@ -13,12 +13,12 @@ pub(crate) fn console_mode(config: &Config) -> Option<Mode> {
 }
 
 /// A future that resolves to the state of all members.
-pub(crate) type Surveyed = Pin<Box<dyn Future<Output = Result<ClusterState, ApiError>>>>;
+pub(crate) type SurveyFuture = Pin<Box<dyn Future<Output = Result<ClusterState, ApiError>>>>;
 
 /// Queries all members for the console's cluster view.
 pub(crate) trait Survey {
     /// The state of the cluster, at most a second old.
-    fn picture(self: Rc<Self>) -> Surveyed;
+    fn picture(self: Rc<Self>) -> SurveyFuture;
 }
 
 /// The console handler of one reactor (event loop thread).

@@ -141,7 +141,7 @@ impl SimulatedSocket {
     /// Calls a method of the socket's host.
     pub(crate) fn with<T>(&self, call: impl FnOnce(&dyn Host, SocketId) -> T) -> T {
         let Some(host) = host() else {
-            unreachable!("only a simulated process has simulated sockets")
+            unreachable!("a simulated socket was used outside a simulated process")
         };
         call(&*host, self.0)
     }

@@ -22,7 +22,7 @@ impl<T> Default for ThreadReply<T> {
 
 impl<T> ThreadReply<T> {
     /// Stores the value and wakes the task.
-    pub(crate) fn give(&self, value: T) {
+    pub(crate) fn send(&self, value: T) {
         *self.lock() = Some(value);
         self.waker.wake();
     }
@@ -53,7 +53,7 @@ mod tests {
         for is_early in [true, false] {
             let reply = Arc::new(ThreadReply::default());
             let sender = Arc::clone(&reply);
-            let thread = std::thread::spawn(move || sender.give(7));
+            let thread = std::thread::spawn(move || sender.send(7));
             if is_early {
                 thread.join().unwrap();
             }

@@ -186,9 +186,9 @@ impl Authentication {
     }
 
     /// Generates the random part of a simple token; `None` if JWTs are used instead.
-    pub(crate) fn draw(&self) -> Result<Option<Secret<String>>, String> {
+    pub(crate) fn generate_token_prefix(&self) -> Result<Option<Secret<String>>, String> {
         match &self.tokens {
-            Tokens::Simple(_) => match SimpleTokens::draw() {
+            Tokens::Simple(_) => match SimpleTokens::generate_token_prefix() {
                 Ok(letters) => Ok(Some(letters)),
                 Err(error) => Err(error.to_string()),
             },
@@ -214,7 +214,7 @@ impl Authentication {
     }
 
     /// Verifies `password` against the hash in `user`, a `(name, hash)` pair. `user` is `None` if the user does not exist.
-    pub(crate) async fn is_password(
+    pub(crate) async fn verify_password(
         &self,
         user: Option<(&[u8], Secret<Vec<u8>>)>,
         password: Secret<String>,
@@ -263,16 +263,16 @@ mod tests {
             for password in ["", "pass", &"x".repeat(72), "ein \0 Paßwort"] {
                 let hash = auth.hash(secret(password)).await.unwrap().0;
                 assert!(hash.starts_with("$2a$04$"));
-                let is_password = |candidate: &str| {
+                let verify_password = |candidate: &str| {
                     let user = Some((&b"ann"[..], Secret(hash.clone().into_bytes())));
-                    block_on(auth.is_password(user, secret(candidate))).unwrap()
+                    block_on(auth.verify_password(user, secret(candidate))).unwrap()
                 };
-                assert!(is_password(password));
-                assert!(!is_password("other"));
+                assert!(verify_password(password));
+                assert!(!verify_password("other"));
             }
             let long = auth.hash(secret(&"x".repeat(73))).await;
             assert_eq!(long, Err(PasswordError::TooLong));
-            assert!(!auth.is_password(None, secret("")).await.unwrap());
+            assert!(!auth.verify_password(None, secret("")).await.unwrap());
         });
     }
 
@@ -308,7 +308,7 @@ mod tests {
         let auth = Authentication::for_tests();
         let candidate = |password: &str| {
             let user = Some((&b"ann"[..], Secret(hash.to_vec())));
-            block_on(auth.is_password(user, Secret(password.to_owned()))).unwrap()
+            block_on(auth.verify_password(user, Secret(password.to_owned()))).unwrap()
         };
         assert!(candidate("allmine") && !candidate("allmines"));
     }

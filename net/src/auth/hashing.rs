@@ -32,7 +32,7 @@ struct StopOnDrop(Arc<SharedQueue>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.0.lock().has_ended = true;
+        self.0.lock().is_stopped = true;
         self.0.arrived.notify_one();
     }
 }
@@ -47,8 +47,8 @@ struct SharedQueue {
 struct Queue {
     users: BTreeMap<Vec<u8>, VecDeque<Job>>,
     /// The users with queued jobs, in round-robin order.
-    turns: VecDeque<Vec<u8>>,
-    has_ended: bool,
+    round_robin: VecDeque<Vec<u8>>,
+    is_stopped: bool,
 }
 
 impl SharedQueue {
@@ -66,22 +66,22 @@ impl Queue {
             waiting.push_back(job);
             return Ok(());
         }
-        if self.turns.len() >= MAX_USERS {
+        if self.round_robin.len() >= MAX_USERS {
             return Err(Busy);
         }
         self.users.insert(user.to_vec(), VecDeque::from([job]));
-        self.turns.push_back(user.to_vec());
+        self.round_robin.push_back(user.to_vec());
         Ok(())
     }
 
     fn pop(&mut self) -> Option<Job> {
-        let user = self.turns.pop_front()?;
+        let user = self.round_robin.pop_front()?;
         let waiting = self.users.get_mut(&user)?;
         let job = waiting.pop_front();
         if waiting.is_empty() {
             drop(self.users.remove(&user))
         } else {
-            self.turns.push_back(user)
+            self.round_robin.push_back(user)
         }
         job
     }
@@ -131,7 +131,7 @@ impl Hashing {
         let job: Job = Box::new(move || {
             // Skip the job if its caller is gone.
             if Arc::strong_count(&for_thread) > 1 {
-                for_thread.give(work());
+                for_thread.send(work());
             }
         });
         let shared = &self.0.0;
@@ -143,7 +143,7 @@ impl Hashing {
 
 fn serve(shared: &SharedQueue) {
     let mut queue = shared.lock();
-    while !queue.has_ended {
+    while !queue.is_stopped {
         match queue.pop() {
             Some(job) => {
                 drop(queue);
@@ -179,7 +179,7 @@ mod tests {
             let mut held = Box::pin(hashing.run(b"eve", move || gate.recv().is_ok()));
             assert!(poll_once(&mut held).await.is_none());
             // Wait until the thread has dequeued the blocking job, which counts towards the queue limit until then.
-            while !hashing.0.0.lock().turns.is_empty() {
+            while !hashing.0.0.lock().round_robin.is_empty() {
                 std::thread::yield_now();
             }
             let mut many = Vec::new();

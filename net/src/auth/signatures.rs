@@ -93,7 +93,7 @@ fn unusable(which: &'static str, why: &str) -> KeyError {
 
 /// Chooses the verification key from the configured public key and the one derived from the private key. If both exist, they must
 /// be equal.
-fn matching<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyError> {
+fn verification_key<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyError> {
     match (given, own) {
         (None, None) => Err(KeyError::Missing),
         (Some(key), None) | (None, Some(key)) => Ok(key),
@@ -102,16 +102,16 @@ fn matching<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyErro
     }
 }
 
-struct Shared(hmac::Key);
+struct HmacScheme(hmac::Key);
 
 fn shared(algorithm: hmac::Algorithm, private: File<'_>) -> Result<Box<dyn Scheme>, KeyError> {
     // As in etcd, the secret is the raw content of the file.
     let key = private.filter(|key| !key.0.is_empty());
     let key = key.ok_or(KeyError::Missing)?;
-    Ok(Box::new(Shared(hmac::Key::new(algorithm, &key.0))))
+    Ok(Box::new(HmacScheme(hmac::Key::new(algorithm, &key.0))))
 }
 
-impl Scheme for Shared {
+impl Scheme for HmacScheme {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, KeyError> {
         Ok(hmac::sign(&self.0, message).as_ref().to_vec())
     }
@@ -254,7 +254,7 @@ impl Asymmetric {
         let given = public
             .map(|file| algorithm.public_key(&file.0))
             .transpose()?;
-        let raw = matching(given, private.as_ref().map(PrivateKey::public_key))?;
+        let raw = verification_key(given, private.as_ref().map(PrivateKey::public_key))?;
         let public =
             ParsedPublicKey::new(algorithm.1, raw).map_err(|_| algorithm.wrong_key(PUBLIC))?;
         Ok(Asymmetric { private, public })

@@ -58,7 +58,7 @@ impl SimpleTokens {
     }
 
     /// Generates the random part of a new token.
-    pub(crate) fn draw() -> Result<Secret<String>, getrandom::Error> {
+    pub(crate) fn generate_token_prefix() -> Result<Secret<String>, getrandom::Error> {
         let mut letters = String::with_capacity(LETTERS);
         while letters.len() < LETTERS {
             let mut bytes = [0; 2 * LETTERS];
@@ -175,7 +175,10 @@ mod tests {
 
     #[test]
     fn tokens_are_random_letters_and_an_index() {
-        let (one, other) = (SimpleTokens::draw().unwrap(), SimpleTokens::draw().unwrap());
+        let (one, other) = (
+            SimpleTokens::generate_token_prefix().unwrap(),
+            SimpleTokens::generate_token_prefix().unwrap(),
+        );
         assert!(one != other);
         assert!(one.0.len() == LETTERS && one.0.bytes().all(|byte| ALPHABET.contains(&byte)));
         assert_eq!(SimpleTokens::index_of("abc.77"), Some(77));

@@ -1,8 +1,8 @@
 //! Safeguards for `--force-new-cluster`, which is meant for a single start but is easily left in a systemd unit file.
 //!
 //! Forcing a new cluster loses the writes that the other members have acknowledged since this member stopped. The flag is therefore
-//! rejected if the other members still have a quorum. Once the flag has taken effect, it is ignored until the member has been
-//! started once without it, so that it cannot take effect again by accident.
+//! rejected if the other members still have a quorum. To prevent accidents, the flag also applies only once. To use it again,
+//! first start the member without it.
 
 use crate::config::Url;
 use crate::peer::http::{CLUSTER_ID, PeerClient};
@@ -11,10 +11,10 @@ use reeve_node::MemberRecord;
 use std::io;
 use std::path::Path;
 
-/// The marker file in the `member` directory that records that the flag has taken effect.
-const NAME: &str = "reeve.forced";
+/// A file in the `member` directory. It exists once the flag has taken effect.
+const MARKER_FILE: &str = "reeve.forced";
 
-const MARK: &str = "This member became a single-member cluster through --force-new-cluster. The flag is ignored until the member is started \
+const MARKER_TEXT: &str = "This member became a single-member cluster through --force-new-cluster. The flag is ignored until the member is started \
  without it, which removes this file.\n";
 
 /// Whether this start should force a new cluster. `others` returns the last known peers.
@@ -22,23 +22,23 @@ const MARK: &str = "This member became a single-member cluster through --force-n
 /// # Errors
 /// The peers still have a quorum, or the marker cannot be read or removed.
 pub(crate) fn should_apply(
-    is_wanted: bool,
+    flag_is_set: bool,
     directory: &Path,
     cluster: u64,
     client: &PeerClient,
     others: impl FnOnce() -> Result<Vec<MemberRecord>, String>,
 ) -> Result<bool, String> {
-    let mark = directory.join(NAME);
-    if !is_wanted {
-        return match std::fs::remove_file(&mark) {
+    let marker = directory.join(MARKER_FILE);
+    if !flag_is_set {
+        return match std::fs::remove_file(&marker) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(format!("{}: {error}", mark.display()))
+                Err(format!("{}: {error}", marker.display()))
             }
             _ => Ok(false),
         };
     }
-    let was_done = mark.try_exists();
-    if was_done.map_err(|error| format!("{}: {error}", mark.display()))? {
+    let was_done = marker.try_exists();
+    if was_done.map_err(|error| format!("{}: {error}", marker.display()))? {
         crate::warn!(
             "--force-new-cluster already took effect on an earlier start and is ignored: remove it. To force a new cluster \
              again, first start this member once without the flag"
@@ -62,10 +62,10 @@ pub(crate) fn should_apply(
 /// # Errors
 /// The file cannot be written.
 pub(crate) fn mark_done(directory: &Path) -> io::Result<()> {
-    write_durably(&directory.join(NAME), MARK.as_bytes())
+    write_durably(&directory.join(MARKER_FILE), MARKER_TEXT.as_bytes())
 }
 
-/// The URL of a peer that confirms that it has a quorum, if any does. Queries the peers in parallel, and each peer's URLs in turn.
+/// The URL of a peer that still has a quorum, if there is one. Queries the peers in parallel, and each peer's URLs in turn.
 /// Blocks for at most the client's timeout per URL.
 fn find_peer_with_quorum(
     cluster: u64,
@@ -73,13 +73,13 @@ fn find_peer_with_quorum(
     client: &PeerClient,
 ) -> Option<String> {
     std::thread::scope(|scope| {
-        let asked: Vec<_> = others
+        let probes: Vec<_> = others
             .iter()
             .map(|other| scope.spawn(move || url_with_quorum(cluster, other, client)))
             .collect();
-        let mut found = asked
+        let mut found = probes
             .into_iter()
-            .filter_map(|asked| asked.join().ok().flatten());
+            .filter_map(|probe| probe.join().ok().flatten());
         found.next()
     })
 }
@@ -88,11 +88,11 @@ fn find_peer_with_quorum(
 fn url_with_quorum(cluster: u64, member: &MemberRecord, client: &PeerClient) -> Option<String> {
     let urls = member.peer_urls.iter();
     let mut urls = urls.filter_map(|url| Url::parse(url).ok());
-    let own = format!("{cluster:x}");
+    let cluster_id = format!("{cluster:x}");
     let has_majority = |url: &Url| {
         let result = client.request("GET", url, "/downgrade/enabled");
         result.is_ok_and(|response| {
-            response.status == 200 && response.header(CLUSTER_ID) == Some(&own)
+            response.status == 200 && response.header(CLUSTER_ID) == Some(&cluster_id)
         })
     };
     urls.find(has_majority).map(|url| url.to_string())
@@ -120,8 +120,8 @@ mod tests {
         let url = format!("http://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            let mut asked = [0; 1024];
-            assert!(stream.read(&mut asked).unwrap() > 0);
+            let mut request = [0; 1024];
+            assert!(stream.read(&mut request).unwrap() > 0);
             let result = format!("HTTP/1.0 {status}\r\n{CLUSTER_ID}: 7\r\n\r\nfalse");
             stream.write_all(result.as_bytes()).unwrap();
         });
@@ -147,9 +147,9 @@ mod tests {
     #[test]
     fn the_flag_takes_effect_once_until_a_start_without_it() {
         let directory = tempfile::tempdir().unwrap();
-        let should_apply = |is_wanted| {
+        let should_apply = |flag_is_set| {
             let others = || Ok(Vec::new());
-            should_apply(is_wanted, directory.path(), 7, &client(), others).unwrap()
+            should_apply(flag_is_set, directory.path(), 7, &client(), others).unwrap()
         };
         assert!(!should_apply(false));
         assert!(should_apply(true));

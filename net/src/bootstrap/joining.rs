@@ -189,7 +189,9 @@ fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Resu
         let cluster = versions
             .get("etcdcluster")
             .and_then(serde_json::Value::as_str);
-        let (Some(cluster), Some(newest)) = (cluster.and_then(minor), minor(ETCD_VERSION)) else {
+        let (Some(cluster), Some(newest)) =
+            (cluster.and_then(major_minor), major_minor(ETCD_VERSION))
+        else {
             continue;
         };
         if cluster > newest || cluster.0 < 3 {
@@ -206,7 +208,7 @@ fn check_versions(client: &PeerClient, remote: &RemoteCluster, own: u64) -> Resu
 }
 
 /// Parses the major and minor version.
-fn minor(version: &str) -> Option<(u64, u64)> {
+fn major_minor(version: &str) -> Option<(u64, u64)> {
     let mut parts = version.split('.');
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
@@ -306,8 +308,8 @@ mod tests {
 
     #[test]
     fn versions_are_compared_by_major_and_minor() {
-        assert_eq!(minor("3.7.0"), Some((3, 7)));
-        assert!(minor("3.10.0") > minor("3.9.9"));
-        assert_eq!(minor("not_decided"), None);
+        assert_eq!(major_minor("3.7.0"), Some((3, 7)));
+        assert!(major_minor("3.10.0") > major_minor("3.9.9"));
+        assert_eq!(major_minor("not_decided"), None);
     }
 }

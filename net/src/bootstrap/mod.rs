@@ -91,7 +91,7 @@ impl Bootstrap {
             None
         });
         let saved = saved.filter(|saved| saved.cluster == cluster_id && saved.member == member_id);
-        Ok(saved.unwrap_or_else(|| Self::returning(config, cluster_id, member_id)))
+        Ok(saved.unwrap_or_else(|| Self::restarting(config, cluster_id, member_id)))
     }
 
     /// Determines the identity of a member without a WAL from the bootstrap record in the directory `member`.
@@ -183,8 +183,8 @@ impl Bootstrap {
     /// Refuses to bootstrap a new cluster if a cluster with another ID is already serving at the initial members' addresses. If
     /// that cluster is not serving yet, either member could have the wrong flags, so the difference is only logged.
     ///
-    /// The difference is also only logged if nothing but `--initial-cluster-token` differs. An operator changes the token to replace
-    /// a cluster with an empty one, member by member.
+    /// If only `--initial-cluster-token` differs, the member also just logs a warning: operators change the token to replace a
+    /// cluster with an empty one, one member at a time.
     fn check_same_cluster(&self, remote: &RemoteCluster) -> Result<(), String> {
         if self.founders.is_empty() || remote.id == self.cluster {
             return Ok(());
@@ -285,7 +285,7 @@ impl Bootstrap {
 
     /// The identity of a restarting member that has no bootstrap record. It may have been stopped before it wrote its first WAL
     /// entry, so it takes the initial members from the flags if they produce the same cluster and member IDs.
-    fn returning(config: &Config, cluster: u64, member: u64) -> Self {
+    fn restarting(config: &Config, cluster: u64, member: u64) -> Self {
         let founding = match config.initial_cluster_state {
             ClusterState::New => Self::founding(config).ok(),
             ClusterState::Existing => None,
@@ -448,19 +448,19 @@ mod tests {
     fn a_restarting_member_does_not_bootstrap_another_cluster() {
         let config = config(THREE, "a", &["http://127.0.0.1:1"]);
         let first = Bootstrap::founding(&config).unwrap();
-        let again = Bootstrap::returning(&config, first.cluster, first.member);
+        let again = Bootstrap::restarting(&config, first.cluster, first.member);
         let begun = Bootstrap {
             begun: true,
             ..first.clone()
         };
         assert_eq!(again, begun);
-        let moved = Bootstrap::returning(&config, 7, first.member);
+        let moved = Bootstrap::restarting(&config, 7, first.member);
         assert_eq!((moved.cluster, moved.founders.len()), (7, 0));
         let joining = Config {
             initial_cluster_state: ClusterState::Existing,
             ..config
         };
-        let joined = Bootstrap::returning(&joining, first.cluster, first.member);
+        let joined = Bootstrap::restarting(&joining, first.cluster, first.member);
         assert!(joined.founders.is_empty());
     }
     /// Saves `saved` in a directory without a WAL, and determines the identity from it.

@@ -69,7 +69,8 @@ impl Pool {
 pub(crate) struct Reservation {
     charge: Charge,
     next_check: Option<Pin<Box<dyn Future<Output = ()>>>>,
-    /// The checks that found other requests waiting, and the bytes transferred, since the client last made enough progress.
+    /// The number of checks at which other requests were waiting. This and `transferred` are reset when the client makes enough
+    /// progress.
     checks: u32,
     transferred: usize,
 }
@@ -99,7 +100,7 @@ impl Reservation {
         }
     }
 
-    /// Gives the client the full time again.
+    /// Restarts the client's progress timeout.
     pub(crate) fn restart_timeout(&mut self) {
         (self.checks, self.transferred) = (0, 0);
     }

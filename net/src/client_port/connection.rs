@@ -31,7 +31,7 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
         is_secure = starts_with_tls(&server, &socket).await;
     }
     let stream = if is_secure {
-        match encrypt(&server, socket, &remote).await {
+        match tls_handshake(&server, socket, &remote).await {
             Some(stream) => stream,
             None => return,
         }
@@ -86,7 +86,7 @@ async fn starts_with_tls(server: &Server, socket: &Rc<Socket>) -> bool {
     matches!(socket.peek().await, Ok(Some(HANDSHAKE_RECORD)))
 }
 
-async fn encrypt(
+async fn tls_handshake(
     server: &Server,
     socket: Rc<Socket>,
     remote: &RemoteAddress,
@@ -98,7 +98,7 @@ async fn encrypt(
     server
         .encryption
         .as_ref()?
-        .encrypt(socket, remote, &handshake)
+        .tls_handshake(socket, remote, &handshake)
         .await
 }
 

@@ -53,7 +53,7 @@ impl TlsAcceptor {
     }
 
     /// Performs the handshake. Returns `None` if it fails, after logging the cause and sending an alert to the client.
-    pub(super) async fn encrypt(
+    pub(super) async fn tls_handshake(
         self: &Rc<Self>,
         socket: Rc<Socket>,
         remote: &RemoteAddress,

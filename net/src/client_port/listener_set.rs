@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Mutex;
 
 /// The total capacity of the queues of accepted connections, which is divided among the reactors. Each reactor's queue holds at
-/// least [`MIN_ARRIVALS_PER_REACTOR`].
-const ARRIVALS: usize = 8192;
-const MIN_ARRIVALS_PER_REACTOR: usize = 512;
+/// least [`MIN_ACCEPT_QUEUE_CAPACITY`].
+const ACCEPT_QUEUE_CAPACITY: usize = 8192;
+const MIN_ACCEPT_QUEUE_CAPACITY: usize = 512;
 
 /// File descriptors reserved for purposes other than client connections, as in etcd.
 const RESERVED_DESCRIPTORS: u64 = 150;
@@ -39,7 +39,7 @@ impl ListenerSet {
         for part in &mut parts[serving.clone()] {
             let (sender, receiver) = mailbox(Capacity {
                 system: 1,
-                client: (ARRIVALS / serving.len()).max(MIN_ARRIVALS_PER_REACTOR),
+                client: (ACCEPT_QUEUE_CAPACITY / serving.len()).max(MIN_ACCEPT_QUEUE_CAPACITY),
             });
             part.arrivals = Some(receiver);
             senders.push(sender);

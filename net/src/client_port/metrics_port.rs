@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The limit on concurrent connections. It is small because their descriptors do not count towards the client connection limit.
-const CONNECTIONS: usize = 64;
+const MAX_CONNECTIONS: usize = 64;
 
 /// How long requests in flight may take to finish at shutdown.
-const GRACE: Duration = Duration::from_millis(100);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
 
 /// A metrics port that is bound but not served yet.
 #[derive(Debug)]
@@ -59,9 +59,9 @@ impl MetricsPort {
         });
         let (sender, arrivals): (_, MailboxReceiver<Arrival>) = mailbox(Capacity {
             system: 1,
-            client: CONNECTIONS,
+            client: MAX_CONNECTIONS,
         });
-        let placement = Placement::new(vec![sender], CONNECTIONS);
+        let placement = Placement::new(vec![sender], MAX_CONNECTIONS);
         let mut acceptors = Vec::new();
         for listener in self.listeners {
             let (address, is_secure) = (listener.listener.address()?, listener.is_secure);
@@ -83,7 +83,7 @@ impl OpenMetricsPort {
         for acceptor in self.acceptors {
             acceptor.cancel().await;
         }
-        self.server.stop(GRACE).await;
+        self.server.stop(SHUTDOWN_GRACE).await;
     }
 }
 

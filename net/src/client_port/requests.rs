@@ -1,7 +1,7 @@
 //! Routes HTTP requests on a client port to the operational endpoints, the console, the v2 API or the JSON gateway.
 
 use super::server::Server;
-use crate::endpoints::{ClientInfo, takes_long};
+use crate::endpoints::{ClientInfo, is_cpu_profile};
 use crate::gateway::{Gateway, wants_websocket};
 use crate::grpc::ConnectionInfo;
 use crate::http::{BodyStream, Handler, HandlerFuture, Request, Response};
@@ -46,7 +46,7 @@ impl Handler for Requests {
 
     fn respond_to_head<'a>(&'a self, request: &'a Request) -> HandlerFuture<'a, Option<Response>> {
         Box::pin(async move {
-            if takes_long(request) {
+            if is_cpu_profile(request) {
                 None
             } else {
                 self.try_endpoints(request).await
@@ -60,7 +60,7 @@ impl Handler for Requests {
         body: BodyStream,
     ) -> HandlerFuture<'a, Response> {
         Box::pin(async move {
-            if takes_long(request)
+            if is_cpu_profile(request)
                 && let Some(response) = self.try_endpoints(request).await
             {
                 return response;
@@ -76,7 +76,7 @@ impl Handler for Requests {
                 _ => self.gateway.respond(request, body).await,
             };
             let access = &self.server.endpoints.options.access;
-            access.mark(request, response)
+            access.add_cors_headers(request, response)
         })
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of new connections that are started before the task may yield.
-const ARRIVALS_PER_TURN: usize = 64;
+const CONNECTIONS_PER_TURN: usize = 64;
 
 /// The configuration of a [`Server`].
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Server {
         }
         loop {
             arrivals.ready().await;
-            arrivals.drain(ARRIVALS_PER_TURN, |_, arrival| {
+            arrivals.drain(CONNECTIONS_PER_TURN, |_, arrival| {
                 if !self.connections.is_draining() {
                     let server = Rc::clone(&self);
                     reactor::spawn(connection::serve(server, arrival)).detach();

@@ -116,7 +116,7 @@ impl Client {
     /// Reads until a frame of this kind.
     pub(super) fn until(&mut self, kind: u8) -> Frame {
         loop {
-            let frame = self.next().expect("the connection ended");
+            let frame = self.next().expect("the connection closed unexpectedly");
             if frame.kind == kind {
                 return frame;
             }
@@ -128,7 +128,7 @@ impl Client {
     pub(super) fn response(&mut self, stream: u32) -> Response {
         let mut response = Response::default();
         loop {
-            let frame = self.next().expect("the connection ended");
+            let frame = self.next().expect("the connection closed unexpectedly");
             let own = frame.stream == stream;
             match frame.kind {
                 0 if own => response.body.extend(&frame.payload),

@@ -200,7 +200,7 @@ pub struct Config {
     pub enable_log_rotation: bool,
     /// See [`Config::log_rotation`].
     pub log_rotation_config_json: String,
-    /// The number of reactors (event loop threads); zero for one per CPU that the process may use.
+    /// The number of reactors (event loop threads); zero to derive it from the available cores and the memory limit.
     pub reactors: usize,
     /// The disk I/O backend.
     pub io: Io,

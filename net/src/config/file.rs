@@ -171,7 +171,7 @@ fn text(kind: Kind, value: &Value) -> Result<Option<String>, String> {
         Value::Scalar(written, scalar_type) => {
             Ok(Some(match (kind, scalar_type, scalar_type.as_integer()) {
                 (Kind::Number(_), _, Some(number)) => number.to_string(),
-                (Kind::Switch(_), yaml::ScalarType::Switch(switch), _) => switch.to_string(),
+                (Kind::Bool(_), yaml::ScalarType::Bool(switch), _) => switch.to_string(),
                 _ => written.clone(),
             }))
         }

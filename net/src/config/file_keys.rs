@@ -119,7 +119,7 @@ pub(super) const FILE_ONLY: &[Flag] = &[
     Flag::new(
         "client-transport-security.skip-client-san-verification",
         "",
-        Kind::Switch(|config, value| {
+        Kind::Bool(|config, value| {
             config.client_transport_security.skip_client_address_check = value;
         }),
         "",

@@ -15,7 +15,7 @@ pub(super) enum Kind {
     /// A list of URLs, which the setter parses.
     Urls(fn(&mut Config, &str) -> Result<(), String>),
     /// A boolean; true if the flag has no value.
-    Switch(fn(&mut Config, bool)),
+    Bool(fn(&mut Config, bool)),
     /// A duration; in a file, an integer in nanoseconds.
     Time(fn(&mut Config, Duration)),
     /// Accepted and ignored, as in etcd.
@@ -26,8 +26,8 @@ pub(super) enum Kind {
 
 impl Kind {
     /// Whether the flag may be used without a value.
-    pub(super) fn is_switch(self) -> bool {
-        matches!(self, Kind::Switch(_) | Kind::Ignored)
+    pub(super) fn is_bool(self) -> bool {
+        matches!(self, Kind::Bool(_) | Kind::Ignored)
     }
 }
 
@@ -73,7 +73,7 @@ impl Flag {
             // An empty list changes nothing.
             Kind::Urls(_) if value.is_empty() => {}
             Kind::Text(set) | Kind::Number(set) | Kind::Urls(set) => set(config, value)?,
-            Kind::Switch(set) => set(config, parse_switch(value)?),
+            Kind::Bool(set) => set(config, parse_bool(value)?),
             Kind::Time(set) => set(config, parse_duration(value)?),
             Kind::Ignored | Kind::Special => {}
         }
@@ -89,7 +89,7 @@ impl Flag {
 }
 
 /// Go's `strconv.ParseBool`.
-pub(crate) fn parse_switch(value: &str) -> Result<bool, String> {
+pub(crate) fn parse_bool(value: &str) -> Result<bool, String> {
     match value {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),

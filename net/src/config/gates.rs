@@ -1,6 +1,6 @@
 //! etcd's feature gates, and what each one does in Reeve.
 
-use super::flags::parse_switch;
+use super::flags::parse_bool;
 use super::load::{Notice, notice};
 use crate::log::Level;
 use std::collections::BTreeMap;
@@ -152,7 +152,7 @@ pub(super) fn set(gates: &mut FeatureGates, value: &str) -> Result<(), String> {
             return Err(format!("missing bool value for {}", pair.trim()));
         };
         let (name, switch) = (name.trim(), switch.trim());
-        let is_on = parse_switch(switch).map_err(|_| {
+        let is_on = parse_bool(switch).map_err(|_| {
             format!(
                 "invalid value of {name}={switch}, err: strconv.ParseBool: parsing {switch:?}: invalid syntax"
             )

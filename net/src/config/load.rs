@@ -3,7 +3,7 @@
 use super::{
     defaults::Config,
     file,
-    flags::{Flag, parse_switch},
+    flags::{Flag, parse_bool},
     help,
     parse::{self, CommandLine, ParsedFlag},
     table::SECTIONS,
@@ -96,7 +96,7 @@ pub fn load(
         apply_environment(&mut config, &line.given, environment, &mut notices)?;
     }
     validate::complete(&mut config, is_from_file, &mut notices);
-    validate::bound(&mut config, &mut notices);
+    validate::replace_out_of_range(&mut config, &mut notices);
     validate::check(&config, &mut notices).map_err(ConfigError::Invalid)?;
     Ok(Outcome::Run(Box::new(Loaded { config, notices })))
 }
@@ -113,7 +113,7 @@ fn special(line: &CommandLine) -> Result<Option<Outcome>, ConfigError> {
         )));
     }
     let version = value_of(line, "version");
-    if version.is_some_and(|value| parse_switch(&value) == Ok(true)) {
+    if version.is_some_and(|value| parse_bool(&value) == Ok(true)) {
         let (stderr, stdout) = (String::new(), help::version());
         return Ok(Some(Outcome::Print { stderr, stdout }));
     }
@@ -144,7 +144,7 @@ pub(super) fn notice(
 /// Strips surrounding whitespace and quotes from a value. Quotes reach the server if no shell has processed the value, as with a
 /// container's environment file.
 fn unquoted<'a>(flag: &Flag, name: &str, value: &'a str, notices: &mut Vec<Notice>) -> &'a str {
-    if SECRET.contains(&flag.name) {
+    if SECRET_FLAGS.contains(&flag.name) {
         return value;
     }
     let mut unquoted = value.trim();
@@ -166,7 +166,7 @@ fn unquoted<'a>(flag: &Flag, name: &str, value: &'a str, notices: &mut Vec<Notic
 }
 
 /// Flags whose values may hold a password.
-const SECRET: [&str; 2] = ["discovery-password", "discovery-user"];
+const SECRET_FLAGS: [&str; 2] = ["discovery-password", "discovery-user"];
 
 /// A flag's value with any password removed, for logging.
 fn redacted<'a>(flag: &str, value: &'a str) -> &'a str {
@@ -183,7 +183,7 @@ pub fn without_secrets(arguments: &[String]) -> Vec<String> {
     let secret = |argument: &str| {
         let name = argument.strip_prefix('-')?;
         let name = name.strip_prefix('-').unwrap_or(name);
-        SECRET.into_iter().find(|secret| *secret == name)
+        SECRET_FLAGS.into_iter().find(|secret| *secret == name)
     };
     let mut out = Vec::with_capacity(arguments.len());
     let mut before: Option<&str> = None;

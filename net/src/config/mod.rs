@@ -26,7 +26,7 @@ mod yaml;
 pub use defaults::{ClusterState, Config, Discovery};
 pub(crate) use described::DEFAULT_QUOTA_BYTES;
 pub use described::Field;
-pub(crate) use flags::parse_switch;
+pub(crate) use flags::parse_bool;
 pub use gates::FeatureGates;
 pub use io::Io;
 pub use load::{ConfigError, Loaded, Notice, Outcome, load, without_secrets};

@@ -36,8 +36,10 @@ fn table() -> String {
 fn settings_page_matches_the_server() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/flags.md");
     let page = std::fs::read_to_string(&path).unwrap();
-    let (before, rest) = page.split_once(BEGIN).expect("the start of the table");
-    let (found, after) = rest.split_once(END).expect("the end of the table");
+    let (before, rest) = page
+        .split_once(BEGIN)
+        .expect("flags.md has no start marker");
+    let (found, after) = rest.split_once(END).expect("flags.md has no end marker");
     let table = table();
     if std::env::var_os("REEVE_WRITE_DOCS").is_some() {
         std::fs::write(&path, format!("{before}{BEGIN}{table}{END}{after}")).unwrap();

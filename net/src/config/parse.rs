@@ -46,7 +46,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
             }
             return Err(format!("flag provided but not defined: -{name}"));
         };
-        let switch = flag.kind.is_switch() || flag.name == "version";
+        let switch = flag.kind.is_bool() || flag.name == "version";
         let value = match value {
             Some(value) => value,
             None if switch => "true".to_owned(),
@@ -63,7 +63,7 @@ pub(super) fn parse(arguments: &[String]) -> Result<CommandLine, String> {
 /// Formats the error for an invalid flag value.
 pub(super) fn refused(given: &ParsedFlag, reason: &str) -> String {
     let (name, value) = (given.flag.name, &given.value);
-    if let Kind::Switch(_) = given.flag.kind {
+    if let Kind::Bool(_) = given.flag.kind {
         return format!("invalid boolean value {value:?} for -{name}: {reason}");
     }
     format!("invalid value {value:?} for flag -{name}: {reason}")

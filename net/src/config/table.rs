@@ -63,7 +63,7 @@ macro_rules! any {
 }
 macro_rules! switch {
     ($($field:ident).+) => {
-        Kind::Switch(|config, value| config.$($field).+ = value)
+        Kind::Bool(|config, value| config.$($field).+ = value)
     };
 }
 macro_rules! time {
@@ -73,22 +73,22 @@ macro_rules! time {
 }
 
 /// Splits a comma-separated list, then sorts and deduplicates it as etcd does.
-fn texts(value: &str) -> Vec<String> {
+fn sorted_list(value: &str) -> Vec<String> {
     if value.is_empty() {
         return Vec::new();
     }
-    let mut texts: Vec<String> = value
+    let mut sorted_list: Vec<String> = value
         .split(',')
         .map(|text| text.trim().to_owned())
         .collect();
-    texts.sort();
-    texts.dedup();
-    texts
+    sorted_list.sort();
+    sorted_list.dedup();
+    sorted_list
 }
 
-/// The same as a set, in which `*` matches everything.
+/// Parses a comma-separated list into a set, in which `*` matches everything.
 fn names(value: &str) -> BTreeSet<String> {
-    texts(value).into_iter().collect()
+    sorted_list(value).into_iter().collect()
 }
 
 /// Parses CORS origins: URLs without a path, or `*` for all. The errors are etcd's.
@@ -136,11 +136,11 @@ pub(super) const SECTIONS: &[(&str, &[Flag])] = &[
     ("Member", MEMBER),
     ("Clustering", CLUSTERING),
     ("Security", SECURITY),
-    ("Authentication", AUTHORIZATION),
+    ("Authentication", AUTHENTICATION),
     ("Discovery", DISCOVERY),
     ("Unsafe", UNSAFE),
     ("Logging", LOGGING),
-    ("Metrics and tracing", OBSERVATION),
+    ("Metrics and tracing", OBSERVABILITY),
     ("Features", FEATURES),
     ("Reeve", REEVE),
     (
@@ -229,7 +229,7 @@ const DISCOVERY: &[Flag] = &[
     Flag::new("discovery-srv", "", any!(discovery_srv, str::to_owned), "DNS domain whose SRV records (_etcd-server._tcp, _etcd-server-ssl._tcp) list the initial members."),
     Flag::new("discovery-srv-name", "", any!(discovery_srv_name, str::to_owned), "Suffix of the SRV service name, as in _etcd-server-SUFFIX._tcp."),
     Flag::new("discovery-token", "", any!(discovery.token, str::to_owned), "Token under which the initial members register in the discovery cluster."),
-    Flag::new("discovery-endpoints", "", any!(discovery.endpoints, texts), "Comma-separated client endpoints (host:port) of the discovery cluster."),
+    Flag::new("discovery-endpoints", "", any!(discovery.endpoints, sorted_list), "Comma-separated client endpoints (host:port) of the discovery cluster."),
     Flag::new("discovery-dial-timeout", "2s", time!(discovery.dial_timeout), "Dial timeout for the discovery cluster."),
     Flag::new("discovery-request-timeout", "5s", time!(discovery.request_timeout), "Timeout for each request to the discovery cluster."),
     Flag::new("discovery-keepalive-time", "2s", time!(discovery.keepalive_time), "Idle time after which the connection to the discovery cluster is pinged."),
@@ -245,9 +245,9 @@ const DISCOVERY: &[Flag] = &[
 ];
 
 #[rustfmt::skip]
-const AUTHORIZATION: &[Flag] = &[
+const AUTHENTICATION: &[Flag] = &[
     Flag::new("auth-token", "simple", any!(auth_token, str::to_owned), "Auth token type: 'simple', or 'jwt' followed by its options."),
-    Flag::new("auth-token-ttl", "300", number!(auth_token_ttl), "Number of seconds after its last use at which a simple token expires."),
+    Flag::new("auth-token-ttl", "300", number!(auth_token_ttl), "TTL of simple tokens in seconds, reset on each use."),
     Flag::new("bcrypt-cost", "10", number!(bcrypt_cost), "bcrypt cost for hashing passwords, from 4 to 31."),
 ];
 
@@ -261,14 +261,14 @@ const UNSAFE: &[Flag] = &[
 const LOGGING: &[Flag] = &[
     Flag::new("log-level", "info", text!(log_level, str::parse), "Log level: debug, info, warn, error, panic or fatal."),
     Flag::new("log-format", "json", text!(log_format, str::parse), "Log format: json or console."),
-    Flag::new("log-outputs", "default", any!(log_outputs, texts), "Comma-separated log targets: stderr, stdout, systemd/journal or file paths. 'default' is stderr."),
+    Flag::new("log-outputs", "default", any!(log_outputs, sorted_list), "Comma-separated log targets: stderr, stdout, systemd/journal or file paths. 'default' is stderr."),
     Flag::new("enable-log-rotation", "false", switch!(enable_log_rotation), "Rotate the log file named in --log-outputs."),
     Flag::new("log-rotation-config-json", DEFAULT_LOG_ROTATION, any!(log_rotation_config_json, str::to_owned), "Log rotation settings: maxsize (MB), maxage (days) and maxbackups (number of files). A maxage or maxbackups of 0 means no limit."),
     Flag::new("logger", "zap", any!(logger, str::to_owned), "Logger type. Only 'zap' is supported."),
 ];
 
 #[rustfmt::skip]
-const OBSERVATION: &[Flag] = &[
+const OBSERVABILITY: &[Flag] = &[
     Flag::new("metrics", "basic", any!(metrics, str::to_owned), "Metrics detail: 'basic', or 'extensive' to add gRPC latency histograms."),
     Flag::new("enable-pprof", "false", switch!(enable_pprof), "Serve CPU profiles at /debug/pprof."),
     Flag::new("warning-apply-duration", "100ms", time!(warning_apply_duration), "Log a warning when applying an entry takes longer than this."),
@@ -291,12 +291,12 @@ const FEATURES: &[Flag] = &[
 
 #[rustfmt::skip]
 const REEVE: &[Flag] = &[
-    Flag::new("reactors", "0", number!(reactors), "Number of reactor threads (0 means one per available core)."),
+    Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means one per available core, capped at one per 64 MiB of memory. This cap is never lower than 2."),
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),
     Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Values that are already compressed stay readable if this is disabled."),
-    Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of RAM or of the cgroup memory limit, whichever is lower, but at least 16 MiB and at most 1 GiB."),
+    Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of the memory limit, clamped to between 16 MiB and 1 GiB. The memory limit is the lowest of RAM, the cgroup limit and the RSS limit (ulimit -m)."),
 ];
 
 const fn ignored(name: &'static str) -> Flag {

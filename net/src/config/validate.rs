@@ -42,10 +42,10 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
         true => config.advertise_client_urls.clear(),
         false => {}
     }
-    let finds_members = !config.discovery_srv.is_empty()
+    let uses_discovery = !config.discovery_srv.is_empty()
         || !config.discovery_srv_name.is_empty()
         || config.discovery.is_wanted();
-    if finds_members && !config.given.contains("initial-cluster") {
+    if uses_discovery && !config.given.contains("initial-cluster") {
         config.initial_cluster.clear();
     }
     if config.discovery.is_wanted() {
@@ -68,7 +68,7 @@ pub(super) fn complete(config: &mut Config, is_from_file: bool, notices: &mut Ve
 }
 
 /// Replaces out-of-range values, with a warning for each.
-pub(super) fn bound(config: &mut Config, notices: &mut Vec<Notice>) {
+pub(super) fn replace_out_of_range(config: &mut Config, notices: &mut Vec<Notice>) {
     let mut warn = |flag: &str, given: &dyn Display, used: &dyn Display, reason: &str| {
         let message = format!("--{flag} {given} is not supported; using {used}");
         let fields = vec![("reason", reason.to_owned())];

@@ -23,14 +23,14 @@ const REASONS: &[(&str, &str)] = &[
         "max-wals",
         "WAL segments are released as soon as they are no longer needed",
     ),
-    ("raft-read-timeout", LINKS),
-    ("raft-write-timeout", LINKS),
+    ("raft-read-timeout", PEER_TIMEOUTS),
+    ("raft-write-timeout", PEER_TIMEOUTS),
     ("v2-deprecation", "the v2 API is controlled by --enable-v2"),
 ];
 
 const NO_BBOLT: &str = "Reeve does not use bbolt";
 const COMPACTION: &str = "compaction runs in short time slices between requests";
-const LINKS: &str = "heartbeats detect dead peer connections";
+const PEER_TIMEOUTS: &str = "heartbeats detect dead peer connections";
 
 /// etcd's deprecation warnings. Its tests wait for these exact messages.
 const DEPRECATED: &[(&str, &str)] = &[
@@ -81,11 +81,16 @@ mod tests {
 
     #[test]
     fn every_flag_without_effect_has_a_reason() {
-        let of_table = SECTIONS
+        let table_flags = SECTIONS
             .iter()
             .find(|(title, _)| title.starts_with("Without effect"));
-        let of_table: Vec<&str> = of_table.unwrap().1.iter().map(|flag| flag.name).collect();
-        let of_reasons: Vec<&str> = REASONS.iter().map(|(flag, _)| *flag).collect();
-        assert_eq!(of_table, of_reasons);
+        let table_flags: Vec<&str> = table_flags
+            .unwrap()
+            .1
+            .iter()
+            .map(|flag| flag.name)
+            .collect();
+        let flags_with_reason: Vec<&str> = REASONS.iter().map(|(flag, _)| *flag).collect();
+        assert_eq!(table_flags, flags_with_reason);
     }
 }

@@ -26,9 +26,9 @@ pub(super) enum Value {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum ScalarType {
     Null,
-    Switch(bool),
+    Bool(bool),
     Integer(i128),
-    Fraction(f64),
+    Float(f64),
     Text,
 }
 
@@ -248,10 +248,10 @@ fn scalar_type(text: &str) -> ScalarType {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => return ScalarType::Null,
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
-            return ScalarType::Switch(true);
+            return ScalarType::Bool(true);
         }
         "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => {
-            return ScalarType::Switch(false);
+            return ScalarType::Bool(false);
         }
         _ => {}
     }
@@ -269,7 +269,7 @@ fn scalar_type(text: &str) -> ScalarType {
         .bytes()
         .all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     match plain.parse::<f64>() {
-        Ok(number) if is_decimal && number.is_finite() => ScalarType::Fraction(number),
+        Ok(number) if is_decimal && number.is_finite() => ScalarType::Float(number),
         _ => ScalarType::Text,
     }
 }
@@ -280,7 +280,7 @@ impl ScalarType {
         match self {
             ScalarType::Integer(number) => Some(number),
             // Like etcd's YAML library, accept floats as integers only below 1e21.
-            ScalarType::Fraction(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
+            ScalarType::Float(number) if number.fract() == 0.0 && number.abs() < 1e21 => {
                 Some(number as i128)
             }
             _ => None,
@@ -295,14 +295,14 @@ mod tests {
     #[test]
     fn scalars_resolve_as_in_etcds_library() {
         for (word, expected) in [
-            ("no", ScalarType::Switch(false)),
-            ("Yes", ScalarType::Switch(true)),
+            ("no", ScalarType::Bool(false)),
+            ("Yes", ScalarType::Bool(true)),
             ("~", ScalarType::Null),
             ("05670", ScalarType::Integer(3000)),
             ("1_000", ScalarType::Integer(1000)),
             ("0x1F", ScalarType::Integer(31)),
             ("18446744073709551615", ScalarType::Integer(u64::MAX.into())),
-            ("1.5", ScalarType::Fraction(1.5)),
+            ("1.5", ScalarType::Float(1.5)),
             ("12e45678", ScalarType::Text),
             ("5s", ScalarType::Text),
             ("2026-01-02", ScalarType::Text),

@@ -37,7 +37,7 @@ impl BrowserAccess {
     }
 
     /// Adds the CORS headers.
-    pub(crate) fn mark(&self, request: &Request, response: Response) -> Response {
+    pub(crate) fn add_cors_headers(&self, request: &Request, response: Response) -> Response {
         let origin = match request.header("origin") {
             _ if allows(&self.origins, "*") => "*",
             Some(origin) if allows(&self.origins, origin) => origin,
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn allowed_origins_get_cors_headers() {
         let origin = |access: &BrowserAccess, origin: &str| {
-            let marked = access.mark(&request("a", origin), Response::empty(200));
+            let marked = access.add_cors_headers(&request("a", origin), Response::empty(200));
             let mut headers = marked.headers.into_iter();
             let found = headers.find(|(name, _)| *name == "Access-Control-Allow-Origin");
             found.map(|(_, value)| value.into_owned())

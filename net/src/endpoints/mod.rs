@@ -9,7 +9,7 @@ mod redirect;
 #[allow(deprecated, reason = "kept for programs that use it")]
 pub use crate::deprecated::Later;
 pub use access::BrowserAccess;
-pub(crate) use profiles::takes_long;
+pub(crate) use profiles::is_cpu_profile;
 
 use crate::config::Config;
 use crate::console::Console;
@@ -75,7 +75,7 @@ pub(crate) struct ClientInfo<'a> {
 }
 
 /// etcd's error for a gateway request with a client certificate. The gateway does not pass the certificate's identity on.
-const IGNORED_NAME: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
+const COMMON_NAME_IGNORED: &str = "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 /// A boxed future, as returned by the methods of [`Source`].
 pub type SourceFuture<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -209,7 +209,7 @@ impl Endpoints {
                 .is_some_and(|name| !name.is_empty())
             && self.source.has_authorization()
         {
-            return Some(Response::error(400, IGNORED_NAME));
+            return Some(Response::error(400, COMMON_NAME_IGNORED));
         }
         let response = if request.method == "OPTIONS" {
             Response::empty(200)
@@ -220,7 +220,7 @@ impl Endpoints {
         } else {
             self.route(request).await
         };
-        Some(options.access.mark(request, response))
+        Some(options.access.add_cors_headers(request, response))
     }
 
     /// The console, if it is enabled and the request is for it.

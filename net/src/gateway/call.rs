@@ -18,16 +18,16 @@ const CALL_ID: CallId = CallId::of_single_call();
 /// The most bytes of a message that are converted to JSON at a time.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Replaces [`PIECE_BYTES`] and [`WHOLE_BYTES`] while the memory budget for responses is exhausted.
-const STRICT_BYTES: usize = 16 * 1024;
+/// Replaces [`PIECE_BYTES`] and [`MAX_UNSTREAMED_BYTES`] while the memory budget for responses is exhausted.
+const LOW_MEMORY_PIECE_BYTES: usize = 16 * 1024;
 
 /// Larger responses are converted piece by piece, because converting them at once would block the reactor.
-const WHOLE_BYTES: usize = 512 * 1024;
+const MAX_UNSTREAMED_BYTES: usize = 512 * 1024;
 
 /// The current size limit of a piece of a response.
 pub(super) fn piece_bytes() -> usize {
     if budget().responses.is_exhausted() {
-        STRICT_BYTES
+        LOW_MEMORY_PIECE_BYTES
     } else {
         PIECE_BYTES
     }
@@ -131,11 +131,11 @@ impl ResponseReceiver {
     /// The next response event.
     pub(super) fn poll_next(&self, cx: &mut Context<'_>) -> Poll<ResponseEvent> {
         let mut state = self.0.state.borrow_mut();
-        let most = piece_bytes();
+        let max_bytes = piece_bytes();
         let event = match state.events.front_mut() {
             // Split large pieces, because a piece and its JSON form are in memory at the same time.
-            Some(ResponseEvent::More(bytes)) if bytes.len() > most => {
-                Some(ResponseEvent::More(bytes.split_to(most)))
+            Some(ResponseEvent::More(bytes)) if bytes.len() > max_bytes => {
+                Some(ResponseEvent::More(bytes.split_to(max_bytes)))
             }
             _ => state.events.pop_front(),
         };
@@ -156,7 +156,9 @@ impl ResponseReceiver {
 
     /// Takes the current message in one piece, provided that it is small, has arrived completely and is the call's last message.
     pub(super) fn take_last(&self, length: usize) -> Option<Bytes> {
-        if length > WHOLE_BYTES || length > STRICT_BYTES && budget().responses.is_exhausted() {
+        if length > MAX_UNSTREAMED_BYTES
+            || length > LOW_MEMORY_PIECE_BYTES && budget().responses.is_exhausted()
+        {
             return None;
         }
         let mut state = self.0.state.borrow_mut();
@@ -289,7 +291,7 @@ impl Carrier for GatewayCall {
         cx: &mut Context<'_>,
     ) -> Poll<Result<usize, Disconnected>> {
         self.poll_unsent_below(call, 1, cx)
-            .map_ok(|()| STRICT_BYTES)
+            .map_ok(|()| LOW_MEMORY_PIECE_BYTES)
     }
 }
 
@@ -299,7 +301,10 @@ mod tests {
 
     #[test]
     fn only_small_responses_are_taken_whole() {
-        for (length, is_whole) in [(WHOLE_BYTES, true), (WHOLE_BYTES + 1, false)] {
+        for (length, is_whole) in [
+            (MAX_UNSTREAMED_BYTES, true),
+            (MAX_UNSTREAMED_BYTES + 1, false),
+        ] {
             let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
             carrier.finish(id, Ok(Some(vec![0; length].into())));
             let mut cx = Context::from_waker(Waker::noop());

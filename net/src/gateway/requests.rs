@@ -9,7 +9,7 @@ use std::io;
 use std::task::{Context, Poll, ready};
 
 /// The factor by which JSON may exceed the message size limit. Base64 adds a third, and escapes and field names add more.
-const TEXT_PER_BYTE: usize = 4;
+const MAX_JSON_EXPANSION: usize = 4;
 
 /// The requests of one call.
 pub(super) enum Requests {
@@ -40,7 +40,7 @@ pub(super) struct JsonRequests {
     /// Input that has not been converted yet.
     text: BytesMut,
     /// Bytes of `text` that the scanner has seen.
-    seen: usize,
+    scanned_bytes: usize,
 }
 
 impl JsonRequests {
@@ -52,12 +52,12 @@ impl JsonRequests {
         limit: usize,
     ) -> Self {
         JsonRequests {
-            body: BudgetedBody::new(request, body, limit.saturating_mul(TEXT_PER_BYTE)),
+            body: BudgetedBody::new(request, body, limit.saturating_mul(MAX_JSON_EXPANSION)),
             descriptor,
             limit,
             scanner: Scanner::new(),
             text: BytesMut::new(),
-            seen: 0,
+            scanned_bytes: 0,
         }
     }
 
@@ -70,7 +70,7 @@ impl JsonRequests {
             if let Some(length) = self.scan().map_err(invalid)? {
                 return Poll::Ready(self.take(length).map(Some));
             }
-            let largest = self.limit.saturating_mul(TEXT_PER_BYTE);
+            let largest = self.limit.saturating_mul(MAX_JSON_EXPANSION);
             if self.text.len() > largest {
                 return Poll::Ready(Err(too_large(self.text.len(), self.limit)));
             }
@@ -93,17 +93,17 @@ impl JsonRequests {
 
     /// The length of the first value, if it is complete.
     fn scan(&mut self) -> Result<Option<usize>, String> {
-        while let Some(byte) = self.text.get(self.seen) {
+        while let Some(byte) = self.text.get(self.scanned_bytes) {
             let progress = self.scanner.step(*byte)?;
             match progress {
-                Progress::Before => return Ok(Some(self.seen)),
-                Progress::Last => return Ok(Some(self.seen + 1)),
-                Progress::Within | Progress::Space => self.seen += 1,
+                Progress::Before => return Ok(Some(self.scanned_bytes)),
+                Progress::Last => return Ok(Some(self.scanned_bytes + 1)),
+                Progress::Within | Progress::Space => self.scanned_bytes += 1,
             }
         }
         if !self.scanner.has_begun() {
             self.text.clear();
-            self.seen = 0;
+            self.scanned_bytes = 0;
         }
         Ok(None)
     }
@@ -114,7 +114,7 @@ impl JsonRequests {
             // The empty buffer would otherwise keep the value's allocation until the call ends.
             self.text = BytesMut::new();
         }
-        self.seen = 0;
+        self.scanned_bytes = 0;
         self.scanner = Scanner::new();
         let message = to_protobuf(value.trim_ascii_start(), self.descriptor).map_err(invalid)?;
         if message.len() > self.limit {

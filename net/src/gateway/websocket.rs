@@ -23,7 +23,7 @@ use tungstenite::{Error, Message, WebSocket};
 const BUFFER_LIMIT: usize = 256 * 1024;
 
 /// The approximate memory overhead of a queued message.
-const MESSAGE_BYTES: usize = 64;
+const MESSAGE_OVERHEAD: usize = 64;
 
 /// The size of the WebSocket's read buffer.
 const BUFFER_BYTES: usize = 4 * 1024;
@@ -117,7 +117,7 @@ impl Stream for InboundBody {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut inbound = self.0.borrow_mut();
         if let Some(message) = inbound.messages.pop_front() {
-            inbound.bytes -= message.len() - 1 + MESSAGE_BYTES;
+            inbound.bytes -= message.len() - 1 + MESSAGE_OVERHEAD;
             inbound.session.take().into_iter().for_each(Waker::wake);
             return Poll::Ready(Some(Ok(message)));
         }
@@ -214,7 +214,7 @@ impl Session {
 
     fn enqueue(&self, message: &[u8]) {
         let mut inbound = self.inbound.borrow_mut();
-        inbound.bytes += message.len() + MESSAGE_BYTES;
+        inbound.bytes += message.len() + MESSAGE_OVERHEAD;
         // The newline ends any value, such as a number, that could otherwise continue in the next message.
         inbound.messages.push_back([message, b"\n"].concat().into());
         inbound.method.take().into_iter().for_each(Waker::wake);

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// The bounds on the size of a piece while the budget is exhausted.
-const STRICT_PIECE_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=64 * 1024;
+const LOW_MEMORY_PIECE_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=64 * 1024;
 
 /// The size of the next piece of a response.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,10 @@ impl Allowance {
         yield_to_requests().await;
         let capacity = poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
         Ok(Allowance {
-            bytes: capacity.clamp(*STRICT_PIECE_BYTES.start(), *STRICT_PIECE_BYTES.end()),
+            bytes: capacity.clamp(
+                *LOW_MEMORY_PIECE_BYTES.start(),
+                *LOW_MEMORY_PIECE_BYTES.end(),
+            ),
             is_strict: true,
         })
     }

@@ -203,7 +203,7 @@ impl Responder {
             call: self.call,
             request_bytes: self.request_bytes,
             missing: length as usize,
-            begun: false,
+            prefix_sent: false,
         }
     }
 }
@@ -256,7 +256,7 @@ pub struct MessageWriter {
     request_bytes: usize,
     missing: usize,
     /// Whether the message prefix has been sent to the client.
-    begun: bool,
+    prefix_sent: bool,
 }
 
 impl MessageWriter {
@@ -264,9 +264,9 @@ impl MessageWriter {
     /// this before producing each piece, so that no memory is held for a client that does not read.
     pub async fn ready(&mut self) -> Result<(), Disconnected> {
         let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
-        let threshold = if self.begun { SINK_HIGH_WATER } else { 1 };
+        let threshold = if self.prefix_sent { SINK_HIGH_WATER } else { 1 };
         poll_fn(|cx| carrier.poll_unsent_below(self.call, threshold, cx)).await?;
-        self.begun = true;
+        self.prefix_sent = true;
         Ok(())
     }
 
@@ -325,7 +325,7 @@ pub struct RequestStream {
     call: CallId,
     counts: MethodCounts,
     /// The cost, in bytes, of the messages received since the last yield point.
-    taken: usize,
+    bytes_since_yield: usize,
 }
 
 impl RequestStream {
@@ -334,15 +334,15 @@ impl RequestStream {
             carrier,
             call,
             counts,
-            taken: 0,
+            bytes_since_yield: 0,
         }
     }
 
     /// The next message, or `None` once the client has sent its last one. Fails if the client has reset the call, or if a message
     /// is malformed or too large.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        if self.taken >= STREAM_SLICE_BYTES {
-            self.taken = 0;
+        if self.bytes_since_yield >= STREAM_SLICE_BYTES {
+            self.bytes_since_yield = 0;
             yield_to_requests().await;
         }
         poll_fn(|cx| self.poll_next(cx)).await
@@ -353,7 +353,9 @@ impl RequestStream {
         let message = self.carrier.poll_message(self.call, cx);
         if let Poll::Ready(Ok(Some(message))) = &message {
             self.counts.received(message.len());
-            self.taken = self.taken.saturating_add(message.len() + MESSAGE_COST);
+            self.bytes_since_yield = self
+                .bytes_since_yield
+                .saturating_add(message.len() + MESSAGE_COST);
         }
         message
     }

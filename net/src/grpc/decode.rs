@@ -9,7 +9,7 @@ use prost::{DecodeError, Message};
 use reeve_api::schema::{self, Field, Kind};
 
 /// The nesting depth up to which fields with the wrong wire type are dropped. It equals prost's recursion limit.
-const DEPTH: u32 = 100;
+const MAX_DEPTH: u32 = 100;
 
 /// Decodes a request.
 pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -21,7 +21,7 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
         return Err(error.into());
     };
     let mut kept = Vec::with_capacity(message.len());
-    copy_valid_fields(schema, &message, DEPTH, &mut kept)?;
+    copy_valid_fields(schema, &message, MAX_DEPTH, &mut kept)?;
     Ok(M::decode(Bytes::from(kept))?)
 }
 

@@ -50,7 +50,7 @@ pub(crate) fn start_streaming(
     call: CallId,
 ) {
     let Method::Streaming(handler) = method else {
-        unreachable!("a unary method is not a stream")
+        unreachable!("start_streaming was called for a unary method")
     };
     let counts = context.counts;
     let call_counts = counts.begin();

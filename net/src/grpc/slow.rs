@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Requests up to this size are kept until the response, so that the log can describe a slow one. Keeping larger ones would double
 /// their memory use.
-const KEPT_BYTES: usize = 4 * 1024;
+const MAX_RETAINED_REQUEST_BYTES: usize = 4 * 1024;
 
 /// A unary call that exceeded the slow request threshold.
 pub(crate) struct SlowCall<'a> {
@@ -71,7 +71,7 @@ impl Timer {
         Timer {
             calls: Rc::clone(calls),
             context: context.clone(),
-            request: (request.len() <= KEPT_BYTES).then(|| request.clone()),
+            request: (request.len() <= MAX_RETAINED_REQUEST_BYTES).then(|| request.clone()),
             request_bytes: request.len(),
             since: Instant::now(),
             stages: Vec::new(),
@@ -95,7 +95,7 @@ impl Timer {
     pub(super) fn stop(mut self, outcome: CallOutcome<'_>) {
         let took = self.since.elapsed();
         let is_success = !matches!(outcome, CallOutcome::Failure(_));
-        self.context.counts.answered(took, is_success);
+        self.context.counts.record_latency(took, is_success);
         if let Some(end) = self.trace.take() {
             end(match outcome {
                 CallOutcome::Failure(code) => code,

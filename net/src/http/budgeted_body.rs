@@ -17,7 +17,7 @@ use std::task::{Context, Poll, Waker};
 pub(crate) struct BudgetedBody {
     body: BodyStream,
     /// The `Content-Length`, if there is one.
-    announced: Option<usize>,
+    content_length: Option<usize>,
     /// The size limit of one message.
     limit: usize,
     memory: Memory,
@@ -54,8 +54,9 @@ impl Claim {
     }
 }
 
-/// Waits for `bytes` bytes, and takes them back if the client is too slow. This runs in its own task, because the handler of a stream
-/// stops polling the body while its client does not read. The handler would then keep its place in the pool's queue forever.
+/// Reserves `bytes` bytes of memory, and revokes the reservation if the client is too slow. This runs in its own task, because
+/// the handler of a stream stops polling the body while its client does not read. The handler would then keep its place in the
+/// pool's queue forever.
 async fn reserve_and_watch(claim: Rc<RefCell<Claim>>, bytes: usize) {
     let charge = budget().bodies.reserve(bytes).await;
     claim.borrow_mut().set(Some(charge.into()));
@@ -70,7 +71,7 @@ async fn reserve_and_watch(claim: Rc<RefCell<Claim>>, bytes: usize) {
 impl BudgetedBody {
     /// Wraps the body of `request`. The caller must stop reading when a message exceeds `limit` bytes.
     pub(crate) fn new(request: &Request, body: BodyStream, limit: usize) -> Self {
-        let announced = match request.body {
+        let content_length = match request.body {
             Body::Length(length @ 1..) => usize::try_from(length).ok(),
             _ => request
                 .header("content-length")
@@ -78,13 +79,13 @@ impl BudgetedBody {
         };
         BudgetedBody {
             body,
-            announced,
+            content_length,
             limit,
             memory: Memory::Unreserved,
         }
     }
 
-    /// The next piece of the body. `buffered` is the number of bytes that the caller holds of the current message. The error is of
+    /// The next piece of the body. `buffered` is how many bytes of the current message the caller has buffered. The error is of
     /// the kind [`io::ErrorKind::TimedOut`] if the client is so slow that it has lost its reservation.
     pub(crate) fn poll_next(
         &mut self,
@@ -97,7 +98,7 @@ impl BudgetedBody {
         if buffered <= UNRESERVED_BYTES {
             return self.body.as_mut().poll_next(cx);
         }
-        if self.announced.is_some_and(|length| buffered > length) {
+        if self.content_length.is_some_and(|length| buffered > length) {
             let text = "the body is longer than its Content-Length";
             return Poll::Ready(Some(Err(io::Error::new(io::ErrorKind::InvalidData, text))));
         }
@@ -124,7 +125,7 @@ impl BudgetedBody {
         if let Memory::Receiving { claim, .. } = &self.memory {
             return Rc::clone(claim);
         }
-        let bytes = self.announced.unwrap_or(usize::MAX).min(self.limit);
+        let bytes = self.content_length.unwrap_or(usize::MAX).min(self.limit);
         let claim = Rc::default();
         self.memory = Memory::Receiving {
             claim: Rc::clone(&claim),

@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// Disables the connection's timeout while a response is being produced.
-pub(super) const UNLIMITED: Duration = Duration::from_secs(1 << 32);
+pub(super) const NO_TIMEOUT: Duration = Duration::from_secs(1 << 32);
 
 /// Reading from the socket pauses while this many bytes are buffered.
 const BUFFER_LIMIT: usize = 64 * 1024;
@@ -28,7 +28,7 @@ const MAX_CHUNK_LINE: usize = 4 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BodyState {
     /// This many body bytes remain. The flag is true if they belong to a chunk.
-    Within(u64, bool),
+    Data(u64, bool),
     /// Expects the line ending after a chunk.
     ChunkEnd,
     /// Expects the size of the next chunk.
@@ -168,12 +168,12 @@ impl Inbox {
         state.request += 1;
         state.body_state = match framing {
             Body::Length(0) => BodyState::Complete,
-            Body::Length(length) => BodyState::Within(length, false),
+            Body::Length(length) => BodyState::Data(length, false),
             Body::Chunked => BodyState::ChunkLength,
-            Body::Rest => BodyState::Within(u64::MAX, false),
+            Body::Rest => BodyState::Data(u64::MAX, false),
         };
         if state.body_state == BodyState::Complete {
-            self.connection.allow(UNLIMITED);
+            self.connection.allow(NO_TIMEOUT);
         }
         drop(state);
         self.rest_of_body()
@@ -220,7 +220,7 @@ impl State {
         loop {
             self.body_state = match self.body_state {
                 BodyState::Complete => return Ok(None),
-                BodyState::Within(left, is_chunk) => {
+                BodyState::Data(left, is_chunk) => {
                     if self.bytes.is_empty() {
                         return Ok(None);
                     }
@@ -232,7 +232,7 @@ impl State {
                     self.body_state = match (left - length as u64, is_chunk) {
                         (0, true) => BodyState::ChunkEnd,
                         (0, false) => BodyState::Complete,
-                        (left, _) => BodyState::Within(left, is_chunk),
+                        (left, _) => BodyState::Data(left, is_chunk),
                     };
                     return Ok(Some(piece));
                 }
@@ -244,7 +244,7 @@ impl State {
                 BodyState::ChunkLength => match self.take_line()? {
                     Some(line) => match chunk_length(&line).ok_or_else(malformed)? {
                         0 => BodyState::Trailers,
-                        length => BodyState::Within(length, true),
+                        length => BodyState::Data(length, true),
                     },
                     None => return Ok(None),
                 },
@@ -306,7 +306,7 @@ impl Stream for BodyReader {
         let piece = state.next_piece();
         state.wake_filler();
         if state.body_state == BodyState::Complete {
-            self.inbox.connection.allow(UNLIMITED);
+            self.inbox.connection.allow(NO_TIMEOUT);
         }
         match piece {
             Ok(Some(piece)) => Poll::Ready(Some(Ok(piece))),

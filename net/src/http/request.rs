@@ -16,8 +16,8 @@ const MAX_HEADERS: usize = 100;
 pub(super) const MAX_BODY_BYTES: u64 = 64 * 1024;
 
 /// The path prefix of the JSON gateway, and its legacy form.
-const GATEWAY: &str = "/v3/";
-const OLD_GATEWAY: &str = "/v3beta/";
+const GATEWAY_PREFIX: &str = "/v3/";
+const LEGACY_GATEWAY_PREFIX: &str = "/v3beta/";
 
 /// The body of a request, as a stream of pieces.
 pub(crate) type BodyStream = Pin<Box<dyn Stream<Item = io::Result<Bytes>>>>;
@@ -157,14 +157,14 @@ impl Request {
 
     /// Rewrites `/v3beta/` paths to `/v3/`.
     pub(super) fn rewrite_legacy_path(&mut self) {
-        if let Some(tail) = self.path.strip_prefix(OLD_GATEWAY) {
-            self.path = format!("{GATEWAY}{tail}");
+        if let Some(tail) = self.path.strip_prefix(LEGACY_GATEWAY_PREFIX) {
+            self.path = format!("{GATEWAY_PREFIX}{tail}");
         }
     }
 
     /// Whether the path belongs to the JSON gateway.
     pub(crate) fn is_for_gateway(&self) -> bool {
-        self.path.starts_with(GATEWAY)
+        self.path.starts_with(GATEWAY_PREFIX)
     }
 
     /// Whether the path belongs to the v2 API.

@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::handler::Handler;
-use super::inbox::{BodyReader, Inbox, UNLIMITED};
+use super::inbox::{BodyReader, Inbox, NO_TIMEOUT};
 use super::request::{Body, MAX_BODY_BYTES, MAX_HEADER_BYTES, ParseError, Request};
 use super::response::{Framing, PieceStream, Response};
 use crate::budget::budget;
@@ -248,7 +248,7 @@ impl Session<'_> {
             self.connection.allow(self.timeout);
             self.connection.stream.write_all(piece).await?;
         }
-        self.connection.allow(UNLIMITED);
+        self.connection.allow(NO_TIMEOUT);
         Ok(())
     }
 

@@ -15,7 +15,7 @@ const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
 /// The calls of one socket read are started inline for up to this long, and the rest are queued. The clock is read once per
 /// [`CALLS_PER_CHECK`] calls.
-const DIRECT_TIME: Duration = Duration::from_millis(1);
+const INLINE_TIME_SLICE: Duration = Duration::from_millis(1);
 const CALLS_PER_CHECK: usize = 8;
 
 /// How often a connection checks whether other connections have freed memory.
@@ -32,13 +32,14 @@ pub(super) struct Backlog {
 }
 
 impl Connection {
-    /// Starts or queues the calls of a read that began at `begun`.
-    pub(super) fn start_calls(&self, ready: Vec<Ready>, begun: Instant) {
+    /// Starts or queues the calls of a read that began at `started_at`.
+    pub(super) fn start_calls(&self, ready: Vec<Ready>, started_at: Instant) {
         let backlog = &self.backlog;
         let mut is_late = false;
         for (call, number) in ready.into_iter().zip(1_usize..) {
-            is_late =
-                is_late || number.is_multiple_of(CALLS_PER_CHECK) && begun.elapsed() > DIRECT_TIME;
+            is_late = is_late
+                || number.is_multiple_of(CALLS_PER_CHECK)
+                    && started_at.elapsed() > INLINE_TIME_SLICE;
             let (needs_memory, bytes) = match &call {
                 Ready::Unary { request, .. } => (request.needs_memory(), request.serving_bytes()),
                 Ready::Streaming { .. } | Ready::Plain { .. } => (false, 0),
@@ -87,7 +88,7 @@ impl Connection {
     async fn drain_backlog(self: Rc<Self>) {
         while self.has_backlog() {
             reactor::yield_to_requests().await;
-            self.quietly(super::calls::Calls::regulate);
+            self.change_and_write_if_needed(super::calls::Calls::update_back_pressure);
             if let Some(call) = self.next_to_start() {
                 self.dispatch(call);
             } else if self.awaits_memory() {

@@ -35,7 +35,7 @@ pub(super) enum End {
 }
 
 /// The approximate memory overhead of a queued message, so that empty messages count too.
-const MESSAGE_BYTES: usize = 64;
+const MESSAGE_OVERHEAD: usize = 64;
 
 /// The receiving side of a call.
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(super) struct Incoming {
     /// throttled.
     pub(super) reserved: usize,
     /// The number of timeout checks, which run about once a second, since the reservation was made.
-    pub(super) reserved_sweeps: u32,
+    pub(super) reservation_age_checks: u32,
     /// The call is in the queue for a reservation.
     pub(super) awaits_reservation: bool,
     /// The client has sent its last byte.
@@ -62,14 +62,14 @@ pub(super) struct Incoming {
 impl Incoming {
     /// Queues a message for the handler.
     pub(super) fn push(&mut self, message: Bytes, is_compressed: bool) {
-        self.waiting_bytes += message.len() + MESSAGE_BYTES;
+        self.waiting_bytes += message.len() + MESSAGE_OVERHEAD;
         self.waiting.push_back((message, is_compressed));
     }
 
     /// The next message for the handler, and whether it is compressed.
     pub(super) fn pop(&mut self) -> Option<(Bytes, bool)> {
         let (message, is_compressed) = self.waiting.pop_front()?;
-        self.waiting_bytes -= message.len() + MESSAGE_BYTES;
+        self.waiting_bytes -= message.len() + MESSAGE_OVERHEAD;
         Some((message, is_compressed))
     }
 }
@@ -78,7 +78,7 @@ impl Incoming {
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     /// The response headers have been sent.
-    pub(super) begun: bool,
+    pub(super) headers_sent: bool,
     /// Responses are compressed because the client compresses its requests. The response headers announce this.
     pub(super) compresses: bool,
     /// Body pieces that wait for flow-control windows or output buffer space.

@@ -197,7 +197,7 @@ impl Calls {
             self.handle(event, &mut read_context);
         }
         self.events = events;
-        self.regulate();
+        self.update_back_pressure();
         self.resume();
     }
 
@@ -290,7 +290,7 @@ impl Calls {
         let deadline = admitted
             .timeout
             .and_then(|timeout| read_context.now.checked_add(timeout));
-        self.note_deadline(deadline);
+        self.track_deadline(deadline);
         let (path, method) = read_context.router.method(index);
         let context = RequestContext {
             path,
@@ -347,7 +347,7 @@ impl Calls {
         } else if complete {
             self.send_refusal(id);
         } else {
-            self.give_credit(id);
+            self.replenish_window(id);
         }
     }
 
@@ -357,7 +357,7 @@ impl Calls {
         let call = self.table.get(id).ok_or_else(Status::canceled)?;
         let message = decompress(message, call.encoding(), self.limits.max_message_bytes);
         match &message {
-            Ok(_) => call.outgoing.compresses |= !call.outgoing.begun,
+            Ok(_) => call.outgoing.compresses |= !call.outgoing.headers_sent,
             Err(status) => self.abort(id, status.clone()),
         }
         message
@@ -374,8 +374,8 @@ impl Calls {
         };
         if let Some((message, is_compressed)) = call.incoming.pop() {
             self.inflow.recount(&mut call.incoming);
-            self.give_credit(id);
-            self.regulate();
+            self.replenish_window(id);
+            self.update_back_pressure();
             if is_compressed {
                 return Poll::Ready(self.decompress(id, &message).map(Some));
             }
@@ -416,7 +416,7 @@ impl Calls {
     pub(super) fn close(&mut self) {
         self.connection.close(ErrorCode::NO_ERROR, "");
         self.drop_calls();
-        self.regulate();
+        self.update_back_pressure();
     }
 
     fn drop_calls(&mut self) {
@@ -446,7 +446,7 @@ impl Calls {
             if let Some(call) = self.table.get(call) {
                 let deadline = Some(now + LAST_MESSAGE_TIMEOUT);
                 call.deadline = deadline;
-                self.note_deadline(deadline);
+                self.track_deadline(deadline);
             }
         }
     }
@@ -468,13 +468,13 @@ impl Calls {
         if sweep {
             self.expire_reservations();
         }
-        self.regulate();
+        self.update_back_pressure();
         if sweep && self.connection.tick(self.time(now)).is_err() {
             self.drop_calls();
         }
     }
 
-    fn note_deadline(&mut self, deadline: Option<Instant>) {
+    fn track_deadline(&mut self, deadline: Option<Instant>) {
         let both = [self.next_deadline, deadline];
         self.next_deadline = both.into_iter().flatten().min();
     }

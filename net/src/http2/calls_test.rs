@@ -19,7 +19,7 @@ fn a_unary_call_completes() {
         ..
     }) = host.ready.pop()
     else {
-        panic!("a unary call is ready")
+        panic!("expected a ready unary call")
     };
     assert_eq!(request.message, b"request"[..]);
     assert_eq!(context.path(), UNARY);
@@ -62,7 +62,7 @@ fn compressed_requests_get_compressed_responses() {
     host.headers(3, STREAMING, &[GRPC, ("grpc-encoding", "gzip")], 0);
     host.frame(DATA, 0, 3, &framed);
     let Some(Ready::Streaming { call, .. }) = host.ready.pop() else {
-        panic!("a streaming call is ready")
+        panic!("expected a ready streaming call")
     };
     assert!(host.poll_message(call) == Poll::Ready(Ok(Some(text.clone().into()))));
     for response in [Bytes::from(text), Bytes::from("short")] {

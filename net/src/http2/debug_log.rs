@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 
 /// Prints the method, authority and path of a request, if enabled. Other fields are omitted because they may hold secrets.
 pub(super) fn log_request(head: &RequestHead) {
-    static IS_WANTED: OnceLock<bool> = OnceLock::new();
-    if !IS_WANTED.get_or_init(|| std::env::var("GODEBUG").is_ok_and(|text| is_enabled(&text))) {
+    static IS_ENABLED: OnceLock<bool> = OnceLock::new();
+    if !IS_ENABLED.get_or_init(|| std::env::var("GODEBUG").is_ok_and(|text| is_enabled(&text))) {
         return;
     }
     let fields = [

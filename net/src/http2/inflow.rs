@@ -30,7 +30,7 @@ const LIGHT_BYTES: usize = 32 * 1024;
 const HOLD_BYTES: usize = 256 * 1024;
 
 /// While memory is short, a message must arrive within this many timeout checks (one per second) after its memory was reserved.
-const RESERVATION_SWEEPS: u32 = 10;
+const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
 
 /// The memory of one connection's requests, in bytes.
 #[derive(Debug)]
@@ -169,19 +169,19 @@ impl Calls {
             }
         };
         self.inflow.in_service += message.as_ref().map_or(0, Bytes::len);
-        self.regulate();
+        self.update_back_pressure();
         message
     }
 
     /// Records that a handler has released a request of `bytes` bytes.
     pub(super) fn release_request(&mut self, bytes: usize) {
         self.inflow.in_service -= bytes;
-        self.regulate();
+        self.update_back_pressure();
     }
 
     /// Updates the memory charges, and starts or stops throttling the connection.
     #[inline]
-    pub(super) fn regulate(&mut self) {
+    pub(super) fn update_back_pressure(&mut self) {
         let inflow = &mut self.inflow;
         let buffered = inflow.held + inflow.ready;
         inflow.buffered_charge.set(buffered);
@@ -224,12 +224,12 @@ impl Calls {
         self.connection.set_stream_window(window);
         let open: Vec<CallId> = self.table.iter().map(|call| call.id).collect();
         for id in open {
-            self.give_credit(id);
+            self.replenish_window(id);
         }
     }
 
     /// Replenishes the receive window of a call, unless its handler is behind or memory is short.
-    pub(super) fn give_credit(&mut self, id: CallId) {
+    pub(super) fn replenish_window(&mut self, id: CallId) {
         let (Some(call), Ok(window)) = (self.table.get(id), self.connection.receive_window(id))
         else {
             return;
@@ -279,15 +279,15 @@ impl Calls {
             if let Some(call) = self.table.get(id) {
                 call.incoming.awaits_reservation = false;
                 call.incoming.reserved = bytes;
-                call.incoming.reserved_sweeps = 0;
+                call.incoming.reservation_age_checks = 0;
                 self.inflow.reserved += bytes;
                 self.inflow.count_serving();
-                self.give_credit(id);
+                self.replenish_window(id);
             }
         }
     }
 
-    /// While memory is short, fails the calls whose message has not arrived within [`RESERVATION_SWEEPS`] of its reservation.
+    /// While memory is short, fails the calls whose message has not arrived within [`RESERVATION_TIMEOUT_CHECKS`] of its reservation.
     pub(super) fn expire_reservations(&mut self) {
         if self.inflow.reserved == 0 || !self.budget.serving.is_exhausted() {
             return;
@@ -297,8 +297,8 @@ impl Calls {
             let Some(call) = self.table.get(id) else {
                 continue;
             };
-            call.incoming.reserved_sweeps += 1;
-            if call.incoming.reserved_sweeps > RESERVATION_SWEEPS {
+            call.incoming.reservation_age_checks += 1;
+            if call.incoming.reservation_age_checks > RESERVATION_TIMEOUT_CHECKS {
                 self.inflow.end_reservation(&mut call.incoming);
                 let text =
                     "the request did not arrive within 10s while the server was short of memory";

@@ -94,7 +94,7 @@ impl Calls {
             return Err(Disconnected);
         }
         call.purpose = Purpose::Plain { is_endless };
-        call.outgoing.begun = true;
+        call.outgoing.headers_sent = true;
         let sent = self.connection.send_headers(id, status, fields, !has_body);
         if !has_body || sent.is_err() {
             self.remove(id);

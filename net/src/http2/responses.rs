@@ -34,7 +34,7 @@ impl Calls {
         match outcome {
             Ok(None) => call.outgoing.end = Some(End::Success),
             Ok(Some(message)) => {
-                if !call.outgoing.begun
+                if !call.outgoing.headers_sent
                     && !call.outgoing.compresses
                     && let Ok(true) | Err(StreamClosed) =
                         self.connection.respond_unary(id, &[&message[..]])
@@ -114,7 +114,7 @@ impl Calls {
         if sent.is_err() {
             return self.remove(id);
         }
-        call.outgoing.begun = true;
+        call.outgoing.headers_sent = true;
         call.outgoing.end = Some(End::Plain);
         self.enqueue(id, None, text);
         self.pump(id);
@@ -134,7 +134,7 @@ impl Calls {
         // If the length in the gRPC prefix exceeds that of `body`, the rest of the message follows in later calls to `send`.
         let whole = length_prefix.is_some_and(|bytes| bytes == prefix(body.len() as u32));
         if whole && call.outgoing.unsent == 0 && !call.outgoing.compresses {
-            call.outgoing.begun = true;
+            call.outgoing.headers_sent = true;
             match self.connection.send_message(id, &[&body[..]]) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
@@ -177,8 +177,8 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        if call.outgoing.compresses && !call.outgoing.begun {
-            call.outgoing.begun = true;
+        if call.outgoing.compresses && !call.outgoing.headers_sent {
+            call.outgoing.headers_sent = true;
             // A closed stream needs no headers.
             let _ = self.connection.send_headers(id, 200, &HEADERS, false);
         }
@@ -288,7 +288,7 @@ fn send_queued(
 ) -> Result<(), StreamClosed> {
     let outgoing = &mut call.outgoing;
     connection.send_headers_grpc(call.id)?;
-    outgoing.begun = true;
+    outgoing.headers_sent = true;
     let plain = matches!(outgoing.end, Some(End::Plain));
     let sent = connection.send_pieces(call.id, &mut outgoing.queue, plain)?;
     outgoing.record_sent(sent);

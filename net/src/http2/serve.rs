@@ -32,8 +32,8 @@ const PIECES_PER_WRITE: usize = 64;
 /// After writing this many bytes, a connection yields to other connections.
 const BYTES_PER_TURN: usize = 1024 * 1024;
 
-/// Output of at least this size is large. Its write is deferred if the reactor is late in polling its sockets, and while memory is
-/// short, no further pieces of a response are added to it.
+/// Writing output of at least this size is deferred if the reactor is late in polling its sockets. While memory is short, no
+/// further response pieces are added to such output.
 const LARGE_OUTPUT_BYTES: usize = 32 * 1024;
 
 /// After the last byte is written, the client gets this long to close its side.
@@ -187,11 +187,13 @@ impl Connection {
                 context,
                 request,
             } => {
-                let Some(message) = self.quietly(|calls| calls.begin_service(call, request)) else {
+                let Some(message) =
+                    self.change_and_write_if_needed(|calls| calls.begin_service(call, request))
+                else {
                     return;
                 };
                 let (_, Method::Unary(handler)) = self.service.router.method(method) else {
-                    unreachable!("its method was looked up")
+                    unreachable!("a unary call must have a unary handler")
                 };
                 let responder = Responder::new(this, call, context.counts, message.len());
                 handler(context, message, responder);
@@ -222,7 +224,7 @@ impl Connection {
     }
 
     /// Like [`change`](Self::change), but schedules a write only if the change has produced output.
-    pub(super) fn quietly<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
+    pub(super) fn change_and_write_if_needed<T>(&self, change: impl FnOnce(&mut Calls) -> T) -> T {
         let mut calls = self.calls.borrow_mut();
         let before = calls.output().len();
         let outcome = change(&mut calls);
@@ -481,7 +483,7 @@ impl Carrier for Connection {
         call: CallId,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
-        let message = self.quietly(|calls| calls.poll_message(call, cx));
+        let message = self.change_and_write_if_needed(|calls| calls.poll_message(call, cx));
         if message.is_ready() {
             // Check the backlog, because the next message may need a memory reservation.
             self.wake_backlog();

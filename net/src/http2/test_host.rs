@@ -164,7 +164,7 @@ impl Host {
         if path == UNARY {
             self.frame(DATA, END_STREAM, stream, &message(b"request"));
         }
-        self.ready.pop().expect("the call is ready").call()
+        self.ready.pop().expect("the call must be ready").call()
     }
 
     /// Drains the output and returns it as bytes.

@@ -40,7 +40,7 @@ type Cells = [AtomicU64; CELLS];
 static ALL: Mutex<Vec<Arc<Cells>>> = Mutex::new(Vec::new());
 
 thread_local! {
-    static OWN: Arc<Cells> = {
+    static THREAD_CELLS: Arc<Cells> = {
         let own = Arc::new([const { AtomicU64::new(0) }; CELLS]);
         ALL.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&own));
         own
@@ -62,13 +62,13 @@ fn add(cells: &Cells, at: usize, amount: u64) {
 #[inline]
 pub(crate) fn count(metric: Count, amount: u64) {
     // Updates from a thread that is exiting are dropped.
-    let _ = OWN.try_with(|own| add(own, metric as usize, amount));
+    let _ = THREAD_CELLS.try_with(|own| add(own, metric as usize, amount));
 }
 
 /// Adds a positive or negative amount to a gauge. One thread may subtract what another has added.
 #[inline]
-pub(crate) fn shift(metric: Gauge, by: i64) {
-    let _ = OWN.try_with(|own| add(own, COUNTERS + metric as usize, by as u64));
+pub(crate) fn adjust_gauge(metric: Gauge, by: i64) {
+    let _ = THREAD_CELLS.try_with(|own| add(own, COUNTERS + metric as usize, by as u64));
 }
 
 /// Records a duration in a histogram.
@@ -82,7 +82,7 @@ pub(crate) fn observe_all(metric: Time, each: Duration, count: u64) {
         return;
     };
     let start = histogram_start(metric as usize);
-    let _ = OWN.try_with(|own| {
+    let _ = THREAD_CELLS.try_with(|own| {
         add(own, start + bounds.bucket(each), count);
         let nanoseconds = (each.as_nanos() as u64).wrapping_mul(count);
         add(own, start + bounds.count + 1, nanoseconds);
@@ -92,25 +92,25 @@ pub(crate) fn observe_all(metric: Time, each: Duration, count: u64) {
 /// Adds to a cell of the gRPC method metrics.
 #[inline]
 pub(super) fn count_grpc(at: usize, amount: u64) {
-    let _ = OWN.try_with(|own| add(own, HISTOGRAMS + at, amount));
+    let _ = THREAD_CELLS.try_with(|own| add(own, HISTOGRAMS + at, amount));
 }
 
 /// Adds to a cell of the request latency metrics.
 #[inline]
 pub(super) fn count_request(at: usize, amount: u64) {
-    let _ = OWN.try_with(|own| add(own, REQUESTS + at, amount));
+    let _ = THREAD_CELLS.try_with(|own| add(own, REQUESTS + at, amount));
 }
 
 /// Increments a cell of the client version metrics.
 #[inline]
 pub(super) fn count_client_cell(at: usize) {
-    let _ = OWN.try_with(|own| add(own, CLIENTS + at, 1));
+    let _ = THREAD_CELLS.try_with(|own| add(own, CLIENTS + at, 1));
 }
 
 /// Adds to a cell of the apply latency metrics.
 #[inline]
 pub(super) fn count_applied_cell(at: usize, amount: u64) {
-    let _ = OWN.try_with(|own| add(own, APPLIED + at, amount));
+    let _ = THREAD_CELLS.try_with(|own| add(own, APPLIED + at, amount));
 }
 
 /// The sums over all threads.

@@ -11,12 +11,12 @@ use std::{
 
 /// Clients can report any string, so the number of label values is limited. The last label collects all remaining versions.
 const MAX_LABELS: usize = 8;
-const OTHERS: usize = MAX_LABELS - 1;
+const OVERFLOW_INDEX: usize = MAX_LABELS - 1;
 const MAX_VERSION_BYTES: usize = 32;
 
 /// The label for all remaining versions. A client that reports this very string is counted under it too, because a series must not
 /// appear twice.
-const NAME_OF_OTHERS: &str = "others";
+const OVERFLOW_LABEL: &str = "others";
 
 /// Each version has one cell for unary requests and one for streams.
 pub(super) const CELLS: usize = 2 * MAX_LABELS;
@@ -26,7 +26,7 @@ static VERSIONS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 thread_local! {
     /// This thread's copy of `VERSIONS`, which avoids the lock.
-    static KNOWN: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+    static CACHED_VERSIONS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Counts a unary request or a stream.
@@ -34,9 +34,12 @@ pub(crate) fn count_client(version: &str, is_stream: bool) {
     let known = |all: &Vec<String>| all.iter().position(|seen| seen == version);
     // A full table never changes, so if this thread's copy is full, an unknown version needs no lookup under the lock.
     let is_other = |all: &Vec<String>| {
-        all.len() == OTHERS || version.len() > MAX_VERSION_BYTES || version == NAME_OF_OTHERS
+        all.len() == OVERFLOW_INDEX
+            || version.len() > MAX_VERSION_BYTES
+            || version == OVERFLOW_LABEL
     };
-    let index = KNOWN.with_borrow(|all| known(all).or_else(|| is_other(all).then_some(OTHERS)));
+    let index = CACHED_VERSIONS
+        .with_borrow(|all| known(all).or_else(|| is_other(all).then_some(OVERFLOW_INDEX)));
     let index = index.unwrap_or_else(|| register(version));
     count_client_cell(2 * index + usize::from(is_stream));
 }
@@ -46,13 +49,13 @@ fn register(version: &str) -> usize {
     let mut all = VERSIONS.lock().unwrap_or_else(PoisonError::into_inner);
     let index = all.iter().position(|seen| seen == version);
     let index = index.unwrap_or_else(|| {
-        if all.len() == OTHERS {
-            return OTHERS;
+        if all.len() == OVERFLOW_INDEX {
+            return OVERFLOW_INDEX;
         }
         all.push(version.to_owned());
         all.len() - 1
     });
-    KNOWN.with_borrow_mut(|known| known.clone_from(&all));
+    CACHED_VERSIONS.with_borrow_mut(|known| known.clone_from(&all));
     index
 }
 
@@ -66,7 +69,7 @@ pub(super) fn write(sums: &Sums, to: &mut Exposition) {
         .clone();
     for (index, counts) in sums.clients().chunks_exact(2).enumerate() {
         let version = match index {
-            OTHERS => NAME_OF_OTHERS,
+            OVERFLOW_INDEX => OVERFLOW_LABEL,
             index => all.get(index).map_or("", String::as_str),
         };
         for (kind, count) in ["unary", "stream"].into_iter().zip(counts) {

@@ -1,6 +1,6 @@
 //! Wraps the disk to measure fsync latency, because the engine reads no clock.
 
-use super::{Gauge, Mark, Time, mark, observe, shift};
+use super::{Gauge, Mark, Time, adjust_gauge, mark, observe};
 use reeve_engine::disk::{Completion, Disk, Operation};
 use std::{
     os::fd::{AsFd, BorrowedFd},
@@ -59,7 +59,7 @@ impl Disk for TimedDisk {
         // The WAL writes and fsyncs a batch of records in one operation. The page file uses a separate fsync.
         let what = match &operation {
             Operation::WriteDurable { buffer, .. } => {
-                shift(Gauge::LogBytes, buffer.len() as i64);
+                adjust_gauge(Gauge::LogBytes, buffer.len() as i64);
                 mark(Mark::Written);
                 Some(Time::LogFsync)
             }

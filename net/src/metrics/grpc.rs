@@ -97,7 +97,7 @@ impl MethodCounts {
     }
 
     /// Records the latency of a request.
-    pub(crate) fn answered(self, took: Duration, is_success: bool) {
+    pub(crate) fn record_latency(self, took: Duration, is_success: bool) {
         if let Some(kind) = self.kind {
             requests::record(kind, took, is_success);
         }

@@ -62,9 +62,9 @@ fn methods_are_counted_by_their_outcome() {
 #[test]
 fn requests_are_timed_by_kind_and_success() {
     let took = Duration::from_millis(3);
-    MethodCounts::of("/etcdserverpb.KV/Range").answered(took, true);
-    MethodCounts::of("/etcdserverpb.Lease/LeaseRevoke").answered(took, false);
-    MethodCounts::of("/etcdserverpb.Cluster/MemberList").answered(took, true);
+    MethodCounts::of("/etcdserverpb.KV/Range").record_latency(took, true);
+    MethodCounts::of("/etcdserverpb.Lease/LeaseRevoke").record_latency(took, false);
+    MethodCounts::of("/etcdserverpb.Cluster/MemberList").record_latency(took, true);
     let text = expose(String::new());
     let of = |name: &str| value(&text, &format!("etcd_server_{name}"));
     let revokes = "request_duration_seconds_bucket{success=\"false\",type=\"LeaseRevoke\"";

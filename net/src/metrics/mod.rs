@@ -2,7 +2,7 @@
 //!
 //! To add a metric:
 //!
-//! - For a counter, gauge or histogram, add a row in `names.rs` and call [`count`], [`shift`] or [`observe`]. An update is one
+//! - For a counter, gauge or histogram, add a row in `names.rs` and call [`count`], [`adjust_gauge`] or [`observe`]. An update is one
 //!   thread-local load and store, and a scrape sums over all threads.
 //! - For a value that can be read at scrape time, add a line in `net/src/services/readings.rs`.
 //! - For an event inside the node, add a field to `reeve_node::Measured`. `net/src/sequencer/measured.rs` drains that struct after
@@ -29,7 +29,7 @@ mod streams;
 mod text;
 
 pub(crate) use applied::record_applied;
-pub(crate) use cells::{count, observe, observe_all, shift};
+pub(crate) use cells::{adjust_gauge, count, observe, observe_all};
 pub(crate) use checkpoints::count_checkpoint;
 pub(crate) use checks::record_check;
 pub(crate) use clients::count_client;

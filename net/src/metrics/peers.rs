@@ -82,7 +82,7 @@ impl PeerCounts {
         self.disconnections.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn answered_after(&self, took: Duration) {
+    pub(crate) fn record_round_trip(&self, took: Duration) {
         if let Some(bucket) = self.round_trips.get(ROUND_TRIP.bucket(took)) {
             add(bucket, 1);
             add(&self.round_trip_nanoseconds, took.as_nanos() as u64);

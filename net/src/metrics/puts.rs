@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(stages(reached), Some([1, 2, 87, 4, 1, 6, 101]));
         let mut other = reached;
         other[2] = 101;
-        assert_eq!(stages(other), None, "out-of-order marks are discarded");
+        assert_eq!(stages(other), None, "out-of-order marks must be discarded");
         assert_eq!(stages([0; MARKS]), None);
     }
 

@@ -85,7 +85,7 @@ mod tests {
         let activity = Activity::default();
         assert!(
             activity.has_had_quorum_since(Instant::now()),
-            "a single member is a quorum"
+            "a single member must be a quorum"
         );
         activity.set_peers(&BTreeSet::from([2, 3, 4, 5]));
         let before = Instant::now();
@@ -105,7 +105,7 @@ mod tests {
         assert_eq!(
             activity.active_since(9),
             None,
-            "unknown peers are not tracked"
+            "unknown peers must not be tracked"
         );
     }
 }

@@ -99,7 +99,7 @@ pub(super) async fn dial(
             connect(&addresses, options.local_address, end).await?
         };
         let stream = if url.is_secure() {
-            encrypt(socket, url, options).await?
+            tls_handshake(socket, url, options).await?
         } else {
             TransportStream::plain(socket)
         };
@@ -110,7 +110,7 @@ pub(super) async fn dial(
 }
 
 /// Performs the TLS handshake. The certificate files are read on a blocking thread.
-async fn encrypt(
+async fn tls_handshake(
     socket: Rc<Socket>,
     url: &Url,
     options: &LinkOptions,

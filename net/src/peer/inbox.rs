@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 const MAX_QUEUED_BYTES: usize = 32 << 20;
 
 /// The memory overhead of a message, in addition to its payload.
-const MESSAGE_BYTES: usize = 128;
+const MESSAGE_OVERHEAD: usize = 128;
 
 /// A received message or a link event.
 #[derive(Debug)]
@@ -47,17 +47,17 @@ impl PeerEvent {
             PeerEvent::Message { message, .. } => match &message.body {
                 Body::Append { entries, .. } => entries
                     .iter()
-                    .map(|entry| entry.data.len() + MESSAGE_BYTES)
+                    .map(|entry| entry.data.len() + MESSAGE_OVERHEAD)
                     .sum(),
                 Body::Propose { data, .. } => {
-                    data.iter().map(|data| data.len() + MESSAGE_BYTES).sum()
+                    data.iter().map(|data| data.len() + MESSAGE_OVERHEAD).sum()
                 }
                 _ => 0,
             },
             PeerEvent::NodeMessage { bytes, .. } => bytes.len(),
             PeerEvent::Unreachable(_) | PeerEvent::Down(_) | PeerEvent::Removed { .. } => 0,
         };
-        data + MESSAGE_BYTES
+        data + MESSAGE_OVERHEAD
     }
 }
 

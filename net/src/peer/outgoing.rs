@@ -48,7 +48,7 @@ pub(super) struct Outgoing {
     /// Raised when the socket buffer is full, so that the writer task waits until the socket is writable.
     blocked: Signal,
     /// When the oldest unanswered ping was sent.
-    pinged: Cell<Option<Instant>>,
+    ping_sent_at: Cell<Option<Instant>>,
     counts: Arc<PeerCounts>,
     /// Rate-limits the warnings about failed connection attempts.
     warnings: RepeatedLines,
@@ -60,7 +60,7 @@ struct State {
     output: Output,
     is_blocked: bool,
     /// Why this side has closed the connection.
-    closed_for: Option<String>,
+    close_reason: Option<String>,
     /// Messages were dropped, and Raft has not been told yet.
     has_dropped: bool,
 }
@@ -78,7 +78,7 @@ impl Outgoing {
             is_refused: Cell::new(false),
             redial_now: Signal::default(),
             blocked: Signal::default(),
-            pinged: Cell::default(),
+            ping_sent_at: Cell::default(),
             counts: metrics::peer(peer),
             warnings: RepeatedLines::every(WARNING_INTERVAL),
         })
@@ -145,7 +145,7 @@ impl Outgoing {
             return;
         };
         if self.last_received.get().elapsed() > READ_TIMEOUT {
-            state.closed_for = Some(format!(
+            state.close_reason = Some(format!(
                 "no response to pings for {} s",
                 READ_TIMEOUT.as_secs()
             ));
@@ -155,7 +155,8 @@ impl Outgoing {
         if state.output.is_empty() || !state.is_blocked {
             let nothing = Bytes::from_static(&[0; 8]);
             state.output.push_frame(FrameKind::Ping, &nothing);
-            self.pinged.set(self.pinged.get().or(Some(Instant::now())));
+            self.ping_sent_at
+                .set(self.ping_sent_at.get().or(Some(Instant::now())));
         }
         drop(state);
         self.flush();
@@ -245,7 +246,7 @@ impl Outgoing {
         let (stream, welcome) = dial(&url, &hello, &owner.options, self.requester.get()).await?;
         let stream = Rc::new(stream);
         self.last_received.set(Instant::now());
-        self.pinged.take();
+        self.ping_sent_at.take();
         self.is_refused.set(false);
         *self.state.borrow_mut() = State {
             stream: Some(Rc::clone(&stream)),
@@ -259,7 +260,7 @@ impl Outgoing {
         writer.cancel().await;
         stream.close();
         let state = std::mem::take(&mut *self.state.borrow_mut());
-        let reason = state.closed_for.or_else(|| ended.err());
+        let reason = state.close_reason.or_else(|| ended.err());
         Ok(reason.unwrap_or_else(|| "the peer closed the connection".to_owned()))
     }
 
@@ -295,8 +296,8 @@ impl Outgoing {
                 match frame.kind {
                     FrameKind::Pong => {
                         self.last_received.set(Instant::now());
-                        if let Some(left) = self.pinged.take() {
-                            self.counts.answered_after(left.elapsed());
+                        if let Some(sent_at) = self.ping_sent_at.take() {
+                            self.counts.record_round_trip(sent_at.elapsed());
                         }
                     }
                     kind => return Err(format!("unexpected {kind:?} frame from the peer")),
@@ -366,7 +367,7 @@ impl State {
                 }
                 Err(error) => {
                     // The reading task sees the closed connection and redials.
-                    self.closed_for.get_or_insert(error.to_string());
+                    self.close_reason.get_or_insert(error.to_string());
                     stream.close();
                     self.stream = None;
                     self.output = Output::default();

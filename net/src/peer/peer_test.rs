@@ -398,7 +398,7 @@ fn a_member_without_a_leader_accepts_an_unknown_peer() {
         assert_eq!(
             here.activity.active_since(4),
             None,
-            "a remote is not tracked as active"
+            "a remote must not be tracked as active"
         );
         assert!(!here.activity.has_had_quorum_since(Instant::now()));
         // An unknown member is rejected if its hello has no URL, or once there is a leader.

@@ -201,7 +201,7 @@ async fn read_preface(
     is_secure: bool,
 ) -> Option<Preface> {
     let (stream, rejection) = if is_secure {
-        encrypt(shared, socket, remote).await?
+        tls_handshake(shared, socket, remote).await?
     } else {
         (TransportStream::plain(socket), None)
     };
@@ -221,7 +221,7 @@ async fn read_preface(
 
 /// Performs the TLS handshake. Also returns the reason to reject the client, if any. The certificate files are checked for changes
 /// on a blocking thread, and only after the client has sent data, so that an idle connection causes no file I/O.
-async fn encrypt(
+async fn tls_handshake(
     shared: &Shared,
     socket: Rc<Socket>,
     remote: &RemoteAddress,

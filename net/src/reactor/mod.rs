@@ -73,7 +73,7 @@ impl Reactors {
         B: Fn(usize) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + 'static,
     {
-        assert!(count > 0, "at least one reactor");
+        assert!(count > 0, "there must be at least one reactor");
         let (mut threads, mut begins) = (Vec::new(), Vec::new());
         for index in 0..count {
             let body = body.clone();
@@ -92,9 +92,9 @@ impl Reactors {
         // would wait for it forever.
         for (index, begin) in begins.into_iter().enumerate() {
             if begin.recv().is_err() {
-                let ended = ended(threads.swap_remove(index)).err();
-                let ended = ended.unwrap_or_else(|| io::Error::other("the thread exited"));
-                return Err(failed(index, count, &ended));
+                let error = join_thread(threads.swap_remove(index)).err();
+                let error = error.unwrap_or_else(|| io::Error::other("the thread exited"));
+                return Err(failed(index, count, &error));
             }
         }
         Ok(Reactors { threads })
@@ -104,7 +104,7 @@ impl Reactors {
     pub fn join(self) -> Result<(), ReactorError> {
         let (mut outcome, count) = (Ok(()), self.threads.len());
         for (index, thread) in self.threads.into_iter().enumerate() {
-            if let Err(error) = ended(thread) {
+            if let Err(error) = join_thread(thread) {
                 outcome = outcome.and(Err(failed(index, count, &error)));
             }
         }
@@ -120,7 +120,7 @@ fn blocking_threads(index: usize) -> usize {
 }
 
 /// Joins a thread and converts a panic into an error.
-fn ended(thread: JoinHandle<io::Result<()>>) -> io::Result<()> {
+fn join_thread(thread: JoinHandle<io::Result<()>>) -> io::Result<()> {
     thread.join().unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
         let message = message.or_else(|| panic.downcast_ref::<&str>().copied());

@@ -262,7 +262,7 @@ mod tests {
             );
             assert!(
                 ask(0, Requester::UnknownPeer).await.is_none(),
-                "a lookup in flight can be joined"
+                "joining a lookup in flight must succeed"
             );
         });
     }

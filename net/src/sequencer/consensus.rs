@@ -68,7 +68,7 @@ impl SequencerHandle {
     pub(crate) async fn learner_progress(&self, member: u64) -> Result<MemberProgress, Failure> {
         match self.query(ConsensusQuery::Progress(member)).await? {
             Reply::Progress(progress) => Ok(progress),
-            _ => unreachable!("a progress query gets a progress reply"),
+            _ => unreachable!("a progress query must get a progress reply"),
         }
     }
 
@@ -120,7 +120,10 @@ pub(super) fn propose_change<D: Disk>(
 }
 
 /// Handles a query synchronously.
-pub(super) fn answer<D: Disk>(node: &mut Node<D>, query: ConsensusQuery) -> Result<Reply, Failure> {
+pub(super) fn handle_query<D: Disk>(
+    node: &mut Node<D>,
+    query: ConsensusQuery,
+) -> Result<Reply, Failure> {
     match query {
         ConsensusQuery::TransferTo(to) => match node.transfer_leadership(to) {
             // A transfer from the leader to itself succeeds trivially.

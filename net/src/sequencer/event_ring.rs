@@ -90,7 +90,7 @@ impl EventRing {
     /// Unregisters a watcher.
     pub(crate) fn remove_watcher(&self) {
         let before = self.watchers.fetch_sub(1, Ordering::AcqRel);
-        assert!(before > 0, "a watcher is unregistered only once");
+        assert!(before > 0, "a watcher must be unregistered only once");
     }
 
     /// The sequence number of the next batch.

@@ -11,7 +11,7 @@ use super::{
     AUTH_READ, Failure, LeaseQuery, Outcome, Reply, SlotReply, Submission, read_id, split_read_id,
 };
 use crate::auth::{self, Access, Authentication, Proposer};
-use crate::metrics::{Count, Gauge, count, shift};
+use crate::metrics::{Count, Gauge, adjust_gauge, count};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, Full, MailboxSender, Priority};
 use reeve_api::etcdserverpb::ResponseHeader;
@@ -85,7 +85,7 @@ pub(crate) struct SequencerHandle {
     /// ReadIndex requests that only confirm that the auth state is current.
     auth_reads: RefCell<ReadRounds>,
     encoder: RefCell<Encoder>,
-    applying_ms: Cell<u32>,
+    apply_duration_ms: Cell<u32>,
     pub(crate) access: Access,
 }
 
@@ -116,7 +116,7 @@ impl SequencerHandle {
             reads: RefCell::default(),
             auth_reads: RefCell::default(),
             encoder: RefCell::new(Encoder::new()),
-            applying_ms: Cell::new(0),
+            apply_duration_ms: Cell::new(0),
             access: Access::new(authentication),
         }
     }
@@ -150,14 +150,14 @@ impl SequencerHandle {
             Err(failure) => return waiter(Err(failure)),
         };
         let bytes = size::message_bytes(body);
-        shift(Gauge::ProposalsPending, 1);
+        adjust_gauge(Gauge::ProposalsPending, 1);
         let waiter: Waiter = Box::new(move |reply| {
-            shift(Gauge::ProposalsPending, -1);
+            adjust_gauge(Gauge::ProposalsPending, -1);
             let has_failed = !matches!(reply, Ok(_) | Err(Failure::Refused(_)));
             count(Count::ProposalsFailed, u64::from(has_failed));
             waiter(match reply {
                 Ok(Reply::Applied(applied)) => Ok(applied),
-                Ok(_) => unreachable!("a proposal gets an `Applied` reply"),
+                Ok(_) => unreachable!("a proposal must get an `Applied` reply"),
                 Err(failure) => Err(failure),
             });
         });
@@ -308,14 +308,14 @@ impl SequencerHandle {
     pub(crate) fn deliver(&self, reply: SlotReply) {
         let waiter = self.slots.borrow_mut().take(Ticket::unpack(reply.sequence));
         if let Some(waiter) = waiter {
-            self.applying_ms.set(reply.applying_ms);
+            self.apply_duration_ms.set(reply.apply_duration_ms);
             waiter(reply.reply);
         }
     }
 
     /// The apply duration of the command whose reply is currently being delivered. Only reported for slow commands.
     pub(crate) fn applying(&self) -> Duration {
-        Duration::from_millis(self.applying_ms.get().into())
+        Duration::from_millis(self.apply_duration_ms.get().into())
     }
 
     /// Periodic housekeeping. Fails the requests that have timed out, or all requests if the sequencer has stopped, and releases a
@@ -347,9 +347,9 @@ impl SequencerHandle {
         {
             return Failure::Blocked;
         }
-        let lost_about = |elected: Instant| elected.checked_sub(2 * self.settings.election);
+        let leader_lost_at = |elected: Instant| elected.checked_sub(2 * self.settings.election);
         let elected = published.elected_at();
-        let before = elected.and_then(lost_about);
+        let before = elected.and_then(leader_lost_at);
         if elected.is_some_and(|at| since < at) && before.is_none_or(|before| since > before) {
             return Failure::LeaderFailed;
         }

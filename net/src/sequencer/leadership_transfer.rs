@@ -55,8 +55,8 @@ impl Sequencer {
         }
         let activity = &self.published.activity;
         let peers = self.node.consensus().peers();
-        let successor = successor(peers, |member| activity.active_since(member));
-        let begun = successor.filter(|to| self.node.transfer_leadership(*to).is_ok());
+        let transferee = transferee(peers, |member| activity.active_since(member));
+        let begun = transferee.filter(|to| self.node.transfer_leadership(*to).is_ok());
         let Some(to) = begun else {
             crate::warn!(
                 "leadership transfer failed: no other voter can be reached",
@@ -105,7 +105,7 @@ impl Sequencer {
 /// Picks the transferee: the reachable voter with the longest log, because writes are blocked until the transferee has caught up.
 /// This also avoids a member with a full or slow disk, whose log lags. Ties go to a member that has responded since the last quorum
 /// check, and then to the member that has been continuously reachable the longest.
-fn successor(
+fn transferee(
     peers: impl Iterator<Item = PeerStatus>,
     reachable_since: impl Fn(MemberId) -> Option<Instant>,
 ) -> Option<MemberId> {
@@ -114,8 +114,8 @@ fn successor(
         let since = Reverse(reachable_since(peer.member)?);
         Some((peer.matched, peer.active, since, Reverse(peer.member)))
     });
-    let (.., Reverse(successor)) = reachable.max()?;
-    Some(successor)
+    let (.., Reverse(transferee)) = reachable.max()?;
+    Some(transferee)
 }
 
 #[cfg(test)]
@@ -137,7 +137,7 @@ mod tests {
         };
         // In this test, members with lower IDs have been reachable for longer.
         let seconds = |member: MemberId| Some(begin + Duration::from_secs(member));
-        let of = |peers: &[PeerStatus]| successor(peers.iter().copied(), seconds);
+        let of = |peers: &[PeerStatus]| transferee(peers.iter().copied(), seconds);
         assert_eq!(of(&[]), None);
         assert_eq!(of(&[peer(2, 10), peer(3, 90), peer(4, 50)]), Some(3));
         assert_eq!(of(&[peer(4, 90), peer(3, 90), peer(2, 10)]), Some(3));
@@ -155,6 +155,6 @@ mod tests {
         assert_eq!(of(&[silent(peer(2, 90)), peer(4, 10)]), Some(2));
         let cut_off = |member| Some(begin).filter(|_| member != 3);
         let peers = [peer(2, 10), peer(3, 90)];
-        assert_eq!(successor(peers.into_iter(), cut_off), Some(2));
+        assert_eq!(transferee(peers.into_iter(), cut_off), Some(2));
     }
 }

@@ -41,7 +41,7 @@ impl LeaseBatches {
     }
 
     pub(super) fn add(&mut self, sequence: u64, requests: Vec<LeaseRequest>, now: Instant) {
-        assert!(!requests.is_empty(), "a batch has at least one request");
+        assert!(!requests.is_empty(), "a batch must not be empty");
         self.next += requests.len() as u64;
         let batch = Batch {
             sequence,

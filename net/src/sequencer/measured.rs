@@ -1,8 +1,8 @@
 //! Exports the node's measurements to `/metrics`.
 
 use crate::metrics::{
-    Count, Gauge, Time, TimedDisk, begin_transfer, count, count_checkpoint, end_transfer,
-    milliseconds, observe, record_applied, shift,
+    Count, Gauge, Time, TimedDisk, adjust_gauge, begin_transfer, count, count_checkpoint,
+    end_transfer, milliseconds, observe, record_applied,
 };
 use reeve_node::{Measured, Node, Transfer, TransferStep, Turn};
 use std::{
@@ -26,7 +26,7 @@ pub(super) fn count_measured(measured: &mut Measured) {
         for commands in measured.applied.drain(..) {
             record_applied(commands.name, commands.is_success, commands.count, each);
         }
-        shift(Gauge::PutBytes, take(&mut measured.put_bytes) as i64);
+        adjust_gauge(Gauge::PutBytes, take(&mut measured.put_bytes) as i64);
     }
     for slice in measured.compaction_slices.drain(..) {
         observe(Time::CompactionPause, milliseconds(slice));
@@ -47,14 +47,14 @@ fn record_transfer(transfer: Transfer) {
     } = transfer;
     match step {
         TransferStep::Begun => begin_transfer(peer, is_sent),
-        TransferStep::Installing => shift(Gauge::Installations, 1),
+        TransferStep::Installing => adjust_gauge(Gauge::Installations, 1),
         TransferStep::Failed => {
             end_transfer(peer, is_sent, false);
         }
         TransferStep::Done => {
             let took = end_transfer(peer, is_sent, true);
             if !is_sent {
-                shift(Gauge::Installations, -1);
+                adjust_gauge(Gauge::Installations, -1);
                 observe(Time::SnapshotSave, took);
             }
         }
@@ -67,7 +67,7 @@ pub(super) struct Compactions {
     /// The compacted revision at the previous check.
     compacted: Option<i64>,
     /// When the running compaction was applied.
-    begun: Option<Instant>,
+    started_at: Option<Instant>,
     /// The Unix time at which the last compaction finished.
     last: i64,
 }
@@ -75,23 +75,23 @@ pub(super) struct Compactions {
 impl Compactions {
     /// Resets the state after a snapshot has replaced the store.
     pub(super) fn forget(&mut self) {
-        (self.compacted, self.begun) = (None, None);
+        (self.compacted, self.started_at) = (None, None);
     }
 
-    /// Checks the progress of compaction after a turn that started at `turn_begun`.
-    pub(super) fn update(&mut self, node: &Node<TimedDisk>, turn_begun: Instant) {
+    /// Checks the progress of compaction after a turn that started at `turn_start`.
+    pub(super) fn update(&mut self, node: &Node<TimedDisk>, turn_start: Instant) {
         let compacted = node.state().compacted;
         let is_done = node.reclaimed_revision() >= compacted;
         let before = self.compacted.replace(compacted);
         // Do not time a compaction that had already finished before startup.
         if before.map_or(!is_done, |before| before != compacted) {
-            self.begun.get_or_insert(turn_begun);
+            self.started_at.get_or_insert(turn_start);
         }
-        if is_done && let Some(begun) = self.begun.take() {
-            observe(Time::Compaction, milliseconds(begun.elapsed()));
+        if is_done && let Some(started_at) = self.started_at.take() {
+            observe(Time::Compaction, milliseconds(started_at.elapsed()));
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
             let now = now.as_ref().map_or(0, Duration::as_secs) as i64;
-            shift(Gauge::LastCompaction, now - self.last);
+            adjust_gauge(Gauge::LastCompaction, now - self.last);
             self.last = now;
         }
     }

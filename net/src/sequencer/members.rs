@@ -34,7 +34,7 @@ impl Sequencer {
     pub(super) fn sync_members(&mut self) {
         self.connect();
         if self.node.is_removed() {
-            self.leave_in(linger(self.tick));
+            self.schedule_shutdown(linger(self.tick));
         }
     }
 
@@ -56,8 +56,9 @@ impl Sequencer {
     }
 
     /// Schedules the shutdown of this member, which was removed from the cluster.
-    pub(super) fn leave_in(&mut self, time: Duration) {
-        self.leave_at.get_or_insert_with(|| Instant::now() + time);
+    pub(super) fn schedule_shutdown(&mut self, time: Duration) {
+        self.shutdown_at
+            .get_or_insert_with(|| Instant::now() + time);
     }
 }
 

@@ -101,7 +101,7 @@ pub(crate) enum ToReactor {
     /// Replies to the reactor's submissions.
     Replies(Vec<SlotReply>),
     /// The ReadIndex requests with these IDs have completed, so their reads may proceed.
-    Readable(Vec<u64>),
+    ReadIndexReady(Vec<u64>),
     /// The event ring has new batches.
     Events,
 }
@@ -131,7 +131,7 @@ pub(crate) struct SlotReply {
     pub(crate) sequence: u64,
     pub(crate) reply: Result<Reply, Failure>,
     /// How long the command took to apply, in milliseconds. Only reported for slow commands.
-    pub(crate) applying_ms: u32,
+    pub(crate) apply_duration_ms: u32,
     /// Counts a large response until it has been delivered.
     _memory: Option<Charge>,
 }

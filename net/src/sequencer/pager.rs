@@ -29,7 +29,7 @@ impl Request {
     fn serve(&self) {
         let load = || self.space.load_pages(&self.faults);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(load));
-        self.reply.give(match outcome {
+        self.reply.send(match outcome {
             Ok(outcome) => outcome.map_err(PagerError::from),
             Err(_) => Err(PagerError::Panicked),
         });

@@ -8,7 +8,7 @@ use reeve_raft::{Leadership, MemberId, Message, Role};
 use std::time::Duration;
 
 /// The maximum number of peer messages processed before each turn (one iteration of the node's event loop).
-const ARRIVALS_PER_TURN: usize = 4096;
+const PEER_EVENTS_PER_TURN: usize = 4096;
 
 /// Rate-limited warnings about peers, so that one peer cannot flood the log.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ impl Sequencer {
             ..
         } = self;
         let mut is_removed = false;
-        let more = links.take_events(ARRIVALS_PER_TURN, |arrived| match arrived {
+        let more = links.take_events(PEER_EVENTS_PER_TURN, |arrived| match arrived {
             PeerEvent::Message { from, message } => {
                 if let Err(refusal) = node.step(from, message) {
                     peer_warnings.refused(from, &refusal);
@@ -68,7 +68,7 @@ impl Sequencer {
         });
         if is_removed {
             // This member may never see its removal in its own log, because peers no longer send it anything.
-            self.leave_in(Duration::ZERO);
+            self.schedule_shutdown(Duration::ZERO);
         }
         more
     }

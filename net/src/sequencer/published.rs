@@ -353,7 +353,10 @@ mod tests {
         };
         assert!(is_out_of_space(EMPTY_STORE_BYTES + 1000, false));
         assert!(!is_out_of_space(EMPTY_STORE_BYTES + 999, false));
-        assert!(is_out_of_space(1, true), "a full disk is out of space");
+        assert!(
+            is_out_of_space(1, true),
+            "a full disk must count as out of space"
+        );
         assert!(published.is_space_alarm_raised());
         let without = Published::new(0);
         without.update(&NodeStatus {

@@ -9,11 +9,11 @@ const HYSTERESIS: u64 = 2;
 
 /// Remembers the highest threshold that was logged.
 #[derive(Debug, Default)]
-pub(super) struct QuotaWatch {
+pub(super) struct QuotaMonitor {
     logged: u64,
 }
 
-impl QuotaWatch {
+impl QuotaMonitor {
     /// Checks the current usage and logs any threshold that it has crossed.
     pub(super) fn check(&mut self, published: &Published) {
         let (used, quota) = (published.counted_bytes(), published.quota_bytes());
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn each_threshold_is_logged_once_until_usage_falls_well_below_it() {
-        let mut watch = QuotaWatch::default();
+        let mut watch = QuotaMonitor::default();
         let mut logged = |used| watch.update(used, 1000).then_some(watch.logged);
         assert_eq!(logged(799), None);
         assert_eq!(logged(800), Some(80));
@@ -81,7 +81,7 @@ mod tests {
         assert_eq!(logged(100), Some(0));
         assert_eq!(logged(950), Some(90));
         assert!(
-            !QuotaWatch::default().update(u64::MAX, 0),
+            !QuotaMonitor::default().update(u64::MAX, 0),
             "no threshold applies without a quota"
         );
     }

@@ -110,7 +110,11 @@ mod tests {
         let (mut second, mut third) = (rounds.join(now), rounds.join(now));
         assert_eq!(rounds.begin(), Some(2));
         let mut fourth = rounds.join(now);
-        assert_eq!(rounds.begin(), None, "at most two in flight");
+        assert_eq!(
+            rounds.begin(),
+            None,
+            "at most two requests may be in flight"
+        );
         rounds.complete(1);
         assert_eq!(poll(&mut first), Some(Ok(())));
         assert_eq!((poll(&mut second), poll(&mut third)), (None, None));
@@ -141,7 +145,7 @@ mod tests {
         assert_eq!(
             rounds.begin(),
             None,
-            "no more requests are sent until one completes"
+            "no more requests may be sent until one completes"
         );
     }
 }

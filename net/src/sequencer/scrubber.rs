@@ -32,16 +32,16 @@ const EXPIRY: Duration = Duration::from_millis(250);
 const EXPIRY_NANOS_PER_BYTE: u64 = 5;
 
 /// All of the scrubber's references to one store, kept together so that a replaced store is released.
-struct Walk {
+struct ScrubTarget {
     scrub: Scrub,
     space: Arc<PageSpace>,
     pager: Pager,
 }
 
-impl Walk {
+impl ScrubTarget {
     fn new(reader: Reader, pager: Pager) -> Self {
         let space = Arc::clone(reader.space());
-        Walk {
+        ScrubTarget {
             scrub: Scrub::new(reader),
             space,
             pager,
@@ -50,7 +50,7 @@ impl Walk {
 }
 
 struct Shared {
-    walk: Mutex<Walk>,
+    walk: Mutex<ScrubTarget>,
     has_ended: AtomicBool,
 }
 
@@ -64,7 +64,7 @@ impl Scrubber {
     /// Starts scrubbing the store of `reader`. Corruption is reported to `pager`.
     pub(super) fn start(reader: Reader, pager: Pager) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
-            walk: Mutex::new(Walk::new(reader, pager)),
+            walk: Mutex::new(ScrubTarget::new(reader, pager)),
             has_ended: AtomicBool::new(false),
         });
         #[cfg(feature = "simulation")]
@@ -84,7 +84,7 @@ impl Scrubber {
 
     /// Switches to another store.
     pub(super) fn follow(&self, reader: Reader, pager: Pager) {
-        *lock(&self.shared) = Walk::new(reader, pager);
+        *lock(&self.shared) = ScrubTarget::new(reader, pager);
     }
 }
 
@@ -99,7 +99,7 @@ impl Drop for Scrubber {
     }
 }
 
-fn lock(shared: &Shared) -> std::sync::MutexGuard<'_, Walk> {
+fn lock(shared: &Shared) -> std::sync::MutexGuard<'_, ScrubTarget> {
     shared.walk.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -22,7 +22,7 @@ const GENERATION_BITS: u32 = 24;
 impl Ticket {
     /// Packs the ticket and its reactor into a sequence number.
     pub(crate) fn pack(self, reactor: usize) -> u64 {
-        assert!(reactor < 256, "at most 256 reactors");
+        assert!(reactor < 256, "the reactor index must be below 256");
         (reactor as u64) << 56 | u64::from(self.generation) << 32 | u64::from(self.slot)
     }
 
@@ -218,7 +218,7 @@ mod tests {
         }
         assert!(
             slots.reserve(waiter(), 1, now).is_err(),
-            "proposals are still rejected"
+            "proposals must still be rejected"
         );
         slots.reserve(waiter(), 0, now).ok().unwrap();
     }

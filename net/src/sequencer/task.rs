@@ -10,7 +10,7 @@ use super::measured::{Compactions, count_measured, measured_turn};
 use super::pager::PagerError;
 use super::parked::Parked;
 use super::peers::PeerWarnings;
-use super::quota::QuotaWatch;
+use super::quota::QuotaMonitor;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
@@ -88,7 +88,7 @@ pub(crate) struct Sequencer {
     /// Completed ReadIndex requests not yet sent, per reactor.
     pub(super) readable: Vec<Vec<u64>>,
     pub(super) published: Arc<Published>,
-    quota: QuotaWatch,
+    quota: QuotaMonitor,
     events: Arc<EventRing>,
     pub(super) links: Rc<Links>,
     authentication: Arc<Authentication>,
@@ -108,7 +108,7 @@ pub(crate) struct Sequencer {
     corruption: Option<Arc<Corruption>>,
     wakeup: Rc<Wakeup>,
     /// When this member shuts down, if it was removed.
-    pub(super) leave_at: Option<Instant>,
+    pub(super) shutdown_at: Option<Instant>,
     pub(super) transfer: TransferState,
     compactions: Compactions,
     /// The election timeout, which also limits a leadership transfer.
@@ -154,7 +154,7 @@ impl Sequencer {
             readable: reactors.iter().map(|_| Vec::new()).collect(),
             reactors,
             published,
-            quota: QuotaWatch::default(),
+            quota: QuotaMonitor::default(),
             events,
             links,
             authentication,
@@ -171,7 +171,7 @@ impl Sequencer {
             corruption: None,
             wakeup,
             // A member that was already removed at startup exits without lingering.
-            leave_at: node.is_removed().then_some(start),
+            shutdown_at: node.is_removed().then_some(start),
             transfer: TransferState::default(),
             compactions: Compactions::default(),
             election,
@@ -210,7 +210,7 @@ impl Sequencer {
             // link.
             self.handle_member_changes();
             self.dispatch();
-            if !is_removal_reported && self.leave_at.is_some_and(|at| Instant::now() >= at) {
+            if !is_removal_reported && self.shutdown_at.is_some_and(|at| Instant::now() >= at) {
                 is_removal_reported = true;
                 on_removal();
             }
@@ -273,7 +273,7 @@ impl Sequencer {
                     }
                 }
                 Submission::Consensus { sequence, query } => {
-                    let reply = consensus::answer(&mut self.node, query);
+                    let reply = consensus::handle_query(&mut self.node, query);
                     self.reply(sequence, reply);
                 }
                 Submission::Defragment { sequence } => {
@@ -293,7 +293,7 @@ impl Sequencer {
             replies.push(SlotReply {
                 sequence,
                 reply,
-                applying_ms: 0,
+                apply_duration_ms: 0,
                 _memory: None,
             });
         }
@@ -369,8 +369,8 @@ impl Sequencer {
                 self.authentication.apply(change, now);
             }
         }
-        // A completed linearizable read proves that the member has caught up. One is done before the member serves clients, and one
-        // for every Authenticate request.
+        // A completed linearizable read proves that the member has caught up. The member runs such a read before it serves
+        // clients, and for every Authenticate request.
         self.has_caught_up = self.has_caught_up
             || self.node.consensus().local_reads_valid()
             || self.turn.reads.iter().any(|id| id & AUTH_READ == 0);
@@ -447,7 +447,7 @@ impl Sequencer {
                 replies.push(SlotReply {
                     sequence,
                     reply,
-                    applying_ms: u32::try_from(answered.took_ms).unwrap_or(u32::MAX),
+                    apply_duration_ms: u32::try_from(answered.took_ms).unwrap_or(u32::MAX),
                     _memory,
                 });
             }
@@ -460,8 +460,8 @@ impl Sequencer {
         }
         for (mailbox, readable) in self.reactors.iter().zip(&mut self.readable) {
             if !readable.is_empty() {
-                let batch = ToReactor::Readable(std::mem::take(readable));
-                if let Err(crate::reactor::Full(ToReactor::Readable(batch))) =
+                let batch = ToReactor::ReadIndexReady(std::mem::take(readable));
+                if let Err(crate::reactor::Full(ToReactor::ReadIndexReady(batch))) =
                     mailbox.send(Priority::System, batch)
                 {
                     *readable = batch;

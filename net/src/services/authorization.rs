@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The units of work per slice (one bounded step) of a permission check.
-const SLICE: u32 = 512;
+const WORK_PER_SLICE: u32 = 512;
 
 /// How often to check whether the Raft entry that issued a token has been applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -100,7 +100,7 @@ async fn admit(
         Freshness::NotOutdated => refuse_if_outdated(handle).await?,
     }
     if handle.published.auth().enabled {
-        handle.catch_up_with(context).await?;
+        handle.wait_for_token_entry(context).await?;
     }
     match policy.rule {
         Some(Rule::Public | Rule::Request) => Ok(()),
@@ -138,7 +138,7 @@ impl SequencerHandle {
         let mut progress = PermissionCheck::default();
         loop {
             let store = self.store();
-            let budget = &mut Budget::new(SLICE);
+            let budget = &mut Budget::new(WORK_PER_SLICE);
             let step = self
                 .access
                 .step(&store.view(), context, needs, &mut progress, budget);
@@ -194,7 +194,7 @@ impl SequencerHandle {
 
     /// Waits until the Raft entry that issued the call's token is applied. A forged token may name an entry that will never exist,
     /// so after a timeout the token is checked against the current state.
-    async fn catch_up_with(&self, context: &RequestContext) -> Result<(), Failure> {
+    async fn wait_for_token_entry(&self, context: &RequestContext) -> Result<(), Failure> {
         let until = Instant::now() + self.settings.timeout;
         while self.is_token_ahead(context) && Instant::now() < until {
             self.published.check_serving()?;

@@ -16,7 +16,7 @@ pub(super) async fn wait_for_format(
     format: u64,
     what: &str,
 ) -> Result<(), Status> {
-    let until = Instant::now() + handle.settings.timeout;
+    let deadline = Instant::now() + handle.settings.timeout;
     loop {
         let table = handle
             .read(|reader| MemberTable::load(&reader.view()))
@@ -28,7 +28,7 @@ pub(super) async fn wait_for_format(
             return Ok(());
         }
         let all_support_it = table.members.values().all(|member| member.format >= format);
-        if !all_support_it || Instant::now() >= until {
+        if !all_support_it || Instant::now() >= deadline {
             let text = format!("etcdserver: {what} once every member runs this release");
             return Err(Status::new(Code::Unavailable, text));
         }

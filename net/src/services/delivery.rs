@@ -33,7 +33,7 @@ async fn receive(
             ToReactor::Replies(replies) => {
                 replies.into_iter().for_each(|reply| handle.deliver(reply))
             }
-            ToReactor::Readable(ids) => handle.readable(&ids),
+            ToReactor::ReadIndexReady(ids) => handle.readable(&ids),
             ToReactor::Events => hub.wakeup().raise(),
         });
         reactor::yield_if_needed().await;

@@ -18,7 +18,7 @@ use reeve_engine::mvcc::State;
 use std::rc::Rc;
 
 /// The major and minor number of a cluster version.
-type Release = (i64, i64);
+type MinorVersion = (i64, i64);
 
 /// Validates, enables or cancels a downgrade.
 pub(super) async fn downgrade(
@@ -45,7 +45,7 @@ pub(super) async fn downgrade(
         Err(_) => return Err(Status::new(Code::Unknown, "etcdserver: unknown method")),
     }
     let state = handle.read(|reader| State::load(&reader.view())).await?;
-    let (major, minor) = own_release();
+    let (major, minor) = own_version();
     Ok(pb::DowngradeResponse {
         header: Some(handle.header(state.revision)),
         version: format!("{major}.{minor}"),
@@ -58,13 +58,13 @@ pub(super) async fn target(handle: &SequencerHandle) -> Result<Option<String>, F
 }
 
 /// Parses the requested version and checks that the cluster can be downgraded to it now.
-async fn validated(handle: &SequencerHandle, version: &str) -> Result<Release, Status> {
-    let wanted = release(version).ok_or_else(errors::downgrade_format)?;
+async fn validated(handle: &SequencerHandle, version: &str) -> Result<MinorVersion, Status> {
+    let wanted = parse_version(version).ok_or_else(errors::downgrade_format)?;
     if !handle.published.is_version_settled() {
         return Err(errors::cluster_version_unknown());
     }
     handle.linearizable().await?;
-    let (major, minor) = own_release();
+    let (major, minor) = own_version();
     if wanted != (major, minor - 1) {
         return Err(errors::downgrade_target());
     }
@@ -91,16 +91,16 @@ async fn set_target(
     }
 }
 
-fn own_release() -> Release {
-    release(CLUSTER_VERSION).unwrap_or_default()
+fn own_version() -> MinorVersion {
+    parse_version(CLUSTER_VERSION).unwrap_or_default()
 }
 
 /// Parses a version such as `3.6` or `3.6.1`, with optional pre-release and build suffixes.
-fn release(version: &str) -> Option<Release> {
+fn parse_version(version: &str) -> Option<MinorVersion> {
     parse_semver(version).or_else(|| parse_semver(&format!("{version}.0")))
 }
 
-fn parse_semver(version: &str) -> Option<Release> {
+fn parse_semver(version: &str) -> Option<MinorVersion> {
     let is_name = |name: &str| {
         let is_part = |letter: char| letter.is_ascii_alphanumeric() || "-.".contains(letter);
         name.chars().all(is_part)
@@ -143,7 +143,7 @@ mod tests {
             ("3.6.0-rc_1", None),
             ("3.99999999999999999999", None),
         ] {
-            assert_eq!(release(text), expected, "{text:?}");
+            assert_eq!(parse_version(text), expected, "{text:?}");
         }
     }
 }

@@ -13,7 +13,7 @@ use reeve_engine::mvcc::{Budget, KeyValue, RangeTask};
 use std::future::poll_fn;
 
 /// The number of records that are read per slice (one bounded step of a read).
-const SLICE: u32 = 512;
+const RECORDS_PER_SLICE: u32 = 512;
 
 /// The memory that the engine's sort needs per key, in addition to the key itself.
 const SORT_ENTRY_BYTES: usize = 128;
@@ -27,7 +27,7 @@ const SORT_SURPLUS: usize = 2048;
 /// The memory that ranges need, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Estimate {
-    /// The key-values that the ranges return. Counting stops soon after the limit for the response to a write.
+    /// The key-values that the ranges return. Counting stops soon after it exceeds the size limit of a write response.
     pub(super) response: usize,
     /// The sort keys of the largest sorted range. A request's ranges are sorted one after another.
     pub(super) sort: usize,
@@ -117,7 +117,7 @@ async fn estimate_range(read: &PinnedRead, range: &RangeRequest<'_>) -> Estimate
             pairs.add(super::encode::pair_length(&pair) as usize);
             entries.add(pair.key.len() + entry_bytes);
         };
-        let step = read.view(|view| task.step(view, &mut Budget::new(SLICE), &mut add));
+        let step = read.view(|view| task.step(view, &mut Budget::new(RECORDS_PER_SLICE), &mut add));
         let mut estimate = Estimate {
             response: pairs.of(limit),
             sort: 0,

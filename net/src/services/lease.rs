@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The number of attached keys that are listed per slice (one bounded step, after which the task may yield).
-const SLICE: u32 = 512;
+const KEYS_PER_SLICE: u32 = 512;
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &Rc<LeaseIds>) {
@@ -67,21 +67,21 @@ pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>, ids: &
 
 /// Generates lease IDs for clients that do not choose their own.
 pub(crate) struct LeaseIds {
-    numbers: RefCell<SplitMix64>,
+    rng: RefCell<SplitMix64>,
 }
 
 impl LeaseIds {
     /// Creates a generator from a random seed.
     pub(crate) fn new(seed: u64) -> Self {
         LeaseIds {
-            numbers: RefCell::new(SplitMix64::new(seed)),
+            rng: RefCell::new(SplitMix64::new(seed)),
         }
     }
 
     /// A random positive ID.
     pub(super) fn next(&self) -> i64 {
         loop {
-            let id = (self.numbers.borrow_mut().draw() >> 1).cast_signed();
+            let id = (self.rng.borrow_mut().draw() >> 1).cast_signed();
             if id != 0 {
                 return id;
             }
@@ -208,7 +208,7 @@ async fn attached_keys(
         let step = handle
             .access
             .with_permission(&store.view(), context, &needs, |view| {
-                task.step(view, &mut Budget::new(SLICE), &mut |key| {
+                task.step(view, &mut Budget::new(KEYS_PER_SLICE), &mut |key| {
                     keys.push(Bytes::copy_from_slice(key));
                 })
             });

@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The number of records that are hashed per slice (one bounded step, after which the task may yield).
-const SLICE: u32 = 512;
+const RECORDS_PER_SLICE: u32 = 512;
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
@@ -134,16 +134,16 @@ async fn hash(
 ) -> Result<pb::HashResponse, Status> {
     check_leader(&handle, &context)?;
     let _permit = permit_to_hash(&handle).await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut task = HashTask::new();
     let store = handle.store();
     let pin = store.pin();
     let (hash, revision) = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
-        view.map(|view| task.step(&view, &mut Budget::new(SLICE)))
+        view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))
     })
     .await?;
-    observe(Time::Hash, begun.elapsed());
+    observe(Time::Hash, started_at.elapsed());
     Ok(pb::HashResponse {
         header: Some(handle.header(revision)),
         hash,
@@ -161,16 +161,16 @@ pub(super) async fn hash_up_to(handle: &SequencerHandle, revision: i64) -> Resul
         let revision = state.revision;
         return Ok(KvHash { revision, ..cached });
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut task = HashKvTask::new(revision);
     let store = handle.store();
     let pin = store.pin();
     let hash = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
-        view.map(|view| task.step(&view, &mut Budget::new(SLICE)))
+        view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))
     })
     .await?;
-    observe(Time::HashKv, begun.elapsed());
+    observe(Time::HashKv, started_at.elapsed());
     hash_cache.keep(hash);
     Ok(hash)
 }

@@ -79,14 +79,14 @@ pub(crate) fn serve(
 /// Restricts a learner to the methods that need no quorum: Status, Snapshot and Range. The Range handler rejects linearizable reads
 /// on a learner.
 fn guard(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    const SERVED: [&str; 3] = [
+    const LEARNER_METHODS: [&str; 3] = [
         maintenance_methods::STATUS,
         maintenance_methods::SNAPSHOT,
         kv_methods::RANGE,
     ];
     let published = std::sync::Arc::clone(&handle.published);
     router.guard(move |path| {
-        if published.is_learner() && !SERVED.contains(&path) {
+        if published.is_learner() && !LEARNER_METHODS.contains(&path) {
             return Err(errors::learner());
         }
         Ok(())

@@ -18,7 +18,7 @@ const REQUEST_TXN: u32 = 4;
 
 /// In requests above this size, the operations are counted before decoding, because two bytes on the wire can decode to more than a
 /// hundred bytes in memory.
-const UNCOUNTED_BYTES: usize = 32 * 1024;
+const PRECOUNT_THRESHOLD_BYTES: usize = 32 * 1024;
 
 /// A transaction that exceeds `--max-txn-ops` by at most this many operations is still cheap to decode. It is rejected by the
 /// regular validation, which reports the same error as etcd if the request has several.
@@ -30,7 +30,7 @@ const COUNTED_DEPTH: usize = 100;
 
 /// Decodes a transaction that may have up to `max_operations` (`--max-txn-ops`) operations.
 pub(super) fn decode_txn(message: Bytes, max_operations: usize) -> Result<TxnRequest, Status> {
-    if message.len() > UNCOUNTED_BYTES
+    if message.len() > PRECOUNT_THRESHOLD_BYTES
         && has_too_many_operations(
             &message,
             max_operations.saturating_add(EXCESS_OPERATIONS),
@@ -96,7 +96,7 @@ fn is_too_deep(status: &Status) -> bool {
 }
 
 /// One encoded field of a message. `whole` includes its tag and length.
-struct Part {
+struct EncodedField {
     number: u32,
     wire_type: WireType,
     whole: Bytes,
@@ -105,7 +105,7 @@ struct Part {
 }
 
 /// Removes the first field from a non-empty message.
-fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
+fn take_field(message: &mut Bytes) -> Result<EncodedField, DecodeError> {
     let start = message.clone();
     let (number, wire_type) = decode_key(message)?;
     let mut after_key = message.clone();
@@ -115,7 +115,7 @@ fn take_part(message: &mut Bytes) -> Result<Part, DecodeError> {
         decode_varint(&mut after_key)?;
     }
     let content = after_key.slice(..after_key.len() - message.len());
-    Ok(Part {
+    Ok(EncodedField {
         number,
         wire_type,
         whole,
@@ -132,7 +132,7 @@ fn decode_level(mut message: Bytes, levels_left: usize) -> Result<TxnRequest, St
     let mut txn = TxnRequest::default();
     let mut others = Vec::new();
     while message.has_remaining() {
-        let part = take_part(&mut message)?;
+        let part = take_field(&mut message)?;
         let operations = match (part.number, part.wire_type) {
             (SUCCESS, WireType::LengthDelimited) => &mut txn.success,
             (FAILURE, WireType::LengthDelimited) => &mut txn.failure,
@@ -151,7 +151,7 @@ fn decode_operation(message: Bytes, levels_left: usize) -> Result<RequestOp, Sta
     let mut rest = message.clone();
     let mut nested: Option<Vec<Bytes>> = None;
     while rest.has_remaining() {
-        let part = take_part(&mut rest)?;
+        let part = take_field(&mut rest)?;
         match (part.number, part.wire_type) {
             // Protobuf merges repeated occurrences of a message field.
             (REQUEST_TXN, WireType::LengthDelimited) => {

@@ -68,7 +68,7 @@ impl PeerSource for PeerService {
             require_root(cluster.handle(), token.as_deref(), is_forwarded).await?;
             // Never forward twice: two members that each think the other is the leader would loop.
             let promoted = if is_forwarded {
-                cluster.promote_here(id).await
+                cluster.promote_as_leader(id).await
             } else {
                 cluster.promote_anywhere(id).await
             };

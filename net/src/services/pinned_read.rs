@@ -25,7 +25,7 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) struct PinnedRead {
     store: Rc<StoreReader>,
     pin: RefCell<Option<Pinned>>,
-    begun: Instant,
+    started_at: Instant,
 }
 
 impl PinnedRead {
@@ -34,7 +34,7 @@ impl PinnedRead {
         PinnedRead {
             pin: RefCell::new(Some(store.pin())),
             store,
-            begun: Instant::now(),
+            started_at: Instant::now(),
         }
     }
 
@@ -70,7 +70,7 @@ impl PinnedRead {
     /// Awaits a future that depends on the client, and releases the pin if that takes too long.
     pub(super) async fn wait_for_client<T>(&self, client: impl Future<Output = T>) -> T {
         let unpin = async {
-            let left = PIN_TIMEOUT.saturating_sub(self.begun.elapsed());
+            let left = PIN_TIMEOUT.saturating_sub(self.started_at.elapsed());
             reactor::sleep(left.min(STALL_TIMEOUT)).await;
             drop(self.pin.take());
             std::future::pending().await

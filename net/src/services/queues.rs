@@ -25,7 +25,7 @@ use reeve_engine::mvcc::OperationResult;
 use std::rc::Rc;
 
 /// The TTL, in seconds, of the lease that is granted to a client that specifies none. It is not kept alive.
-const OWN_LEASE_TTL: i64 = 60;
+const DEFAULT_LEASE_TTL: i64 = 60;
 
 /// The state shared by the Lock and Election services.
 pub(super) struct Queues {
@@ -129,7 +129,7 @@ impl Queues {
             return Ok(requested);
         }
         let id = self.lease_ids.next();
-        let granted = grant_lease(&self.handle, context, id, OWN_LEASE_TTL).await?;
+        let granted = grant_lease(&self.handle, context, id, DEFAULT_LEASE_TTL).await?;
         Ok(granted.id)
     }
 
@@ -186,7 +186,7 @@ impl Queues {
                 queue.last_before(entry.revision),
             )
             .await?;
-            if !self.has(entry).await? {
+            if !self.still_exists(entry).await? {
                 entry.delete_on_drop = false;
                 return Ok(None);
             }
@@ -209,7 +209,7 @@ impl Queues {
     }
 
     /// Whether the entry's key still exists with the same create revision.
-    async fn has(&self, entry: &QueueEntry) -> Result<bool, Status> {
+    async fn still_exists(&self, entry: &QueueEntry) -> Result<bool, Status> {
         let own = RangeRequest {
             key: &entry.key,
             ..RangeRequest::default()

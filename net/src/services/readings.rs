@@ -66,8 +66,10 @@ fn client_memory(to: &mut Exposition) {
 }
 
 /// A version without its patch level, which is how etcd reports the cluster version.
-fn short(version: &str) -> &str {
-    version.rsplit_once('.').map_or(version, |(short, _)| short)
+fn major_minor(version: &str) -> &str {
+    version
+        .rsplit_once('.')
+        .map_or(version, |(major_minor, _)| major_minor)
 }
 
 fn gauge_of(is_true: bool) -> f64 {
@@ -92,7 +94,7 @@ fn member(published: &Published, own: u64, to: &mut Exposition) {
         to.single(Kind::Gauge, name, help, value);
     }
     let id = format!("{own:x}");
-    let cluster_version = published.is_version_settled().then_some(short(CLUSTER_VERSION));
+    let cluster_version = published.is_version_settled().then_some(major_minor(CLUSTER_VERSION));
     for (name, help, label, value) in [
         ("etcd_server_id", "The ID of this member.", "server_id", Some(id.as_str())),
         ("etcd_server_version", "The etcd version that this server is compatible with.", "server_version", Some(ETCD_VERSION)),

@@ -6,7 +6,7 @@
 use super::cluster::Cluster;
 use super::{maintenance, readings};
 use crate::config::{Config, Url, is_unset};
-use crate::console::{Survey, Surveyed};
+use crate::console::{Survey, SurveyFuture};
 use crate::grpc::Status;
 use crate::peer::http::{CLUSTER_ID, PeerClient, REPORT};
 use crate::thread_reply::ThreadReply;
@@ -131,7 +131,7 @@ impl Surveyor {
         let reply = Arc::new(ThreadReply::default());
         let sender = Arc::clone(&reply);
         let thread = std::thread::Builder::new().name("survey".to_owned());
-        let spawned = thread.spawn(move || sender.give(query_all()));
+        let spawned = thread.spawn(move || sender.send(query_all()));
         spawned.map_err(|error| Status::unavailable(format!("cannot start a thread: {error}")))?;
         let mut picture = ClusterState {
             members: reply.wait().await,
@@ -143,7 +143,7 @@ impl Surveyor {
 }
 
 impl Survey for Surveyor {
-    fn picture(self: Rc<Self>) -> Surveyed {
+    fn picture(self: Rc<Self>) -> SurveyFuture {
         Box::pin(async move {
             let is_stale = match &*self.state.borrow() {
                 State::Idle => true,

@@ -4,8 +4,9 @@
 //! returns key-values reserves memory for them before it is proposed. While the pool has plenty of free memory, the write reserves
 //! the most that it could return. Otherwise it estimates the size from the local store, and waits for that much.
 //!
-//! Guarded writes, which is how Kubernetes writes everything, reserve nothing and never wait. They return a key-value only in the
-//! rare case that their comparison fails, and then they have changed nothing, so it is safe to drop the response if memory is short.
+//! Guarded writes (the compare-and-swap transactions that Kubernetes uses) reserve nothing and never wait. They return a
+//! key-value only if their comparison fails, which is rare. Such a write has changed nothing, so its response can safely be
+//! dropped if memory is short.
 
 use super::estimate::{estimate, is_sorted, unless_closed};
 use super::{convert, errors};
@@ -19,7 +20,7 @@ use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn
 use std::rc::Rc;
 
 /// The name of the apply stage in the slow request log.
-const APPLYING: &str = "apply the request";
+const APPLY_STAGE: &str = "apply the request";
 
 /// A decoded request that changes keys.
 pub(super) trait WriteRequest: Clone + 'static {
@@ -215,7 +216,7 @@ impl WriteResponder {
             mut responder,
             permit,
         } = self;
-        responder.record_stage(APPLYING, handle.applying());
+        responder.record_stage(APPLY_STAGE, handle.applying());
         match outcome {
             Ok(message) if message.len() > UNRESERVED_BYTES => {
                 finish_large(responder, permit, message);

@@ -10,7 +10,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Periodically logs what this member is waiting for, until the future is dropped.
 pub(super) async fn report(published: &Published) -> ! {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     reactor::sleep(FIRST_WARNING_DELAY).await;
     loop {
         let missing = published.activity.unreachable();
@@ -23,7 +23,7 @@ pub(super) async fn report(published: &Published) -> ! {
             "not ready to serve client requests yet",
             "waits-for" => what,
             "unreachable-members" => missing,
-            "since" => begun.elapsed(),
+            "since" => started_at.elapsed(),
         );
         reactor::sleep(WARNING_INTERVAL).await;
     }

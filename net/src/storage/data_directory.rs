@@ -118,7 +118,7 @@ impl DataDirectory {
         locks.take(LockKind::Member, &member)?;
         let write_ahead_log = wal_directory(data_dir, wal_dir);
         make_directory(&write_ahead_log)?;
-        locks.take(LockKind::Log, &write_ahead_log)?;
+        locks.take(LockKind::Wal, &write_ahead_log)?;
         for directory in [&member, &write_ahead_log] {
             disable_copy_on_write(directory);
         }
@@ -165,7 +165,7 @@ impl DataDirectory {
     ) -> Result<(), DataDirectoryError> {
         let member = data_dir.join(MEMBER);
         let log = wal_directory(data_dir, wal_dir);
-        await_release(&[(LockKind::Member, &member), (LockKind::Log, &log)])
+        await_release(&[(LockKind::Member, &member), (LockKind::Wal, &log)])
     }
 
     /// Whether there is no WAL yet.
@@ -224,7 +224,12 @@ const LAST_FORMAT_WITHOUT_MARKERS: u64 = 4;
 ///
 /// An earlier release would reject a directory with markers. So a directory from such a release gets them only when the upgrade can
 /// no longer be rolled back: the member has no peers, or the cluster has agreed on a newer command format.
-pub(crate) fn mark_as_used(member: &Path, is_new: bool, has_peers: bool, agreed_format: u64) {
+pub(crate) fn create_etcd_markers(
+    member: &Path,
+    is_new: bool,
+    has_peers: bool,
+    agreed_format: u64,
+) {
     let may_roll_back = has_peers && agreed_format <= LAST_FORMAT_WITHOUT_MARKERS;
     if may_roll_back && !is_new && !layout::has_markers(member) {
         return;
@@ -371,7 +376,7 @@ mod tests {
         assert_eq!(
             made(&b),
             [(a.clone(), true, true)],
-            "fsynced again if it exists"
+            "must fsync even if the directory exists"
         );
     }
 

@@ -30,7 +30,7 @@ pub(crate) enum LockKind {
     /// The `member` directory.
     Member,
     /// The WAL directory. `--wal-dir` may name the `member` directory, so the two lock files have different names.
-    Log,
+    Wal,
 }
 
 impl LockKind {
@@ -38,14 +38,14 @@ impl LockKind {
     pub(crate) fn file(self) -> &'static str {
         match self {
             LockKind::Member => MEMBER_LOCK,
-            LockKind::Log => WAL_LOCK,
+            LockKind::Wal => WAL_LOCK,
         }
     }
 
     fn locked_error(self, path: PathBuf) -> DataDirectoryError {
         match self {
             LockKind::Member => DataDirectoryError::Locked { path },
-            LockKind::Log => DataDirectoryError::LogLocked { path },
+            LockKind::Wal => DataDirectoryError::LogLocked { path },
         }
     }
 }

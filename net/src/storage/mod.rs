@@ -17,7 +17,7 @@ pub use data_directory::{DataDirectory, DataDirectoryError};
 pub use open::StorageError;
 
 pub(crate) use cache_size::{dirty_page_bytes, memory_limit, recovered_bytes};
-pub(crate) use data_directory::{has_wal, make_directory, mark_as_used};
+pub(crate) use data_directory::{create_etcd_markers, has_wal, make_directory};
 pub(crate) use durable::{sync_parent, write_durably};
 pub(crate) use fatal_error::FatalError;
 pub(crate) use lock::{LockKind, Locks};

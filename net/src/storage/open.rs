@@ -1,4 +1,4 @@
-//! Opens the WAL, and the page file at a checkpoint from which the WAL can be replayed.
+//! Opens the WAL and the page file. Selects a checkpoint from which the WAL can be replayed.
 
 use super::cache_size::{page_cache_bytes, recovered_bytes};
 use super::data_directory::has_wal;
@@ -25,13 +25,13 @@ pub(crate) const CLUSTER_LOG_CACHE_BYTES: usize = 32 << 20;
 
 /// The address space reserved for the page file (1 TiB, or less if that is not available). The file is mapped once, and the mapping
 /// never moves.
-const RANGE_BYTES: u64 = 1 << 40;
+const MMAP_BYTES: u64 = 1 << 40;
 
 /// A page file with at most this many bytes in use is verified completely at startup, which takes tens of milliseconds. In a larger
 /// file, each page is verified on first use.
-const CHECKED_WHOLE_BYTES: u64 = 64 << 20;
+const FULL_VERIFY_MAX_BYTES: u64 = 64 << 20;
 
-/// Why the storage cannot be opened. Each message says what to do.
+/// Why the storage cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The disk I/O backend is unavailable.
@@ -154,7 +154,7 @@ pub(crate) fn open_storage(
         create_page_file(&mut disk, pages, [identity.cluster_id, identity.member_id])?;
     }
     let store = open_pages(&mut disk, pages, &log.wal, identity)?;
-    if store.store.used_bytes() <= CHECKED_WHOLE_BYTES {
+    if store.store.used_bytes() <= FULL_VERIFY_MAX_BYTES {
         let checked = store.store.verify();
         checked.map_err(|damage| StorageError::Damaged {
             path: pages.to_path_buf(),
@@ -165,9 +165,9 @@ pub(crate) fn open_storage(
 }
 
 fn map(path: &Path) -> io::Result<MappedSource> {
-    let source = MappedSource::open_up_to(path, RANGE_BYTES)?;
+    let source = MappedSource::open_up_to(path, MMAP_BYTES)?;
     let bytes = u64::from(source.pages()) * PAGE_BYTES as u64;
-    if bytes < RANGE_BYTES {
+    if bytes < MMAP_BYTES {
         crate::warn!("address space is limited; the page file cannot grow beyond max-bytes", "max-bytes" => bytes);
     }
     Ok(source)
@@ -212,17 +212,17 @@ fn open_pages(
         source,
     })?;
     let options = sizes(path);
-    let mut other = None;
+    let mut foreign_identity = None;
     let usable = |summary: &CheckpointSummary| {
         if summary.identity != [identity.cluster_id, identity.member_id] {
-            other = Some(summary.identity);
+            foreign_identity = Some(summary.identity);
             return false;
         }
         // The WAL must contain all entries after the checkpoint.
         summary.applied_index + 1 >= wal.first_index() && summary.applied_index <= wal.last_index()
     };
     let opened = Store::open(disk, path, Box::new(source), &options, usable);
-    if let (Err(_), Some([cluster, found])) = (&opened, other) {
+    if let (Err(_), Some([cluster, found])) = (&opened, foreign_identity) {
         return Err(StorageError::OtherMember {
             path: path.to_path_buf(),
             cluster,

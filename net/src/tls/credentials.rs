@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// The port that credentials are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
-    Members,
+    Peers,
     Clients,
 }
 
@@ -19,7 +19,7 @@ impl Side {
     /// The name of this port in etcd's messages.
     fn name(self) -> &'static str {
         match self {
-            Side::Members => "peer",
+            Side::Peers => "peer",
             Side::Clients => "client",
         }
     }
@@ -27,7 +27,7 @@ impl Side {
     /// The prefix of this port's TLS flags.
     fn prefix(self) -> &'static str {
         match self {
-            Side::Members => "--peer-",
+            Side::Peers => "--peer-",
             Side::Clients => "--",
         }
     }
@@ -35,7 +35,7 @@ impl Side {
     /// The listen URLs of this port.
     fn urls(self, config: &Config) -> impl Iterator<Item = &Url> {
         let (urls, more): (&[Url], &[Url]) = match self {
-            Side::Members => (&config.listen_peer_urls, &[]),
+            Side::Peers => (&config.listen_peer_urls, &[]),
             Side::Clients => (&config.listen_client_urls, &config.listen_client_http_urls),
         };
         urls.iter().chain(more)
@@ -43,7 +43,7 @@ impl Side {
 
     fn security(self, config: &Config) -> &TransportSecurity {
         match self {
-            Side::Members => &config.peer_transport_security,
+            Side::Peers => &config.peer_transport_security,
             Side::Clients => &config.client_transport_security,
         }
     }
@@ -51,7 +51,7 @@ impl Side {
     /// A client that offers both protocols gets HTTP/2, as with etcd.
     fn alpn(self) -> &'static [&'static str] {
         match self {
-            Side::Members => &[],
+            Side::Peers => &[],
             Side::Clients => &["h2", "http/1.1"],
         }
     }
@@ -63,7 +63,7 @@ impl Side {
             allowed_names: security.allowed_names.clone(),
             allowed_hostnames: security.allowed_hostnames.clone(),
             flag_prefix: match self {
-                Side::Members => "--peer-",
+                Side::Peers => "--peer-",
                 Side::Clients => "--client-",
             },
         }
@@ -119,7 +119,7 @@ impl Credentials {
     /// # Errors
     /// A message for the operator, with etcd's text if etcd has the same error.
     pub fn for_peers(config: &Config) -> Result<Arc<Self>, String> {
-        Self::new(Side::Members, config)
+        Self::new(Side::Peers, config)
     }
 
     /// Loads and validates the credentials of the client port. Generates a certificate for `--auto-tls`. Blocks on file I/O.
@@ -182,9 +182,7 @@ impl Credentials {
             security,
             accepting,
             dialing,
-            source_address: config
-                .peer_source_address()
-                .filter(|_| side == Side::Members),
+            source_address: config.peer_source_address().filter(|_| side == Side::Peers),
         };
         credentials.check(config)?;
         Ok(Arc::new(credentials))
@@ -253,7 +251,7 @@ impl Credentials {
             ));
         }
         self.server_session()?;
-        if self.side == Side::Members {
+        if self.side == Side::Peers {
             self.load(&self.dialing)?;
         }
         Ok(())

@@ -71,7 +71,7 @@ pub(crate) fn finish() {
 pub(crate) struct Tracer {
     exporter: &'static Exporter,
     /// The generator of trace and span IDs, seeded randomly at startup.
-    numbers: RefCell<SplitMix64>,
+    rng: RefCell<SplitMix64>,
 }
 
 /// The span of an RPC in progress.
@@ -91,7 +91,7 @@ impl Tracer {
         let seed = RandomState::new().build_hasher().finish();
         let tracer = Rc::new(Tracer {
             exporter: EXPORTER.get()?,
-            numbers: RefCell::new(SplitMix64::new(seed)),
+            rng: RefCell::new(SplitMix64::new(seed)),
         });
         Some(Box::new(move |context| {
             let (tracer, span) = (Rc::clone(&tracer), tracer.begin(context)?);
@@ -111,7 +111,7 @@ impl Tracer {
             }) => return None,
             Some(parent) => (parent.trace, Some(parent.span)),
             None => {
-                let (high, low) = (self.number(), self.number());
+                let (high, low) = (self.random_id(), self.random_id());
                 if low >> 1 >= self.exporter.sampled {
                     return None;
                 }
@@ -121,7 +121,7 @@ impl Tracer {
         };
         Some(Span {
             trace,
-            id: self.number().to_be_bytes(),
+            id: self.random_id().to_be_bytes(),
             parent,
             path: context.path(),
             started_at: SystemTime::now(),
@@ -138,8 +138,8 @@ impl Tracer {
     }
 
     /// A random ID.
-    fn number(&self) -> u64 {
+    fn random_id(&self) -> u64 {
         // Zero is not a valid ID.
-        self.numbers.borrow_mut().draw().max(1)
+        self.rng.borrow_mut().draw().max(1)
     }
 }

@@ -12,10 +12,10 @@ impl Parent {
     /// `None` if the header is malformed, in which case the RPC starts a new trace.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split('-');
-        let [version] = number::<1>(parts.next()?)?;
-        let trace = number::<16>(parts.next()?)?;
-        let span = number::<8>(parts.next()?)?;
-        let [flags] = number::<1>(parts.next()?)?;
+        let [version] = decode_hex::<1>(parts.next()?)?;
+        let trace = decode_hex::<16>(parts.next()?)?;
+        let span = decode_hex::<8>(parts.next()?)?;
+        let [flags] = decode_hex::<1>(parts.next()?)?;
         // Later versions may have more parts.
         let is_known = match version {
             0 => parts.next().is_none(),
@@ -31,7 +31,7 @@ impl Parent {
 }
 
 /// Decodes lowercase hexadecimal digits.
-fn number<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
+fn decode_hex<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
     let is_digit = |byte: u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
     if text.len() != 2 * BYTES || !text.bytes().all(is_digit) {
         return None;
@@ -71,6 +71,6 @@ mod tests {
         ] {
             assert_eq!(parse(text), expected, "{text}");
         }
-        assert_eq!(number("01ff"), Some([1, 255]));
+        assert_eq!(decode_hex("01ff"), Some([1, 255]));
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct Keys {
 impl Keys {
     /// The keys for a discovery token.
     pub(super) fn new(token: &str) -> Self {
-        let prefix = cleaned(&format!("/_etcd/registry/{token}"));
+        let prefix = clean_path(&format!("/_etcd/registry/{token}"));
         Keys {
             size: format!("{prefix}/_config/size"),
             members: format!("{prefix}/members"),
@@ -35,7 +35,7 @@ impl Keys {
 }
 
 /// Normalizes a path as etcd does, resolving empty components, `.` and `..`.
-fn cleaned(path: &str) -> String {
+fn clean_path(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {
         match part {
@@ -75,7 +75,7 @@ pub(super) fn read_size(value: Option<&[u8]>) -> Result<usize, RegistryError> {
 
 /// A member that has registered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Registered {
+pub(super) struct Registration {
     pub(super) key: String,
     /// `name=url,...`.
     pub(super) addresses: String,
@@ -84,15 +84,15 @@ pub(super) struct Registered {
 
 /// All registered members, in order of registration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Registry(Vec<Registered>);
+pub(super) struct Registry(Vec<Registration>);
 
 impl Registry {
     /// Sorts the registrations. Invalid ones are skipped and passed to `on_invalid` with the reason.
     pub(super) fn new(
-        registered: impl Iterator<Item = Registered>,
-        on_invalid: &mut dyn FnMut(&Registered, &'static str),
+        registered: impl Iterator<Item = Registration>,
+        on_invalid: &mut dyn FnMut(&Registration, &'static str),
     ) -> Self {
-        let mut all: Vec<Registered> = Vec::new();
+        let mut all: Vec<Registration> = Vec::new();
         for mut member in registered {
             member.key = member.key.trim().to_owned();
             member.addresses = member.addresses.trim().to_owned();
@@ -112,7 +112,7 @@ impl Registry {
         self.0.len()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Registered> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Registration> {
         self.0.iter()
     }
 
@@ -170,8 +170,8 @@ mod tests {
         }
     }
 
-    fn registered(key: &str, addresses: &str, create_revision: i64) -> Registered {
-        Registered {
+    fn registered(key: &str, addresses: &str, create_revision: i64) -> Registration {
+        Registration {
             key: key.to_owned(),
             addresses: addresses.to_owned(),
             create_revision,

@@ -1,6 +1,6 @@
 //! Registers this member with the discovery cluster and waits for the other members.
 
-use super::registry::{Keys, Registered, Registry, RegistryError, read_size};
+use super::registry::{Keys, Registration, Registry, RegistryError, read_size};
 use crate::client::{Client, ClientError, Connection, plain_connection};
 use crate::config::Discovery;
 use bytes::Bytes;
@@ -52,8 +52,8 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
     };
     let client = Client::new(&connection, &discovery.endpoints).map_err(|error| failed(&error))?;
     let keys = Keys::new(&discovery.token);
-    let joining = Joining {
-        own: keys.member(member),
+    let joining = DiscoverySession {
+        own_key: keys.member(member),
         keys,
         client,
         addresses,
@@ -63,17 +63,17 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
     joined.map_err(|error| failed(&error))
 }
 
-struct Joining<'a> {
+struct DiscoverySession<'a> {
     client: Client,
     keys: Keys,
     /// The key of this member.
-    own: String,
+    own_key: String,
     addresses: &'a str,
     /// The number of consecutive failures.
     failures: u32,
 }
 
-impl Joining<'_> {
+impl DiscoverySession<'_> {
     fn run(mut self) -> Result<String, RegistryError> {
         let size = self.retry("cluster status check", Self::size)?;
         self.poll(size)?;
@@ -107,7 +107,7 @@ impl Joining<'_> {
     /// Reads the registry, and checks that this member is among the first `size` or can still register.
     fn poll(&mut self, size: usize) -> Result<Registry, RegistryError> {
         let registry = self.retry("cluster status check", Self::registry);
-        registry.check_capacity(size, &self.own)?;
+        registry.check_capacity(size, &self.own_key)?;
         Ok(registry)
     }
 
@@ -133,7 +133,7 @@ impl Joining<'_> {
         };
         let response: RangeResponse = self.client.call(kv_methods::RANGE, &request)?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let registered = response.kvs.iter().map(|kv| Registered {
+        let registered = response.kvs.iter().map(|kv| Registration {
             key: text(&kv.key),
             addresses: text(&kv.value),
             create_revision: kv.create_revision,
@@ -149,14 +149,14 @@ impl Joining<'_> {
 
     fn register(&self) -> Result<(), ClientError> {
         let request = PutRequest {
-            key: Bytes::from(self.own.clone()),
+            key: Bytes::from(self.own_key.clone()),
             value: Bytes::from(self.addresses.to_owned()),
             ..PutRequest::default()
         };
         let _: PutResponse = self.client.call(kv_methods::PUT, &request)?;
         crate::info!(
             "register member itself successfully",
-            "memberKey" => self.own,
+            "memberKey" => self.own_key,
             "memberInfo" => self.addresses,
         );
         Ok(())

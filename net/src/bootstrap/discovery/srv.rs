@@ -55,14 +55,14 @@ impl Search<'_> {
         if !errors.is_empty() {
             crate::warn!("failed to resolve during SRV discovery", "error" => errors.join("\n"));
         }
-        let found: Vec<Listed> = [secure, plain].into_iter().flatten().flatten().collect();
+        let found: Vec<SrvMember> = [secure, plain].into_iter().flatten().flatten().collect();
         if found.is_empty() && !errors.is_empty() {
             return Err(format!(
                 "error setting up initial cluster: {}",
                 errors.join("\n")
             ));
         }
-        let texts = named(&self.config.name, &found);
+        let texts = format_initial_cluster(&self.config.name, &found);
         for text in &texts {
             crate::info!("got bootstrap from DNS for etcd-server", "node" => text);
         }
@@ -76,7 +76,7 @@ impl Search<'_> {
     }
 
     /// The members in the records of one service.
-    fn listed(&self, scheme: &'static str, service: &str) -> Result<Vec<Listed>, String> {
+    fn listed(&self, scheme: &'static str, service: &str) -> Result<Vec<SrvMember>, String> {
         let service = match &*self.config.discovery_srv_name {
             "" => service.to_owned(),
             suffix => format!("{service}-{suffix}"),
@@ -114,7 +114,7 @@ impl Search<'_> {
         scheme: &str,
         service: &str,
         own: &[(&Url, BTreeSet<SocketAddr>)],
-    ) -> Result<Vec<Listed>, String> {
+    ) -> Result<Vec<SrvMember>, String> {
         let name = format!("_{service}._tcp.{}", self.config.discovery_srv);
         let services = (self.services)(&name)?;
         let mut listed = Vec::new();
@@ -142,7 +142,7 @@ impl Search<'_> {
                 }
                 matching => matching.is_some(),
             };
-            listed.push(Listed { url, is_own });
+            listed.push(SrvMember { url, is_own });
         }
         match failure {
             Some(failure) if listed.is_empty() => Err(failure),
@@ -153,14 +153,14 @@ impl Search<'_> {
 
 /// A member found in an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Listed {
+struct SrvMember {
     url: String,
     /// The record resolves to one of this member's addresses.
     is_own: bool,
 }
 
 /// Formats the members for `--initial-cluster`. The local member gets its own name, and the others get numbers as names.
-fn named(own: &str, found: &[Listed]) -> Vec<String> {
+fn format_initial_cluster(own: &str, found: &[SrvMember]) -> Vec<String> {
     let mut numbers = (0_u32..).map(|number| number.to_string());
     let mut texts = Vec::new();
     for listed in found {

@@ -5,7 +5,7 @@
 //! URL/<id>            name=url,name=url of the member with this ID (hex), created by that member
 //! ```
 
-use super::registry::{Registered, Registry, RegistryError, read_size};
+use super::registry::{Registration, Registry, RegistryError, read_size};
 use reeve_v2::client::{Client, ClientError};
 use reeve_v2::{Event, Node};
 use std::time::Duration;
@@ -100,7 +100,7 @@ impl<'a> Service<'a> {
     fn registry(&self) -> Result<Registry, DiscoveryError> {
         let directory = self.request("GET", "", &[]);
         let nodes = directory.map_err(DiscoveryError::Endpoint)?.nodes;
-        let registered = nodes.into_iter().map(|node| Registered {
+        let registered = nodes.into_iter().map(|node| Registration {
             key: node.key.rsplit('/').next().unwrap_or_default().to_owned(),
             addresses: node.value.unwrap_or_default(),
             create_revision: i64::try_from(node.created_index).unwrap_or(i64::MAX),

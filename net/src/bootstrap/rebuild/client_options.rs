@@ -80,7 +80,7 @@ impl ClientOptions {
             (None, None) => None,
         };
         let skips_verification =
-            take(SKIP_VERIFY).map_or(Ok(false), |value| crate::config::parse_switch(&value));
+            take(SKIP_VERIFY).map_or(Ok(false), |value| crate::config::parse_bool(&value));
         Ok(ClientOptions {
             cacert: take("cacert").map(PathBuf::from),
             identity,

@@ -9,7 +9,7 @@ use std::path::Path;
 
 #[derive(Debug)]
 pub(super) struct PreviousIdentity {
-    pub(super) log: Log,
+    pub(super) log: WalState,
     /// The bootstrap record.
     pub(super) saved: Option<Bootstrap>,
     /// The plan or record of an unfinished rebuild.
@@ -18,11 +18,11 @@ pub(super) struct PreviousIdentity {
 
 /// The state of the member's WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Log {
+pub(super) enum WalState {
     /// There is no WAL.
     Missing,
     /// The WAL has this identity.
-    Of(Identity),
+    Present(Identity),
     /// There is a WAL, but its identity cannot be read.
     Unreadable,
 }
@@ -31,9 +31,9 @@ impl PreviousIdentity {
     /// Reads the WAL identity, the bootstrap record and the rebuild plan, tolerating any that are missing or corrupt.
     pub(super) fn read(data: &Path, directory: &DataDirectory) -> Self {
         let log = match wal_identity(directory.write_ahead_log()) {
-            Ok(None) => Log::Missing,
-            Ok(Some(identity)) => Log::Of(identity),
-            Err(_) => Log::Unreadable,
+            Ok(None) => WalState::Missing,
+            Ok(Some(identity)) => WalState::Present(identity),
+            Err(_) => WalState::Unreadable,
         };
         PreviousIdentity {
             log,
@@ -54,8 +54,8 @@ impl PreviousIdentity {
     /// The data belongs to a different cluster.
     pub(super) fn known(&self, cluster: u64) -> Result<Option<u64>, String> {
         let log = match self.log {
-            Log::Of(identity) => Some((identity.cluster_id, identity.member_id)),
-            Log::Missing | Log::Unreadable => None,
+            WalState::Present(identity) => Some((identity.cluster_id, identity.member_id)),
+            WalState::Missing | WalState::Unreadable => None,
         };
         let records = self.saved.iter().chain(&self.pending);
         let known = log
@@ -73,10 +73,10 @@ impl PreviousIdentity {
     /// Whether it is certain that this member has never run under `id`, so that it can safely use that ID.
     pub(super) fn never_ran_as(&self, id: u64) -> bool {
         match self.log {
-            Log::Of(identity) => identity.member_id != id,
+            WalState::Present(identity) => identity.member_id != id,
             // The WAL might belong to `id`.
-            Log::Unreadable => false,
-            Log::Missing => {
+            WalState::Unreadable => false,
+            WalState::Missing => {
                 !self.has_run(id) && (self.pending.is_some() || self.is_unstarted_as(id))
             }
         }
@@ -84,7 +84,7 @@ impl PreviousIdentity {
 
     /// Whether an earlier run has completed the rebuild for `id`.
     pub(super) fn is_rebuilt_as(&self, id: u64) -> bool {
-        self.log == Log::Missing && self.pending.is_none() && self.is_unstarted_as(id)
+        self.log == WalState::Missing && self.pending.is_none() && self.is_unstarted_as(id)
     }
 
     /// Whether a record says that this member has, or may have, run under `id`.

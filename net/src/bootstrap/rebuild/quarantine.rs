@@ -15,7 +15,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-const NEXT: &str = "member.new";
+const STAGING_DIRECTORY: &str = "member.new";
 
 /// Where a rebuild moves the old data.
 #[derive(Debug)]
@@ -60,14 +60,14 @@ impl<'a> Quarantine<'a> {
         let quarantine = Quarantine {
             data,
             wal,
-            label: free_label(data, wal),
+            label: unused_suffix(data, wal),
         };
         if let Some(folder) = quarantine.wal_folder() {
-            make_private(&folder)
+            create_private_directory(&folder)
                 .and_then(|()| std::fs::remove_dir(&folder))
                 .map_err(failed(&folder))?;
         }
-        let next = data.join(NEXT);
+        let next = data.join(STAGING_DIRECTORY);
         make_directory(&next).map_err(|error| error.to_string())?;
         plan.plan(&next).map_err(|error| error.to_string())?;
         sync_parent(&next).map_err(failed(&next))?;
@@ -79,7 +79,7 @@ impl<'a> Quarantine<'a> {
     /// # Errors
     /// An I/O error. The rebuild can be retried.
     pub(super) fn commit(&self, bootstrap: &Bootstrap) -> io::Result<Vec<PathBuf>> {
-        let (member, next) = (self.data.join(MEMBER), self.data.join(NEXT));
+        let (member, next) = (self.data.join(MEMBER), self.data.join(STAGING_DIRECTORY));
         let saved = bootstrap.replace_plan(&next);
         saved.map_err(io::Error::other)?;
         let mut kept = Vec::new();
@@ -105,7 +105,7 @@ impl<'a> Quarantine<'a> {
 
 /// The record or plan of an earlier rebuild that did not finish.
 pub(super) fn prepared(data: &Path) -> Option<Bootstrap> {
-    Bootstrap::prepared(&data.join(NEXT)).unwrap_or_default()
+    Bootstrap::prepared(&data.join(STAGING_DIRECTORY)).unwrap_or_default()
 }
 
 /// Finishes a rebuild that was interrupted between its last two steps: after the old directory was moved and before the new one was
@@ -114,7 +114,7 @@ pub(super) fn prepared(data: &Path) -> Option<Bootstrap> {
 /// # Errors
 /// Why the rebuild cannot be finished.
 pub(crate) fn finish_interrupted(data: &Path) -> Result<(), FatalError> {
-    let (member, next) = (data.join(MEMBER), data.join(NEXT));
+    let (member, next) = (data.join(MEMBER), data.join(STAGING_DIRECTORY));
     if member.symlink_metadata().is_ok() || !next.is_dir() {
         return Ok(());
     }
@@ -142,7 +142,7 @@ pub(crate) fn finish_interrupted(data: &Path) -> Result<(), FatalError> {
 /// # Errors
 /// A rebuild is unfinished. The message tells the operator what to do.
 pub(crate) fn check_no_pending_rebuild(data: &Path) -> Result<(), FatalError> {
-    let next = data.join(NEXT);
+    let next = data.join(STAGING_DIRECTORY);
     match Bootstrap::prepared(&next) {
         Ok(None) => Ok(()),
         Ok(Some(_)) | Err(_) => Err(FatalError::NeedsRepair(format!(
@@ -162,7 +162,7 @@ pub(super) fn is_mount_point(parent: &Path, path: &Path) -> io::Result<bool> {
 }
 
 /// An unused name suffix for the old data.
-fn free_label(data: &Path, wal: Option<&Path>) -> String {
+fn unused_suffix(data: &Path, wal: Option<&Path>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let mut seconds = now.map_or(0, |now| now.as_secs());
     loop {
@@ -182,14 +182,14 @@ fn move_files(from: &Path, to: &Path) -> io::Result<bool> {
     for entry in std::fs::read_dir(from)? {
         let entry = entry?;
         // Leave the lock file in place: this process holds it, and it is not part of the WAL.
-        if !entry.file_type()?.is_dir() && entry.file_name() != LockKind::Log.file() {
+        if !entry.file_type()?.is_dir() && entry.file_name() != LockKind::Wal.file() {
             files.push(entry.file_name());
         }
     }
     if files.is_empty() {
         return Ok(false);
     }
-    make_private(to)?;
+    create_private_directory(to)?;
     for name in files {
         std::fs::rename(from.join(&name), to.join(&name))?;
     }
@@ -199,6 +199,6 @@ fn move_files(from: &Path, to: &Path) -> io::Result<bool> {
 }
 
 /// Creates a new directory with mode 0700.
-fn make_private(path: &Path) -> io::Result<()> {
+fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
 }

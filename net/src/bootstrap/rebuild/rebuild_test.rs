@@ -1,7 +1,7 @@
 //! Tests of a rebuild's decisions, its membership requests and its directory changes.
 
 use super::cluster_client::{Step, change, next_step};
-use super::previous_identity::Log;
+use super::previous_identity::WalState;
 use super::*;
 use crate::client::ClientError;
 use reeve_engine::wal::Identity;
@@ -63,14 +63,18 @@ fn record(id: u64, rebuilt: Option<Rebuilt>) -> Bootstrap {
     }
 }
 
-fn log_of(member_id: u64) -> Log {
-    Log::Of(Identity {
+fn wal_of(member_id: u64) -> WalState {
+    WalState::Present(Identity {
         cluster_id: 7,
         member_id,
     })
 }
 
-fn previous(log: Log, saved: Option<Bootstrap>, pending: Option<Bootstrap>) -> PreviousIdentity {
+fn previous(
+    log: WalState,
+    saved: Option<Bootstrap>,
+    pending: Option<Bootstrap>,
+) -> PreviousIdentity {
     PreviousIdentity {
         log,
         saved,
@@ -88,7 +92,7 @@ fn peer_urls_come_from_the_flags_and_the_record() {
         ],
         ..record(2, None)
     };
-    let known = previous(Log::Missing, Some(saved), None);
+    let known = previous(WalState::Missing, Some(saved), None);
     let urls = peer_urls(&config(OWN), known.peers()).unwrap();
     assert_eq!(texts(&urls), ["http://127.0.0.1:1", "http://127.0.0.1:3"]);
     let alone = Config {
@@ -139,11 +143,11 @@ fn the_previous_id_comes_from_the_wal_or_else_from_the_records() {
     let known = |log, saved: &Option<Bootstrap>, pending: &Option<Bootstrap>| {
         previous(log, saved.clone(), pending.clone()).known(7)
     };
-    assert_eq!(known(log_of(2), &saved, &planned), Ok(Some(2)));
-    assert_eq!(known(Log::Unreadable, &saved, &planned), Ok(Some(3)));
-    assert_eq!(known(Log::Unreadable, &None, &planned), Ok(Some(4)));
-    assert_eq!(known(Log::Missing, &None, &None), Ok(None));
-    let other = previous(log_of(2), None, None).known(8).unwrap_err();
+    assert_eq!(known(wal_of(2), &saved, &planned), Ok(Some(2)));
+    assert_eq!(known(WalState::Unreadable, &saved, &planned), Ok(Some(3)));
+    assert_eq!(known(WalState::Unreadable, &None, &planned), Ok(Some(4)));
+    assert_eq!(known(WalState::Missing, &None, &None), Ok(None));
+    let other = previous(wal_of(2), None, None).known(8).unwrap_err();
     assert!(other.contains("cluster 7"), "{other}");
 }
 
@@ -155,28 +159,28 @@ fn an_id_is_taken_only_if_the_member_never_ran_under_it() {
         ..record(9, Some(Rebuilt::Voter))
     };
     // The command runs again after the learner was added, with the old data still in place.
-    assert!(previous(log_of(2), Some(record(2, None)), planned()).never_ran_as(9));
+    assert!(previous(wal_of(2), Some(record(2, None)), planned()).never_ran_as(9));
     // The data was lost again while the member was catching up.
-    assert!(!previous(log_of(9), Some(record(9, None)), None).never_ran_as(9));
-    assert!(!previous(Log::Unreadable, None, planned()).never_ran_as(9));
-    assert!(!previous(Log::Missing, Some(record(9, None)), None).never_ran_as(9));
-    assert!(!previous(Log::Missing, Some(record(9, None)), planned()).never_ran_as(9));
+    assert!(!previous(wal_of(9), Some(record(9, None)), None).never_ran_as(9));
+    assert!(!previous(WalState::Unreadable, None, planned()).never_ran_as(9));
+    assert!(!previous(WalState::Missing, Some(record(9, None)), None).never_ran_as(9));
+    assert!(!previous(WalState::Missing, Some(record(9, None)), planned()).never_ran_as(9));
     // An earlier run failed while it was replacing this ID.
-    assert!(!previous(Log::Missing, None, Some(record(9, None))).never_ran_as(9));
-    assert!(previous(Log::Missing, None, Some(unused.clone())).never_ran_as(9));
+    assert!(!previous(WalState::Missing, None, Some(record(9, None))).never_ran_as(9));
+    assert!(previous(WalState::Missing, None, Some(unused.clone())).never_ran_as(9));
     // The disk was replaced, and the old disk may have held a WAL for this ID.
-    assert!(!previous(Log::Missing, None, None).never_ran_as(9));
+    assert!(!previous(WalState::Missing, None, None).never_ran_as(9));
     // The command runs again on the replacement disk, and finds its plan.
-    assert!(previous(Log::Missing, None, planned()).never_ran_as(9));
+    assert!(previous(WalState::Missing, None, planned()).never_ran_as(9));
     // The rebuild is complete, but the member has not started yet.
-    let placed = previous(Log::Missing, Some(unused), None);
+    let placed = previous(WalState::Missing, Some(unused), None);
     assert!(placed.never_ran_as(9) && placed.is_rebuilt_as(9));
     assert!(!placed.is_rebuilt_as(8));
 }
 
 #[test]
 fn only_former_voters_become_voters() {
-    let none = || previous(log_of(2), Some(record(2, None)), None);
+    let none = || previous(wal_of(2), Some(record(2, None)), None);
     assert_eq!(none().role(Some(&voter(2))), Rebuilt::Voter);
     assert_eq!(none().role(Some(&learner(2))), Rebuilt::Learner);
     assert_eq!(none().role(Some(&unstarted_learner(2))), Rebuilt::Learner);
@@ -186,13 +190,13 @@ fn only_former_voters_become_voters() {
         (Rebuilt::Voter, unstarted_learner(2)),
         (Rebuilt::Learner, learner(2)),
     ] {
-        let rebuilt = previous(Log::Unreadable, Some(record(2, Some(role))), None);
+        let rebuilt = previous(WalState::Unreadable, Some(record(2, Some(role))), None);
         assert_eq!(rebuilt.role(Some(&own)), role);
     }
     // An earlier run was interrupted after adding the learner, or after removing the old member.
     for role in [Rebuilt::Voter, Rebuilt::Learner] {
         let interrupted = previous(
-            log_of(2),
+            wal_of(2),
             Some(record(2, None)),
             Some(record(2, Some(role))),
         );
@@ -201,7 +205,7 @@ fn only_former_voters_become_voters() {
     }
     // The plan of an abandoned run does not apply to a learner that was added later.
     let stale = previous(
-        log_of(9),
+        wal_of(9),
         Some(record(9, None)),
         Some(record(2, Some(Rebuilt::Voter))),
     );
@@ -214,7 +218,7 @@ fn a_manually_removed_member_becomes_a_voter_if_its_record_shows_it_was_one() {
         founders: vec![voter(2)],
         ..record(2, None)
     };
-    let role = |saved| previous(log_of(2), saved, None).role(None);
+    let role = |saved| previous(wal_of(2), saved, None).role(None);
     assert_eq!(role(Some(founder)), Rebuilt::Voter);
     let joined = Bootstrap {
         peers: vec![unstarted_learner(2)],

@@ -46,7 +46,7 @@ pub(super) async fn sample(time: Duration) -> Result<Vec<u8>, CpuError> {
         .name("profile".to_owned())
         .spawn(move || {
             let profile = take(time, || Arc::strong_count(&sender) > 1);
-            sender.give(profile);
+            sender.send(profile);
         });
     started.map_err(|error| CpuError::Failed(error.to_string()))?;
     reply.wait().await

@@ -16,10 +16,10 @@ const DEFAULT_SECONDS: u64 = 30;
 const MAX_SECONDS: u64 = 600;
 
 /// Go's profiles that this server cannot provide.
-const MISSING: [&str; 5] = ["allocs", "block", "heap", "mutex", "trace"];
+const UNSUPPORTED_PROFILES: [&str; 5] = ["allocs", "block", "heap", "mutex", "trace"];
 
 /// Whether a request asks for a CPU profile. Only one can run at a time, so it must be canceled if its client disconnects.
-pub(crate) fn takes_long(request: &Request) -> bool {
+pub(crate) fn is_cpu_profile(request: &Request) -> bool {
     request.path.strip_prefix(ROOT) == Some("/profile")
 }
 
@@ -37,7 +37,7 @@ pub(super) async fn respond(request: &Request) -> Option<Response> {
         }
         // The profiles are already symbolized, so this endpoint is only a stub.
         "/symbol" => Response::new(200, "text/plain; charset=utf-8", "num_symbols: 1\n"),
-        name if MISSING
+        name if UNSUPPORTED_PROFILES
             .iter()
             .any(|value| name.strip_prefix('/') == Some(*value)) =>
         {

@@ -28,16 +28,18 @@ fn fuzz_json_request() {
             return match to_protobuf(value, descriptor) {
                 Err(text) => 2_000 + text.len() as u64,
                 Ok(message) => {
-                    let decoded = TxnRequest::decode(&*message).expect("valid protobuf");
+                    let decoded =
+                        TxnRequest::decode(&*message).expect("the output must be valid protobuf");
                     assert_eq!(
                         decoded.encoded_len(),
                         message.len(),
                         "the encoding must be minimal"
                     );
-                    let text =
-                        to_json(&message, descriptor).expect("the message matches its descriptor");
+                    let text = to_json(&message, descriptor)
+                        .expect("the message must match its descriptor");
                     // Compare the decoded messages rather than their bytes, because the field order may differ.
-                    let again = to_protobuf(&text, descriptor).expect("the generated JSON parses");
+                    let again =
+                        to_protobuf(&text, descriptor).expect("the generated JSON must parse");
                     assert_eq!(TxnRequest::decode(&*again), Ok(decoded));
                     3_000 + message.len() as u64
                 }
@@ -56,7 +58,8 @@ fn fuzz_json_response() {
     fuzz::run("json answer", &seeds, |bytes| {
         match to_json(bytes, &schema::ETCDSERVERPB_RANGERESPONSE) {
             Ok(text) => {
-                serde_json::from_slice::<serde_json::Value>(&text).expect("valid JSON");
+                serde_json::from_slice::<serde_json::Value>(&text)
+                    .expect("the output must be valid JSON");
                 1 + text.len() as u64
             }
             Err(_) => 0,

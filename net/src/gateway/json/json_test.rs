@@ -29,7 +29,7 @@ fn read<M: Message + Default>(
     }
     let value = text.get(..end.unwrap_or(text.len())).unwrap();
     let bytes = to_protobuf(value.trim_start().as_bytes(), descriptor)?;
-    Ok(M::decode(bytes.as_slice()).expect("valid protobuf"))
+    Ok(M::decode(bytes.as_slice()).expect("the output must be valid protobuf"))
 }
 
 fn put(text: &str) -> Result<PutRequest, String> {

@@ -89,7 +89,7 @@ pub(crate) const REPORT: &str = "/members/report";
 
 const PROMOTE: &str = "/members/promote/";
 
-/// The query parameter that marks a request that a member has forwarded to the leader.
+/// The query parameter that marks a request as forwarded to the leader.
 const FORWARDED: &str = "forwarded";
 
 /// The query parameter that marks a dry run of a promotion. Success is status 202.
@@ -110,13 +110,13 @@ const JSON: &str = "application/json";
 
 async fn respond(source: &dyn PeerSource, request: &Request, body: &[u8]) -> Response {
     let response = match request.path.as_str() {
-        "/members" => only("GET", request, members(source)).await,
-        "/members/hashkv" => only("GET", request, hash(source, request, body)).await,
-        REPORT => only("GET", request, report(source)).await,
-        "/version" => only("GET", request, async { source.versions().respond() }).await,
-        "/downgrade/enabled" => only("GET", request, downgrade(source)).await,
+        "/members" => require_method("GET", request, members(source)).await,
+        "/members/hashkv" => require_method("GET", request, hash(source, request, body)).await,
+        REPORT => require_method("GET", request, report(source)).await,
+        "/version" => require_method("GET", request, async { source.versions().respond() }).await,
+        "/downgrade/enabled" => require_method("GET", request, downgrade(source)).await,
         path => match path.strip_prefix(PROMOTE) {
-            Some(id) => only("POST", request, promote(source, request, id)).await,
+            Some(id) => require_method("POST", request, promote(source, request, id)).await,
             None => return Response::not_found(),
         },
     };
@@ -129,7 +129,7 @@ fn with_cluster_id(response: Response, source: &dyn PeerSource) -> Response {
 }
 
 /// Responds with 405 unless the request uses `method`.
-async fn only(
+async fn require_method(
     method: &'static str,
     request: &Request,
     answer: impl Future<Output = Response>,

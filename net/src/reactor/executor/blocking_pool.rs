@@ -48,7 +48,7 @@ impl BlockingPool {
         let reply = Arc::new(ThreadReply::default());
         let worker_reply = Arc::clone(&reply);
         self.submit(Box::new(move || {
-            worker_reply.give(catch_unwind(AssertUnwindSafe(work)));
+            worker_reply.send(catch_unwind(AssertUnwindSafe(work)));
         }));
         async move {
             match reply.wait().await {

@@ -59,7 +59,7 @@ struct Slot {
 struct Waiting {
     wakers: Vec<Waker>,
     /// The number of times that the descriptor has become ready.
-    times: u64,
+    ready_count: u64,
 }
 
 impl Slot {
@@ -110,7 +110,7 @@ impl Slot {
             if waiting.wakers.is_empty() {
                 wanted.remove(flag);
             } else {
-                waiting.times += 1;
+                waiting.ready_count += 1;
                 woken.append(&mut waiting.wakers);
             }
         }
@@ -182,10 +182,10 @@ impl Descriptors {
     ) -> Poll<io::Result<()>> {
         let mut slots = self.slots.borrow_mut();
         let Some(slot) = slots.all.get_mut(index) else {
-            unreachable!("a slot exists while its descriptor is watched")
+            unreachable!("a watched descriptor must have a slot")
         };
         let (waiting, flag) = slot.waiting(readiness);
-        if *seen.get_or_insert(waiting.times) != waiting.times {
+        if *seen.get_or_insert(waiting.ready_count) != waiting.ready_count {
             return Poll::Ready(Ok(()));
         }
         let waker = context.waker();

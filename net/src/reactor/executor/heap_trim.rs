@@ -6,7 +6,7 @@ use crate::allocator;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// The time from a reactor's first work after a trim to its next trim.
+/// The delay before the next trim, counted from when the reactor resumes work.
 const DELAY: Duration = Duration::from_millis(10);
 
 /// One reactor's trim schedule.

@@ -68,7 +68,7 @@ struct Local {
     blocking_pool: BlockingPool,
     heap_trimmer: Option<HeapTrimmer>,
     /// The start of the current time slice.
-    begun: Cell<Instant>,
+    slice_start: Cell<Instant>,
     /// The running task has called [`yield_to_requests`], so it is rescheduled in the bulk queue.
     yields_to_requests: Cell<bool>,
 }
@@ -101,7 +101,7 @@ impl Executor {
             descriptors: Rc::new(Descriptors::new(&remote)?),
             blocking_pool: BlockingPool::new(blocking_threads),
             heap_trimmer: HeapTrimmer::if_enabled(),
-            begun: Cell::new(Instant::now()),
+            slice_start: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
             remote,
         })))
@@ -119,7 +119,7 @@ impl Executor {
         let mut context = Context::from_waker(Waker::noop());
         match std::pin::Pin::new(&mut first).poll(&mut context) {
             Poll::Ready(outcome) => outcome,
-            Poll::Pending => unreachable!("it has finished"),
+            Poll::Pending => unreachable!("a finished task must not be pending"),
         }
     }
 }
@@ -129,7 +129,7 @@ struct EnterGuard(Rc<Local>);
 
 impl EnterGuard {
     fn enter(local: &Rc<Local>) -> Self {
-        assert_eq!(EXECUTOR_ID.get(), 0, "one executor at a time");
+        assert_eq!(EXECUTOR_ID.get(), 0, "this thread already runs an executor");
         EXECUTOR_ID.set(local.remote.number());
         CURRENT.set(Some(Rc::clone(local)));
         EnterGuard(Rc::clone(local))
@@ -174,19 +174,19 @@ impl Local {
 
     /// Runs the ready tasks for one time slice.
     fn run_ready(&self) {
-        let begun = Instant::now();
-        self.begun.set(begun);
+        let slice_start = Instant::now();
+        self.slice_start.set(slice_start);
         // Every task woken by the last poll must run before the next poll, which would otherwise report its event again.
         loop {
             let ready = self.queues.ready();
             for task in (0..ready).map_while(|_| self.queues.next()) {
                 task.run();
             }
-            if ready == 0 || begun.elapsed() >= TIME_SLICE {
+            if ready == 0 || slice_start.elapsed() >= TIME_SLICE {
                 break;
             }
         }
-        let worked = begun.elapsed();
+        let worked = slice_start.elapsed();
         self.queues.run_background(worked);
         if self.queues.has_bulk() {
             self.run_bulk(worked.clamp(TIME_SLICE, MAX_BULK_SLICE));
@@ -195,11 +195,11 @@ impl Local {
 
     /// Runs bulk tasks round-robin for about `slice` in total, regardless of how many are waiting.
     fn run_bulk(&self, slice: Duration) {
-        let begun = Instant::now();
+        let slice_start = Instant::now();
         while let Some(task) = self.queues.next_bulk() {
-            self.begun.set(Instant::now());
+            self.slice_start.set(Instant::now());
             task.run();
-            if begun.elapsed() >= slice {
+            if slice_start.elapsed() >= slice {
                 break;
             }
         }
@@ -250,7 +250,7 @@ fn schedule(remote: &Remote, queue: QueueId, task: Runnable, info: ScheduleInfo)
                 current.queues.push(queue, task);
             }
         }
-        None => unreachable!("the executor ID is set only while an executor runs"),
+        None => unreachable!("the executor ID is set, but no executor is running"),
     });
 }
 
@@ -271,7 +271,7 @@ pub async fn yield_now() {
 pub async fn yield_if_needed() {
     #[cfg(feature = "simulation")]
     crate::simulation::yield_point();
-    if current().begun.get().elapsed() >= TIME_SLICE {
+    if current().slice_start.get().elapsed() >= TIME_SLICE {
         yield_now().await;
     }
 }
@@ -281,7 +281,7 @@ pub async fn yield_if_needed() {
 pub(crate) async fn yield_to_requests() {
     #[cfg(feature = "simulation")]
     crate::simulation::yield_point();
-    if current().begun.get().elapsed() >= TIME_SLICE {
+    if current().slice_start.get().elapsed() >= TIME_SLICE {
         current().yields_to_requests.set(true);
         yield_now().await;
     }
@@ -289,7 +289,7 @@ pub(crate) async fn yield_to_requests() {
 
 /// Whether the executor has gone [`OVERDUE`] without polling its sockets. Work that can wait should then be postponed.
 pub(crate) fn is_overdue() -> bool {
-    current().begun.get().elapsed() >= OVERDUE
+    current().slice_start.get().elapsed() >= OVERDUE
 }
 
 /// Gives `future` its own time slice: on each poll it may run for `slice` before [`yield_if_needed`] yields, regardless of how long
@@ -304,11 +304,11 @@ pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Outp
         let (local, start) = (current(), Instant::now());
         let waited = preempted_at.map_or(slice, |at| start - at);
         let granted = waited.clamp(slice, slice * MAX_SLICE_FACTOR);
-        let begun = local
-            .begun
+        let slice_start = local
+            .slice_start
             .replace(start + granted.saturating_sub(TIME_SLICE));
         let outcome = future.as_mut().poll(context);
-        local.begun.set(begun);
+        local.slice_start.set(slice_start);
         preempted_at = Some(Instant::now()).filter(|end| *end - start >= granted);
         outcome
     })

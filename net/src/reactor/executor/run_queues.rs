@@ -94,12 +94,12 @@ impl RunQueues {
         self.background.borrow_mut().get_mut(at).map(visit)
     }
 
-    /// Gives each background queue its share of `others`, the time for which the foreground tasks have run. If no foreground task
+    /// Gives each background queue its share of `foreground_time`. If no foreground task
     /// is ready, runs one task per queue and then returns so that the executor can poll for events.
-    pub(super) fn run_background(&self, others: Duration) {
+    pub(super) fn run_background(&self, foreground_time: Duration) {
         let count = self.background.borrow().len();
         for at in 0..count {
-            self.background(at, |queue| queue.earn(others));
+            self.background(at, |queue| queue.add_credit(foreground_time));
             loop {
                 let is_foreground_idle = self.foreground.borrow().is_empty();
                 let Some(task) = self
@@ -108,12 +108,14 @@ impl RunQueues {
                 else {
                     break;
                 };
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 task.run();
                 if is_foreground_idle {
                     break;
                 }
-                self.background(at, |queue| queue.credit -= nanoseconds(begun.elapsed()));
+                self.background(at, |queue| {
+                    queue.credit -= nanoseconds(started_at.elapsed())
+                });
             }
         }
     }
@@ -130,8 +132,8 @@ impl RunQueues {
 }
 
 impl Background {
-    fn earn(&mut self, others: Duration) {
-        let earned = nanoseconds(others) * i64::from(self.thousandths) / 1000;
+    fn add_credit(&mut self, foreground_time: Duration) {
+        let earned = nanoseconds(foreground_time) * i64::from(self.thousandths) / 1000;
         self.credit = (self.credit + earned).min(nanoseconds(MAX_BURST_CREDIT));
     }
 

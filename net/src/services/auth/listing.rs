@@ -17,7 +17,7 @@ use reeve_engine::pages::Outcome;
 use std::rc::Rc;
 
 /// The number of names that are read per slice (one bounded step, after which the task may yield).
-const SLICE: u32 = 512;
+const NAMES_PER_SLICE: u32 = 512;
 
 /// Registers the methods.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
@@ -40,7 +40,7 @@ pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
         move |context, _: pb::AuthUserListRequest| {
             let handle = Rc::clone(&method_handle);
             async move {
-                let (header, users) = names(&handle, &context, Names::OfUsers).await?;
+                let (header, users) = names(&handle, &context, Names::Users).await?;
                 let header = Some(header);
                 Ok(pb::AuthUserListResponse { header, users })
             }
@@ -52,7 +52,7 @@ pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
         move |context, _: pb::AuthRoleListRequest| {
             let handle = Rc::clone(&method_handle);
             async move {
-                let (header, roles) = names(&handle, &context, Names::OfRoles).await?;
+                let (header, roles) = names(&handle, &context, Names::Roles).await?;
                 let header = Some(header);
                 Ok(pb::AuthRoleListResponse { header, roles })
             }
@@ -90,8 +90,8 @@ fn text(name: Vec<u8>) -> String {
 /// Which names to list.
 #[derive(Clone, Copy)]
 enum Names {
-    OfUsers,
-    OfRoles,
+    Users,
+    Roles,
 }
 
 async fn names(
@@ -104,13 +104,13 @@ async fn names(
     loop {
         let store = handle.store();
         let view = store.view();
-        let budget = &mut Budget::new(SLICE);
+        let budget = &mut Budget::new(NAMES_PER_SLICE);
         let outcome = handle
             .access
             .with_permission(&view, context, &[Need::Root], |view| {
                 let step = match which {
-                    Names::OfUsers => user_names(view, &mut names, budget)?,
-                    Names::OfRoles => role_names(view, &mut names, budget)?,
+                    Names::Users => user_names(view, &mut names, budget)?,
+                    Names::Roles => role_names(view, &mut names, budget)?,
                 };
                 Ok(match step {
                     Step::Done(()) => Step::Done(State::load(view)?.revision),

@@ -27,7 +27,7 @@ pub(super) async fn authenticate(
     let password = Secret(password);
     for _ in 0..ATTEMPTS {
         let revision = check_password(&handle, &name, &password).await?;
-        let issued = match handle.access.authentication.draw() {
+        let issued = match handle.access.authentication.generate_token_prefix() {
             Err(why) => return Err(Status::new(Code::Unknown, why)),
             Ok(Some(token_prefix)) => issue(&handle, &name, revision, &token_prefix).await?,
             Ok(None) => sign(&handle, &name, revision).await?,
@@ -69,7 +69,7 @@ async fn check_password(
     let compared = handle
         .access
         .authentication
-        .is_password(known, Secret(password.0.clone()));
+        .verify_password(known, Secret(password.0.clone()));
     match compared.await {
         Err(_) => Err(errors::too_many_requests()),
         Ok(true) => Ok(state.revision),

@@ -212,7 +212,7 @@ impl Cluster {
         // Log each error only once, however often the request is retried.
         let warnings = RepeatedLines::every(Duration::MAX);
         loop {
-            match self.promote_here(id).await {
+            match self.promote_as_leader(id).await {
                 Err(status) if status == errors::not_leader() => {}
                 outcome => return outcome,
             }
@@ -259,7 +259,7 @@ impl Cluster {
     }
 
     /// Promotes a learner if this member is the leader. Only the leader knows the learner's progress.
-    pub(crate) async fn promote_here(&self, id: u64) -> Result<(), Status> {
+    pub(crate) async fn promote_as_leader(&self, id: u64) -> Result<(), Status> {
         let promotion = async {
             self.check_promotion(id).await?;
             self.change(id, MemberAction::Promote).await

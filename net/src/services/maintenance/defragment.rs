@@ -2,7 +2,7 @@
 
 use super::check_leader;
 use crate::grpc::{RequestContext, Router, Status};
-use crate::metrics::{Gauge, Time, observe, shift};
+use crate::metrics::{Gauge, Time, adjust_gauge, observe};
 use crate::sequencer::SequencerHandle;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use std::rc::Rc;
@@ -22,7 +22,7 @@ struct InProgress;
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        shift(Gauge::Defragmentations, -1);
+        adjust_gauge(Gauge::Defragmentations, -1);
     }
 }
 
@@ -32,10 +32,10 @@ async fn defragment(
     context: RequestContext,
 ) -> Result<pb::DefragmentResponse, Status> {
     check_leader(&handle, &context)?;
-    let begun = Instant::now();
-    shift(Gauge::Defragmentations, 1);
+    let started_at = Instant::now();
+    adjust_gauge(Gauge::Defragmentations, 1);
     let _in_progress = InProgress;
     handle.defragment().await?;
-    observe(Time::Defragmentation, begun.elapsed());
+    observe(Time::Defragmentation, started_at.elapsed());
     Ok(pb::DefragmentResponse::default())
 }

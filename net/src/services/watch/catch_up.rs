@@ -1,7 +1,7 @@
 //! Reading past events from the store for watchers that lag.
 
-use super::deliveries::{Deliveries, STRICT_BYTES};
-use super::hub::{CatchUp, Hub, Member, Scanned};
+use super::deliveries::{Deliveries, LOW_MEMORY_BYTES};
+use super::hub::{CatchUp, Hub, ScanWatcher, Scanned};
 use super::previous::{Prefetcher, read_previous};
 use crate::budget::budget;
 use crate::planted::{Bug, is_planted};
@@ -16,20 +16,20 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 
 /// The most revisions with events in one response, as in etcd.
-const REVISIONS_AT_ONCE: usize = 1000;
+const MAX_REVISIONS_PER_RESPONSE: usize = 1000;
 
 /// A scan ends after this many revisions, with or without events, so that live watchers do not wait for it.
 const REVISIONS_PER_SCAN: i64 = 16_384;
 
 /// The number of changes that are scanned per slice (one bounded step, after which the scan may yield).
-const SLICE: u32 = 256;
+const CHANGES_PER_SLICE: u32 = 256;
 
 /// A slice also ends after this many bytes of events. Each watcher of an event counts as [`DELIVERY_COST`] more bytes.
 const SLICE_BYTES: usize = 256 * 1024;
 const DELIVERY_COST: usize = 64;
 
 /// Once this many bytes of events are gathered, the scan stops at the end of the current revision and delivers them.
-const BYTES_AT_ONCE: usize = 1 << 20;
+const BYTES_PER_SCAN: usize = 1 << 20;
 
 /// The cancel reason for a watch whose history is corrupt. It is etcd's text for a corrupt store.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
@@ -43,7 +43,12 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
     let to = catch_up
         .to
         .min(catch_up.from.saturating_add(REVISIONS_PER_SCAN));
-    let mut scan = WatchScan::new(Interval::From(&[]), catch_up.from, to, REVISIONS_AT_ONCE);
+    let mut scan = WatchScan::new(
+        Interval::From(&[]),
+        catch_up.from,
+        to,
+        MAX_REVISIONS_PER_RESPONSE,
+    );
     let mut deliveries = hub.deliveries();
     let mut compacted = 0;
     let next = loop {
@@ -59,7 +64,7 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
                 previous: Vec::new(),
                 cost: 0,
             };
-            scan.step_for(view, &mut Budget::new(SLICE), &mut gatherer)
+            scan.step_for(view, &mut Budget::new(CHANGES_PER_SLICE), &mut gatherer)
         });
         // After loading missing pages, the scan resumes at the event that needed them. It must not restart, because in a large
         // store the pages of all events may never be in memory at the same time.
@@ -106,7 +111,7 @@ struct Gatherer<'a, 'v> {
     view: &'a ReadView<'v>,
     /// Set to the revision of an event whose previous value is not in memory.
     lacks_previous: &'a mut Option<Revision>,
-    matched: Vec<&'a Member>,
+    matched: Vec<&'a ScanWatcher>,
     previous: Vec<u8>,
     cost: usize,
 }
@@ -145,9 +150,9 @@ impl Observer for Gatherer<'_, '_> {
             self.deliveries.check_budget();
         }
         let max_bytes = if budget().responses.is_exhausted() {
-            STRICT_BYTES / 2
+            LOW_MEMORY_BYTES / 2
         } else {
-            BYTES_AT_ONCE
+            BYTES_PER_SCAN
         };
         if self.deliveries.has_overflowed() || self.deliveries.bytes() >= max_bytes {
             return Ok(ControlFlow::Break(()));

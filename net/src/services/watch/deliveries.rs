@@ -1,7 +1,7 @@
 //! Buffers events for delivery to many watchers. Each event is stored once, or twice if only some watchers want `prev_kv`.
 
 use super::index::WatcherNumber;
-use super::numbered::Numbered;
+use super::numbered::IdMap;
 use super::response::{EventBuffer, Layout, Part, event_length};
 use super::watcher::WatchOptions;
 use crate::budget::budget;
@@ -14,7 +14,7 @@ use std::ops::Range;
 const MESSAGE_BYTES: usize = 1 << 20;
 
 /// While the memory budget for responses is exhausted, no more than this many bytes of events are gathered at a time.
-pub(super) const STRICT_BYTES: usize = 64 * 1024;
+pub(super) const LOW_MEMORY_BYTES: usize = 64 * 1024;
 
 /// The events for one watcher.
 pub(super) struct Batch {
@@ -28,7 +28,7 @@ pub(super) struct Batch {
 
 /// The events for a set of watchers.
 pub(super) struct Deliveries {
-    by_watcher: Numbered<WatcherNumber, Batch>,
+    by_watcher: IdMap<WatcherNumber, Batch>,
     /// The events encoded without `prev_kv` (index 0) and with it (index 1).
     buffers: [EventBuffer; 2],
     /// The last event in each buffer.
@@ -44,7 +44,7 @@ impl Deliveries {
     /// Creates an empty set. Watchers that accept fragments get messages of at most `fragment_bytes`.
     pub(super) fn new(fragment_bytes: usize) -> Self {
         Deliveries {
-            by_watcher: Numbered::default(),
+            by_watcher: IdMap::default(),
             buffers: Default::default(),
             last: [None, None],
             extra_ranges: 0,
@@ -71,7 +71,7 @@ impl Deliveries {
     pub(super) fn check_budget(&mut self) {
         let pool = &budget().responses;
         let ranges = self.extra_ranges * size_of::<Range<usize>>();
-        if self.bytes() > STRICT_BYTES && pool.used() + ranges >= pool.limit() {
+        if self.bytes() > LOW_MEMORY_BYTES && pool.used() + ranges >= pool.limit() {
             self.has_overflowed = true;
             self.buffers = Default::default();
             self.extra_ranges = 0;
@@ -122,7 +122,7 @@ impl Deliveries {
     }
 
     /// Seals the buffers and returns the batches.
-    pub(super) fn finish(&mut self) -> Numbered<WatcherNumber, Batch> {
+    pub(super) fn finish(&mut self) -> IdMap<WatcherNumber, Batch> {
         self.buffers.iter_mut().for_each(EventBuffer::seal);
         std::mem::take(&mut self.by_watcher)
     }

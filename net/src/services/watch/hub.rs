@@ -8,17 +8,17 @@
 mod lag;
 mod live;
 
-pub(super) use lag::{CatchUp, Member, Scanned};
+pub(super) use lag::{CatchUp, ScanWatcher, Scanned};
 pub(super) use live::Scratch;
 
 use super::deliveries::Deliveries;
 use super::index::{Watched, WatcherIndex, WatcherNumber};
 use super::lagging::Lagging;
-use super::numbered::Numbered;
+use super::numbered::IdMap;
 use super::outbox::Sink;
 use super::watcher::{WatchOptions, Watcher};
 use crate::budget::{Charge, budget};
-use crate::metrics::{Gauge, Time, observe, shift};
+use crate::metrics::{Gauge, Time, adjust_gauge, observe};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::Signal;
 use crate::sequencer::SequencerHandle;
@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 const WATCHERS_PER_SLICE: usize = 256;
 
 /// Watchers that are checked for a due progress notification at a time.
-const NOTIFICATIONS_AT_ONCE: usize = 4096;
+const NOTIFICATIONS_PER_SLICE: usize = 4096;
 
 /// The approximate memory of a watcher, excluding its group.
 const WATCHER_BYTES: usize = 176;
@@ -66,9 +66,9 @@ struct ProgressRequest {
 
 #[derive(Default)]
 struct HubState {
-    streams: Numbered<u64, Stream>,
+    streams: IdMap<u64, Stream>,
     /// The watchers are boxed, so that growing the hash table moves little memory.
-    watchers: Numbered<WatcherNumber, Box<Watcher>>,
+    watchers: IdMap<WatcherNumber, Box<Watcher>>,
     /// The watchers that want progress notifications, and the one to check next.
     notified: BTreeSet<WatcherNumber>,
     next_to_notify: WatcherNumber,
@@ -123,7 +123,7 @@ impl Hub {
         let mut state = self.state.borrow_mut();
         let number = state.next_stream;
         state.next_stream += 1;
-        shift(Gauge::WatchStreams, 1);
+        adjust_gauge(Gauge::WatchStreams, 1);
         state.streams.insert(
             number,
             Stream {
@@ -140,7 +140,7 @@ impl Hub {
         let Some(stream) = state.streams.remove(&number) else {
             return;
         };
-        shift(Gauge::WatchStreams, -1);
+        adjust_gauge(Gauge::WatchStreams, -1);
         if is_planted(Bug::ClosedWatchersKept) {
             return;
         }
@@ -177,7 +177,7 @@ impl Hub {
         options: WatchOptions,
         start: i64,
     ) -> Result<Creation, Stop> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
         let open = state.streams.get(&stream);
@@ -190,7 +190,7 @@ impl Hub {
         }
         let current = self.register_watcher(state)?;
         let Some(open) = state.streams.get_mut(&stream) else {
-            unreachable!("the stream was looked up above");
+            unreachable!("the stream must still be open");
         };
         let id = if id == 0 { free_id(open) } else { id };
         let next_revision = if start <= 0 { current + 1 } else { start };
@@ -215,7 +215,7 @@ impl Hub {
             ..pb::WatchResponse::default()
         };
         send(&open.sink, &response);
-        shift(Gauge::Watchers, 1);
+        adjust_gauge(Gauge::Watchers, 1);
         let watcher = Watcher {
             stream,
             id,
@@ -224,11 +224,11 @@ impl Hub {
             start,
             next_revision,
             live,
-            last_sent: begun,
+            last_sent: started_at,
         };
         state.watchers.insert(number, Box::new(watcher));
         self.count_memory(state);
-        observe(Time::WatchControl, begun.elapsed());
+        observe(Time::WatchControl, started_at.elapsed());
         Ok(Creation::Created(id))
     }
 
@@ -252,7 +252,7 @@ impl Hub {
 
     /// Cancels a watcher, if it exists, and sends the confirmation.
     pub(super) fn cancel(&self, stream: u64, id: i64) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut state = self.state.borrow_mut();
         let Some(open) = state.streams.get_mut(&stream) else {
             return;
@@ -271,7 +271,7 @@ impl Hub {
             send(&open.sink, &response);
         }
         self.forget(&mut state, number);
-        observe(Time::WatchControl, begun.elapsed());
+        observe(Time::WatchControl, started_at.elapsed());
     }
 
     /// Responds to a progress request once the events that are now in the event ring have been delivered. So if a client requests
@@ -291,7 +291,7 @@ impl Hub {
     }
 
     /// Responds to the progress requests that are due. Must not be called while a revision is partly delivered.
-    fn answer_progress_requests(&self, state: &mut HubState) {
+    fn respond_to_progress_requests(&self, state: &mut HubState) {
         // Without watchers the cursor does not advance, so all requests are due.
         let reached = if state.watchers.is_empty() {
             u64::MAX
@@ -336,7 +336,7 @@ impl Hub {
 
     fn forget(&self, state: &mut HubState, number: WatcherNumber) {
         if let Some(watcher) = state.watchers.remove(&number) {
-            shift(Gauge::Watchers, -1);
+            adjust_gauge(Gauge::Watchers, -1);
             state.index.remove(&watcher.group, number);
             state.notified.remove(&number);
             state.lagging.remove(watcher.stream, number);
@@ -366,7 +366,7 @@ impl Hub {
         let state = &mut *self.state.borrow_mut();
         let mut numbers = state.notified.range(state.next_to_notify..);
         let mut has_notified = false;
-        for number in numbers.by_ref().take(NOTIFICATIONS_AT_ONCE) {
+        for number in numbers.by_ref().take(NOTIFICATIONS_PER_SLICE) {
             let Some(watcher) = state.watchers.get_mut(number) else {
                 continue;
             };

@@ -1,7 +1,7 @@
 //! The lagging watchers, grouped by stream. Their number is exported as the slow watcher metric.
 
 use super::index::WatcherNumber;
-use crate::metrics::{Gauge, shift};
+use crate::metrics::{Gauge, adjust_gauge};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
@@ -10,14 +10,14 @@ pub(super) struct Lagging(BTreeMap<u64, BTreeSet<WatcherNumber>>);
 impl Lagging {
     pub(super) fn insert(&mut self, stream: u64, number: WatcherNumber) {
         let is_new = self.0.entry(stream).or_default().insert(number);
-        shift(Gauge::SlowWatchers, i64::from(is_new));
+        adjust_gauge(Gauge::SlowWatchers, i64::from(is_new));
     }
 
     pub(super) fn remove(&mut self, stream: u64, number: WatcherNumber) {
         let Some(watchers) = self.0.get_mut(&stream) else {
             return;
         };
-        shift(Gauge::SlowWatchers, -i64::from(watchers.remove(&number)));
+        adjust_gauge(Gauge::SlowWatchers, -i64::from(watchers.remove(&number)));
         if watchers.is_empty() {
             self.0.remove(&stream);
         }

@@ -134,7 +134,7 @@ async fn serve(
             Some(requests.next().await)
         };
         let attention = async {
-            outbox.needs_attention.wait().await;
+            outbox.needs_flush.wait().await;
             None
         };
         let next = future::or(request, attention).await;

@@ -5,13 +5,13 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A hash map with server-assigned numbers as keys.
-pub(super) type Numbered<N, V> = HashMap<N, V, BuildHasherDefault<NumberHasher>>;
+pub(super) type IdMap<N, V> = HashMap<N, V, BuildHasherDefault<IdHasher>>;
 
 /// Fibonacci hashing (Knuth, "The Art of Computer Programming", section 6.4).
 #[derive(Default)]
-pub(super) struct NumberHasher(u64);
+pub(super) struct IdHasher(u64);
 
-impl Hasher for NumberHasher {
+impl Hasher for IdHasher {
     fn write(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.write_u64(u64::from(*byte));

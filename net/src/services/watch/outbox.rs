@@ -18,10 +18,10 @@ use std::rc::Rc;
 const UNSENT_BYTES: std::ops::RangeInclusive<usize> = 1 << 20..=4 << 20;
 
 /// The limit on unsent bytes while the memory budget for responses is exhausted.
-const STRICT_UNSENT_BYTES: usize = 4 * 1024;
+const LOW_MEMORY_UNSENT_BYTES: usize = 4 * 1024;
 
 /// Events up to this size are copied into one buffer with their header, if the message can be sent immediately.
-const COPIED_BYTES: usize = 2 * 1024;
+const MAX_COPIED_BYTES: usize = 2 * 1024;
 
 /// The receiver of a stream's messages.
 pub(super) enum Sink {
@@ -46,7 +46,7 @@ impl Sink {
     ) {
         let length: usize = events.iter().map(Bytes::len).sum();
         let is_copied = match self {
-            Sink::Client(outbox) => length <= COPIED_BYTES && outbox.sink.unsent() == 0,
+            Sink::Client(outbox) => length <= MAX_COPIED_BYTES && outbox.sink.unsent() == 0,
             Sink::Service(_) => true,
         };
         if !is_copied && !is_planted(Bug::EventCopiedPerWatcher) {
@@ -87,19 +87,19 @@ impl Sink {
     /// Arranges for the hub to be woken once the client has read enough.
     pub(super) fn wake_hub_when_read(&self) {
         if let Sink::Client(outbox) = self {
-            outbox.needs_attention.raise();
+            outbox.needs_flush.raise();
         }
     }
 }
 
 fn exceeds_unsent_limit(unsent: usize) -> bool {
-    unsent > STRICT_UNSENT_BYTES && unsent > unsent_limit()
+    unsent > LOW_MEMORY_UNSENT_BYTES && unsent > unsent_limit()
 }
 
 fn unsent_limit() -> usize {
     let pool = &budget().responses;
     if pool.is_exhausted() {
-        return STRICT_UNSENT_BYTES;
+        return LOW_MEMORY_UNSENT_BYTES;
     }
     (pool.limit() / 16).clamp(*UNSENT_BYTES.start(), *UNSENT_BYTES.end())
 }
@@ -120,7 +120,7 @@ pub(super) struct Outbox {
     /// A deferred item is queued or being sent, so further messages must be queued behind it.
     is_busy: Cell<bool>,
     /// Raised when the stream's task should call [`Outbox::flush`].
-    pub(super) needs_attention: Signal,
+    pub(super) needs_flush: Signal,
 }
 
 impl Outbox {
@@ -130,7 +130,7 @@ impl Outbox {
             guard: Rc::clone(guard),
             deferred: RefCell::default(),
             is_busy: Cell::new(false),
-            needs_attention: Signal::default(),
+            needs_flush: Signal::default(),
         })
     }
 
@@ -142,7 +142,7 @@ impl Outbox {
     fn defer(&self, deferred: Deferred) {
         self.deferred.borrow_mut().push_back(deferred);
         self.is_busy.set(true);
-        self.needs_attention.raise();
+        self.needs_flush.raise();
     }
 
     fn send(&self, first: Vec<u8>, rest: &[Bytes]) -> Result<(), Status> {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 /// Times the delivery to a group of watchers. The clock is read once per group rather than per watcher.
 pub(super) struct SendTimer {
-    pub(super) begun: Instant,
+    pub(super) started_at: Instant,
     watchers: u64,
     events: u64,
 }
@@ -13,14 +13,14 @@ pub(super) struct SendTimer {
 impl SendTimer {
     pub(super) fn begin() -> Self {
         SendTimer {
-            begun: Instant::now(),
+            started_at: Instant::now(),
             watchers: 0,
             events: 0,
         }
     }
 
     /// Records a delivery of `events` events to one watcher.
-    pub(super) fn note(&mut self, events: u64) {
+    pub(super) fn record(&mut self, events: u64) {
         self.watchers += 1;
         self.events += events;
     }
@@ -32,7 +32,7 @@ impl SendTimer {
         else {
             return;
         };
-        let took = self.begun.elapsed();
+        let took = self.started_at.elapsed();
         count(Count::WatchEvents, self.events);
         observe_all(Time::WatchSend, took / watchers, self.watchers);
         observe_all(Time::WatchSendEach, took / events, self.watchers);

@@ -18,7 +18,7 @@ use std::ops::ControlFlow;
 use std::rc::Rc;
 
 /// The maximum number of changes that are scanned for one piece of a message.
-const SLICE: u32 = 512;
+const CHANGES_PER_SLICE: u32 = 512;
 
 /// The events for one watcher, of which only the sizes are known so far.
 pub(super) struct StreamedEvents {
@@ -95,7 +95,7 @@ impl StreamedEvents {
             partial,
             previous: Vec::new(),
         };
-        let step = scan.step_for(view, &mut Budget::new(SLICE), &mut encoder);
+        let step = scan.step_for(view, &mut Budget::new(CHANGES_PER_SLICE), &mut encoder);
         if let Some((revision, _)) = *partial {
             *scan = self.scan_from(revision);
             return step.map(|_| Step::Yield);

@@ -8,7 +8,8 @@ use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
     CLUSTER_LOG_CACHE_BYTES, FatalError, LOG_CACHE_BYTES, MappedPageFiles, StorageError,
-    dirty_page_bytes, fit_checkpoints, mark_as_used, open_storage, padding_bytes, recovered_bytes,
+    create_etcd_markers, dirty_page_bytes, fit_checkpoints, open_storage, padding_bytes,
+    recovered_bytes,
 };
 use reeve_engine::wal::{Identity, Notice};
 use reeve_node::{
@@ -22,13 +23,13 @@ use std::time::Duration;
 const ENTRIES_BYTES: u64 = 64 << 20;
 
 /// The rate at which checkpoints write pages while clients are writing, in bytes per millisecond.
-const PAGES_PACE: u64 = 64 << 10;
+const CHECKPOINT_BYTES_PER_MS: u64 = 64 << 10;
 
 /// The number of page loader threads. They mostly wait for the disk, which serves several concurrent reads about as fast as one.
 const PAGE_LOADER_THREADS: usize = 8;
 
-/// In a store with at least this many keys, the key metadata that puts modify is stored separately from the keys. At that size the
-/// key rows exceed the dirty pages allowed between two checkpoints.
+/// A store with at least this many keys keeps key metadata in a separate tree. At that size, the `keys` tree no longer fits
+/// within the dirty-page limit.
 const LARGE_STORE_KEYS: u64 = 1 << 18;
 
 /// The default interval of the leader's corruption check.
@@ -106,7 +107,7 @@ impl Member {
             error => FatalError::of_node(&error, &self.pages),
         })?;
         let (members, format) = (started.node.member_records(), started.node.agreed_format());
-        mark_as_used(self.directory(), is_new, members.members.len() != 1, format);
+        create_etcd_markers(self.directory(), is_new, members.members.len() != 1, format);
         let response_limit = crate::budget::budget().write_response_limit();
         started.node.limit_responses(response_limit);
         warm_up(&mut started);
@@ -173,7 +174,7 @@ impl Member {
                 entries: config.snapshot_count,
                 entries_limit: config.strict_snapshot_count(),
                 keep_entries: config.snapshot_catchup_entries,
-                pace: PAGES_PACE,
+                pace: CHECKPOINT_BYTES_PER_MS,
                 padding_bytes: padding_bytes(&self.write_ahead_log, checkpoints.log_bytes),
                 ..checkpoints
             },

@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 /// The number of records that are processed per slice (one bounded step, after which the task may yield).
-const SLICE: u32 = 512;
+const RECORDS_PER_SLICE: u32 = 512;
 
 /// The bytes per response message, as in etcd.
 const PIECE_BYTES: usize = 32 * 1024;
@@ -59,7 +59,7 @@ async fn snapshot(
         || sink.is_closed(),
     )
     .await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     // During a downgrade the file has the target's storage version, because that etcd version would reject a newer one.
     let target = downgrade::target(&handle).await?;
     let version = target.and_then(|target| Version::parse(&target));
@@ -78,7 +78,7 @@ async fn snapshot(
         }
         if is_complete {
             sender.finish().await?;
-            observe(Time::Snapshot, begun.elapsed());
+            observe(Time::Snapshot, started_at.elapsed());
             return Ok(());
         }
     }
@@ -118,7 +118,12 @@ impl Source {
         writer: &mut FileWriter,
     ) -> Result<bool, Status> {
         let step = match self.store.view_pinned(&self.pin) {
-            Some(view) => contents.step(&view, writer, &mut Budget::new(SLICE), PIECE_BYTES),
+            Some(view) => contents.step(
+                &view,
+                writer,
+                &mut Budget::new(RECORDS_PER_SLICE),
+                PIECE_BYTES,
+            ),
             None => {
                 return Err(Status::internal(
                     "the snapshot took too long: its pinned pages were released",

@@ -18,7 +18,7 @@ use std::rc::Rc;
 pub(super) const WATCHERS_PER_SCAN: usize = 8192;
 
 /// A watcher that takes part in a scan.
-pub(in super::super) struct Member {
+pub(in super::super) struct ScanWatcher {
     pub(in super::super) number: WatcherNumber,
     pub(in super::super) options: WatchOptions,
     pub(in super::super) next_revision: i64,
@@ -26,7 +26,7 @@ pub(in super::super) struct Member {
 
 /// A scan for lagging watchers.
 pub(in super::super) struct CatchUp {
-    pub(in super::super) members: Vec<Member>,
+    pub(in super::super) members: Vec<ScanWatcher>,
     /// Maps a key to the indexes in `members` of its watchers.
     pub(in super::super) index: WatcherIndex,
     /// Whether the watchers belong to clients. Internal watchers get separate scans, because their events cannot be streamed in
@@ -70,7 +70,7 @@ impl Hub {
             for &number in numbers.iter().take(WATCHERS_PER_SCAN - members.len()) {
                 if let Some(watcher) = state.watchers.get(&number) {
                     index.add(&watcher.group.watched, members.len());
-                    members.push(Member {
+                    members.push(ScanWatcher {
                         number,
                         options: watcher.options,
                         next_revision: watcher.next_revision,
@@ -133,7 +133,11 @@ impl Hub {
         self.end(catch_up.members.iter(), response);
     }
 
-    fn end<'m>(&self, members: impl Iterator<Item = &'m Member>, mut response: pb::WatchResponse) {
+    fn end<'m>(
+        &self,
+        members: impl Iterator<Item = &'m ScanWatcher>,
+        mut response: pb::WatchResponse,
+    ) {
         let state = &mut *self.state.borrow_mut();
         for member in members {
             let Some(watcher) = state.watchers.get(&member.number) else {
@@ -168,8 +172,8 @@ impl HubState {
             return;
         };
         if let Some(batch) = batch {
-            send_timer.note(batch.count);
-            watcher.last_sent = send_timer.begun;
+            send_timer.record(batch.count);
+            watcher.last_sent = send_timer.started_at;
             match sink {
                 Sink::Client(outbox) if scanned.deliveries.has_overflowed() => {
                     outbox.stream(StreamedEvents {

@@ -9,7 +9,7 @@ use crate::budget::budget;
 use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::{EventBatch, Failure};
-use crate::services::watch::deliveries::STRICT_BYTES;
+use crate::services::watch::deliveries::LOW_MEMORY_BYTES;
 use crate::services::watch::index::WatcherNumber;
 use crate::services::watch::outbox::Sink;
 use crate::services::watch::previous::{Prefetcher, read_previous};
@@ -19,7 +19,7 @@ use crate::services::watch::watcher::{WatchOptions, Watcher};
 use reeve_engine::mvcc::Event;
 
 /// Batches that are taken from the ring at a time.
-const BATCHES_AT_ONCE: usize = 64;
+const BATCHES_PER_READ: usize = 64;
 
 /// Buffers that live delivery reuses from one event to the next.
 #[derive(Default)]
@@ -41,9 +41,9 @@ impl Hub {
             let state = self.state.borrow();
             (state.cursor, !state.watchers.is_empty())
         };
-        let limit = if is_watched { BATCHES_AT_ONCE } else { 0 };
+        let limit = if is_watched { BATCHES_PER_READ } else { 0 };
         let (first, batches) = self.handle.events.read(cursor, limit);
-        let is_full = batches.len() == BATCHES_AT_ONCE;
+        let is_full = batches.len() == BATCHES_PER_READ;
         for (batch, number) in batches.into_iter().zip(first..) {
             self.deliver_batch(&batch, number == first && first > cursor, scratch)
                 .await;
@@ -52,13 +52,13 @@ impl Hub {
             // meanwhile.
             state.cursor = state.cursor.max(number + 1);
             state.revision = state.revision.max(batch.revision);
-            self.answer_progress_requests(state);
+            self.respond_to_progress_requests(state);
         }
-        self.answer_progress_requests(&mut self.state.borrow_mut());
+        self.respond_to_progress_requests(&mut self.state.borrow_mut());
         scratch.matched.clear();
         scratch.matched.shrink_to(WATCHERS_PER_SLICE);
         scratch.previous.clear();
-        scratch.previous.shrink_to(STRICT_BYTES);
+        scratch.previous.shrink_to(LOW_MEMORY_BYTES);
         is_full
     }
 
@@ -160,8 +160,8 @@ impl Hub {
             return Ok(());
         }
         let pool = &budget().responses;
-        let fits =
-            event_length(event.message, &scratch.previous) <= STRICT_BYTES || !pool.is_exhausted();
+        let fits = event_length(event.message, &scratch.previous) <= LOW_MEMORY_BYTES
+            || !pool.is_exhausted();
         let revision = event.revision.main;
         let head = Head::new(self.handle.header(revision));
         // The event encoded without `prev_kv` (index 0) and with it (index 1).
@@ -266,9 +266,9 @@ impl HubState {
             sink.wake_hub_when_read();
             return None;
         }
-        send_timer.note(count);
+        send_timer.record(count);
         watcher.next_revision = revision + 1;
-        watcher.last_sent = send_timer.begun;
+        watcher.last_sent = send_timer.started_at;
         Some((&**watcher, sink))
     }
 
