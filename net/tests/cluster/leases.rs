@@ -3,7 +3,6 @@
 //! `REEVE_LEASES` sets the number of leases and `REEVE_LEASE_SECONDS` how long they are kept alive.
 
 use std::cell::{Cell, RefCell};
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,11 +15,12 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
 use crate::members::Plan;
+use crate::proxy::Proxy;
 use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::http2::{self, frame};
-use reeve_testing::server::{Launch, Log};
-use reeve_testing::{env_number, notice, ports, programs, run, scheduler};
+use reeve_testing::server::Launch;
+use reeve_testing::{env_number, notice, programs, run, scheduler};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.
@@ -138,36 +138,6 @@ async fn leased_keys(client: &mut Client) -> i64 {
         .count(b"leased/", b"leased0")
         .await
         .expect("count failed")
-}
-
-/// A `grpc-proxy` process that is killed on drop.
-struct Proxy(Child);
-
-impl Proxy {
-    /// Starts the proxy and returns it with its endpoint.
-    fn start(member: &str) -> (Proxy, String) {
-        let endpoint = format!("127.0.0.1:{}", ports::free());
-        let mut command = Command::new(programs::under_test());
-        command.args(["grpc-proxy", "start", "--endpoints", member]);
-        command.args(["--listen-addr", &endpoint]);
-        let mut proxy = Proxy(
-            command
-                .stderr(Stdio::piped())
-                .spawn()
-                .expect("failed to start the proxy"),
-        );
-        let log = Log::read(proxy.0.stderr.take().expect("missing pipe"));
-        let is_ready = |line: &String| line.contains("started gRPC proxy");
-        assert!(log.wait(TIMEOUT, |lines| lines.iter().any(is_ready)));
-        (proxy, endpoint)
-    }
-}
-
-impl Drop for Proxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

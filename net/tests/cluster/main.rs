@@ -42,6 +42,8 @@ mod peer_http;
 #[cfg(test)]
 mod peer_tls;
 #[cfg(test)]
+mod proxy;
+#[cfg(test)]
 mod rebuild;
 #[cfg(test)]
 mod released;

@@ -3,6 +3,9 @@
 //! Every watcher starts with its own feed, so that the cluster authorizes each client, determines its start revision and sends its
 //! historical events. Once a feed has caught up with an older feed, its watchers move to the older feed. Each watcher tracks the
 //! next revision that it expects, so no event is delivered twice.
+//!
+//! A member that lags behind can create a watch for a client that has lost its permission, and end that watch when it catches up.
+//! A watcher therefore leaves its own feed only after a linearizable read with its credentials has confirmed the permission.
 
 use super::block::EncodedEvents;
 use super::client::Client;
@@ -44,6 +47,8 @@ pub(super) struct Watcher {
     pub(super) call: Arc<Call>,
     /// Whether the client has received the `created` response.
     pub(super) is_created: bool,
+    /// Whether its permission has been confirmed. Only the first watcher of a feed can be unconfirmed.
+    pub(super) is_confirmed: bool,
     /// Whether it requested periodic progress notifications.
     pub(super) progress_notify_enabled: bool,
     /// Whether it accepts fragmented responses.
@@ -109,6 +114,8 @@ fn request(union: RequestUnion) -> Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextStep {
     Continue,
+    /// Continue, and confirm the first watcher's permission so that the watchers can move to an older feed.
+    Confirm,
     /// Open a new upstream watch for the remaining watchers.
     Reopen,
     End,
@@ -194,11 +201,19 @@ impl Group {
         if !feed.is_live {
             return (NextStep::Reopen, coalesced);
         }
-        if join_older(&mut feeds, index) {
-            (NextStep::End, coalesced)
-        } else {
-            (NextStep::Continue, coalesced)
+        (join_older(&mut feeds, index), coalesced)
+    }
+
+    /// Records that the permission of the feed's first watcher has been confirmed.
+    pub(super) fn confirm(&self, number: u64) -> NextStep {
+        let mut feeds = self.feeds();
+        let Some(index) = feeds.iter().position(|feed| feed.number == number) else {
+            return NextStep::End;
+        };
+        if let Some(watcher) = feeds[index].watchers.first_mut() {
+            watcher.is_confirmed = true;
         }
+        join_older(&mut feeds, index)
     }
 
     /// Ends the streams of all clients that have a watcher on this feed.
@@ -229,6 +244,18 @@ impl Group {
             feeds.remove(index).task.abort();
         }
         Some((header, is_created))
+    }
+
+    /// Removes all watchers of a client in one pass.
+    pub(super) fn remove_client(&self, client: &Arc<Client>) {
+        self.feeds().retain_mut(|feed| {
+            feed.watchers
+                .retain(|watcher| !Arc::ptr_eq(&watcher.client, client));
+            if feed.watchers.is_empty() {
+                feed.task.abort();
+            }
+            !feed.watchers.is_empty()
+        });
     }
 
     /// Sends a progress request on a feed.
@@ -409,18 +436,21 @@ pub(super) fn revision_of(event: &reeve_api::mvccpb::Event) -> i64 {
 }
 
 /// Moves a feed's watchers to an older feed that will deliver every revision they expect.
-fn join_older(feeds: &mut Vec<Feed>, index: usize) -> bool {
-    let Some(next) = feeds.get(index).map(|feed| feed.next) else {
-        return false;
+fn join_older(feeds: &mut Vec<Feed>, index: usize) -> NextStep {
+    let Some(feed) = feeds.get(index) else {
+        return NextStep::End;
     };
     // Feeds are ordered oldest first.
     let older = feeds
         .iter()
         .take(index)
-        .position(|other| other.is_live && other.is_synced && other.next <= next);
+        .position(|other| other.is_live && other.is_synced && other.next <= feed.next);
     let Some(older) = older else {
-        return false;
+        return NextStep::Continue;
     };
+    if feed.watchers.iter().any(|watcher| !watcher.is_confirmed) {
+        return NextStep::Confirm;
+    }
     let joining = feeds.remove(index).watchers;
     if let Some(feed) = feeds.get_mut(older) {
         let is_awaited = joining.iter().any(|watcher| watcher.awaits_progress);
@@ -429,7 +459,7 @@ fn join_older(feeds: &mut Vec<Feed>, index: usize) -> bool {
             feed.request_progress();
         }
     }
-    true
+    NextStep::End
 }
 
 #[cfg(test)]
@@ -450,6 +480,7 @@ mod tests {
             next: *next,
             call: Arc::new(Call::own("")),
             is_created: true,
+            is_confirmed: true,
             progress_notify_enabled: false,
             accepts_fragments: false,
             awaits_progress: false,

@@ -12,11 +12,12 @@ use client::Client;
 use group::{Feed, Group, NextStep, Topic, Watcher};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
-    ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, watch_methods,
-    watch_request::RequestUnion,
+    RangeRequest, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, kv_methods,
+    watch_methods, watch_request::RequestUnion,
 };
 use reeve_log as log;
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,6 +37,9 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from
 /// then resume from the reported revision instead of from its last event, which may have been compacted. If the progress request
 /// gets no response either, the proxy fails over.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The delay before the proxy tries again to confirm a watcher's permission.
+const CONFIRMATION_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// After this many consecutive non-retryable errors, a feed passes the error to its clients.
 const MAX_REJECTIONS: u32 = 3;
@@ -129,10 +133,12 @@ impl Watches {
                 }
             }
         }
-        for (id, group) in client.groups() {
-            group.remove(&client, id);
-            client.remove(id);
+        for group in distinct_groups(&client) {
+            group.remove_client(&client);
             self.remove_if_empty(&group.topic);
+        }
+        for (id, _) in client.groups() {
+            client.remove(id);
         }
     }
 
@@ -169,11 +175,7 @@ impl Watches {
             }
             Some(RequestUnion::ProgressRequest(_)) => {
                 client.request_progress();
-                let mut groups = client.groups();
-                // Send one request per group.
-                groups.sort_by_key(|(_, group)| Arc::as_ptr(group));
-                groups.dedup_by(|a, b| Arc::ptr_eq(&a.1, &b.1));
-                for (_, group) in groups {
+                for group in distinct_groups(client) {
                     group.request_progress(client);
                 }
             }
@@ -234,6 +236,7 @@ impl Watches {
             next: request.start_revision,
             call: Arc::clone(call),
             is_created: false,
+            is_confirmed: false,
             progress_notify_enabled: request.progress_notify,
             accepts_fragments: request.fragment,
             awaits_progress: false,
@@ -282,11 +285,12 @@ impl Watches {
             let stream = self.cluster.stream(&call, ReceiverStream::new(requests));
             let status = match stream.await {
                 Ok((member, stream)) => {
-                    let (status, has_served) = match self.forward(&group, number, stream).await {
-                        EndReason::Unneeded => break,
-                        EndReason::Reopen => continue,
-                        EndReason::Failed(status, has_served) => (status, has_served),
-                    };
+                    let (status, has_served) =
+                        match self.forward(&group, number, &call, stream).await {
+                            EndReason::Unneeded => break,
+                            EndReason::Reopen => continue,
+                            EndReason::Failed(status, has_served) => (status, has_served),
+                        };
                     self.cluster.record_failure(&member, &status);
                     if has_served {
                         (rejections, pause) = (0, BACKOFF.0);
@@ -315,16 +319,61 @@ impl Watches {
         self.remove_if_empty(&group.topic);
     }
 
-    /// Delivers the responses of one upstream stream.
+    /// Completes once a linearizable read shows that the client of `watch` may read the topic's keys. Never completes if the
+    /// cluster denies the read.
+    async fn confirm_permission(&self, topic: &Topic, watch: &Call) {
+        let call = Call::new(kv_methods::RANGE, &watch.metadata).retryable();
+        let request = RangeRequest {
+            // A watch treats the empty key as the smallest key, but a range rejects it.
+            key: if topic.key.is_empty() {
+                "\0".into()
+            } else {
+                topic.key.clone()
+            },
+            range_end: topic.range_end.clone(),
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        while let Err(status) = self
+            .cluster
+            .unary(&call, request.encode_to_vec().into())
+            .await
+        {
+            let denials = [
+                Code::PermissionDenied,
+                Code::Unauthenticated,
+                Code::InvalidArgument,
+            ];
+            if denials.contains(&status.code()) {
+                return std::future::pending().await;
+            }
+            tokio::time::sleep(CONFIRMATION_RETRY_DELAY).await;
+        }
+    }
+
+    /// Delivers the responses of one upstream stream, which was opened with the credentials of `call`.
     async fn forward(
         &self,
         group: &Group,
         number: u64,
+        call: &Call,
         mut stream: Streaming<Message>,
     ) -> EndReason {
         let (mut has_served, mut was_probed) = (false, false);
+        let mut confirmation = pin!(self.confirm_permission(&group.topic, call));
+        let (mut needs_confirmation, mut is_confirmed) = (false, false);
         loop {
-            let message = match timeout(IDLE_TIMEOUT, stream.message()).await {
+            let received = tokio::select! {
+                received = timeout(IDLE_TIMEOUT, stream.message()) => received,
+                () = &mut confirmation, if needs_confirmation && !is_confirmed => {
+                    is_confirmed = true;
+                    if group.confirm(number) == NextStep::End {
+                        return EndReason::Unneeded;
+                    }
+                    continue;
+                }
+            };
+            let message = match received {
                 Ok(Ok(Some(message))) => message,
                 Ok(Ok(None)) => {
                     let status = Status::unavailable("the server ended the stream");
@@ -360,11 +409,24 @@ impl Watches {
                 .fetch_add(coalesced as u64, Ordering::Relaxed);
             match next_step {
                 NextStep::Continue => {}
+                NextStep::Confirm => needs_confirmation = true,
                 NextStep::Reopen => return EndReason::Reopen,
                 NextStep::End => return EndReason::Unneeded,
             }
         }
     }
+}
+
+/// The groups in which a client has watchers, each listed once.
+fn distinct_groups(client: &Client) -> Vec<Arc<Group>> {
+    let mut groups: Vec<_> = client
+        .groups()
+        .into_iter()
+        .map(|(_, group)| group)
+        .collect();
+    groups.sort_by_key(Arc::as_ptr);
+    groups.dedup_by_key(|group| Arc::as_ptr(group));
+    groups
 }
 
 /// Why an upstream stream ended.

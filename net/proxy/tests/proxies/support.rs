@@ -289,7 +289,7 @@ pub fn run<T>(clients: impl Future<Output = T>) -> T {
     runtime.unwrap().block_on(clients)
 }
 
-/// Sends an HTTP GET request and returns the body and the status line.
+/// Sends an HTTP GET request and returns the status line and the body.
 pub fn fetch_page(address: &str, path: &str) -> (String, String) {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).unwrap();

@@ -145,13 +145,6 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
             ..all()
         };
         watchers.push((WatchStream::begin(&client, past).await.0, 5));
-        for _ in 0..30 {
-            last = put(&direct, "k2", 1).await;
-        }
-        for (watching, first) in &mut watchers {
-            let expected: Vec<i64> = (*first..=last).collect();
-            assert_eq!(watching.revisions(expected.len()).await, expected);
-        }
         let shared = || {
             metric(
                 &address,
@@ -159,6 +152,14 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
                 "etcd_grpc_proxy_watchers_coalescing_total",
             )
         };
+        until("the current watchers must share a watch", || shared() >= 49).await;
+        for _ in 0..30 {
+            last = put(&direct, "k2", 1).await;
+        }
+        for (watching, first) in &mut watchers {
+            let expected: Vec<i64> = (*first..=last).collect();
+            assert_eq!(watching.revisions(expected.len()).await, expected);
+        }
         until("watchers that share a watch", || shared() == 50).await;
         assert!(
             metric(

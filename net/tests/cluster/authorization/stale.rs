@@ -18,6 +18,7 @@ use tonic::{Code, Status, Streaming};
 use super::{add_user, call, enable_auth, encoded, log_in, post};
 use crate::members::{Cluster, Plan};
 use crate::network::Rule;
+use crate::proxy::Proxy;
 use reeve_testing::grpc::Client;
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, run, scheduler};
@@ -299,6 +300,35 @@ fn with_partition(test: &str, change: Change) {
     if programs::only_for_reeve(test) {
         stale_member_grants_nothing(change, None);
     }
+}
+
+#[test]
+fn the_proxy_does_not_share_a_watch_with_a_deleted_user() {
+    let _permit = scheduler::shared();
+    if !programs::only_for_reeve("the_proxy_does_not_share_a_watch_with_a_deleted_user") {
+        return;
+    }
+    let mut cluster = Plan::new(3).start();
+    cluster.make_leader(LEADER);
+    let (_proxy, endpoint) = Proxy::start(&cluster.members[STALE].endpoint());
+    run(async {
+        let (root, _, token) = set_up(&cluster, Change::AdminDeleted).await;
+        let mut proxied = Client::connect(&endpoint).await;
+        let root_token = log_in(&mut proxied, "root").await;
+        let mut authorized = watch_secret(&mut proxied.clone().with("token", root_token)).await;
+        (1..3).for_each(|from| cluster.network().set(from, STALE, Rule::Held));
+        let mut root = revoke_permissions(root, Change::AdminDeleted).await;
+        let token = token.expect("missing token");
+        let mut denied = watch_secret(&mut proxied.with("token", token)).await;
+        root.put(b"secret", b"value").await.expect("put failed");
+        cluster.network().heal();
+        for (watch, expected) in [(&mut authorized, 1), (&mut denied, 0)] {
+            let next = timeout(TIMEOUT, watch.message()).await;
+            let next = next.expect("the follower must catch up");
+            let response = pb::WatchResponse::decode(next.ok().flatten().unwrap_or_default());
+            assert_eq!(response.expect("invalid response").events.len(), expected);
+        }
+    });
 }
 
 #[test]
