@@ -1,21 +1,30 @@
 //! Connects `reeve_v2` to the server: passes v2 HTTP requests to that crate, and the v3 calls that it makes to the gRPC router.
 
+use crate::budget::{Reservation, TooSlow, budget};
 use crate::gateway::LocalCall;
 use crate::grpc::{ConnectionInfo, Metadata, Router, Status};
-use crate::http::{BodyStream, BudgetedBody, Request, Response};
+use crate::http::{BodyAborted, BodyStream, BudgetedBody, Request, Response};
 use crate::reactor;
 use crate::transport::RemoteAddress;
 use bytes::Bytes;
-use futures_lite::{StreamExt as _, stream};
+use futures_lite::{Stream, StreamExt as _, stream};
 use reeve_v2::{
     Backend, Body, Credentials, LocalFuture, MemberStatus, Responses, RpcError, Service,
 };
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
+
+/// The size limit for a directory listing on a member with plenty of memory.
+const MAX_LISTING_BYTES: usize = 256 << 20;
+
+/// A large listing is sent in pieces of this size.
+const PIECE_BYTES: usize = 64 << 10;
 
 /// The v2 API of one reactor (event loop thread).
 pub(crate) struct V2Api {
@@ -63,7 +72,10 @@ impl V2Api {
             body: bytes.as_deref(),
         };
         let backend = self.backend(router, connection.remote.clone(), connection.reactor);
-        to_http(self.service.respond(&backend, &request).await)
+        let listing_memory = Rc::clone(&backend.listing_memory);
+        let backend: Rc<dyn Backend> = backend;
+        let response = self.service.respond(&backend, &request).await;
+        to_http(response, listing_memory.take())
     }
 
     fn backend(
@@ -71,30 +83,66 @@ impl V2Api {
         router: &Rc<Router>,
         remote: RemoteAddress,
         reactor: usize,
-    ) -> Rc<dyn Backend> {
+    ) -> Rc<RouterBackend> {
         Rc::new(RouterBackend {
             router: Rc::clone(router),
             status: Rc::clone(&self.status),
             remote,
             reactor,
+            listing_memory: Rc::default(),
         })
     }
 }
 
-fn to_http(response: reeve_v2::Response) -> Response {
+fn to_http(response: reeve_v2::Response, memory: Option<Reservation>) -> Response {
     let mut http = Response::empty(response.status);
     http.content_type = response.content_type;
     for (name, value) in response.headers {
         http = http.with(name, value);
     }
-    match response.body {
-        Body::Full(body) => http.body = body,
-        Body::Events(events) => {
+    match (response.body, memory) {
+        (Body::Full(body), Some(memory)) if body.len() > PIECE_BYTES => {
+            http.pieces = Some(Box::pin(in_pieces(body, memory)));
+        }
+        (Body::Full(body), _) => http.body = body,
+        (Body::Events(events), _) => {
             http.pieces = Some(Box::pin(events.map(Ok)));
             http.is_endless = true;
         }
     }
     http
+}
+
+/// Streams `body`, and fails if a slow client keeps other requests waiting for `memory`. A separate task owns both, because nothing
+/// polls the stream of a client that has stopped reading.
+fn in_pieces(
+    body: Vec<u8>,
+    mut memory: Reservation,
+) -> impl Stream<Item = Result<Vec<u8>, BodyAborted>> {
+    let (sender, mut receiver) = mpsc::channel(1);
+    let errors = sender.clone();
+    memory.shrink_to(body.len());
+    let send_all = async move {
+        for piece in body.chunks(PIECE_BYTES) {
+            if memory
+                .wait_for_client(sender.send(Ok(piece.to_vec())))
+                .await?
+                .is_err()
+            {
+                break;
+            }
+            memory.record_transfer(piece.len());
+        }
+        Ok::<_, TooSlow>(())
+    };
+    reactor::spawn(async move {
+        if send_all.await.is_err() {
+            // This fails only if the client has disconnected.
+            let _ = errors.send(Err(BodyAborted)).await;
+        }
+    })
+    .detach();
+    stream::poll_fn(move |cx| receiver.poll_recv(cx))
 }
 
 /// Reads a whole body. Returns `None` if it is longer than `limit` bytes.
@@ -116,6 +164,7 @@ struct RouterBackend {
     status: Rc<dyn Fn() -> MemberStatus>,
     remote: RemoteAddress,
     reactor: usize,
+    listing_memory: Rc<Cell<Option<Reservation>>>,
 }
 
 impl Backend for RouterBackend {
@@ -155,6 +204,18 @@ impl Backend for RouterBackend {
 
     fn offload(&self, work: Box<dyn FnOnce() -> Vec<u8> + Send>) -> LocalFuture<Vec<u8>> {
         Box::pin(reactor::spawn_blocking(work))
+    }
+
+    fn reserve_for_listing(&self) -> LocalFuture<usize> {
+        let memory = Rc::clone(&self.listing_memory);
+        Box::pin(async move {
+            // A request that is retried with a new token must not wait for its own reservation.
+            memory.set(None);
+            let limit = budget().results.limit().min(MAX_LISTING_BYTES);
+            // The nodes and their JSON are in memory at the same time, and the JSON's buffer grows by doubling.
+            memory.set(Some(budget().results.reserve(3 * limit).await.into()));
+            limit
+        })
     }
 
     fn warn(&self, message: &'static str, error: &str) {

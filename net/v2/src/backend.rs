@@ -55,6 +55,9 @@ pub trait Backend {
     fn yield_if_needed(&self) -> LocalFuture<()>;
     /// Runs CPU-heavy work on a thread that serves no connections.
     fn offload(&self, work: Box<dyn FnOnce() -> Vec<u8> + Send>) -> LocalFuture<Vec<u8>>;
+    /// Waits for the memory that a large directory listing needs, and returns the size limit for that listing. The memory stays
+    /// reserved until the response has been sent.
+    fn reserve_for_listing(&self) -> LocalFuture<usize>;
     /// Logs a warning.
     fn warn(&self, message: &'static str, error: &str);
 }

@@ -33,13 +33,14 @@ impl Cgroup {
     fn create() -> Option<Cgroup> {
         let parent = PathBuf::from(std::env::var_os("REEVE_MEMORY_CGROUP")?);
         let group = Cgroup(parent.join(format!("reeve-test-{}", std::process::id())));
-        fs::create_dir(&group.0).expect("a cgroup");
+        fs::create_dir(&group.0).expect("failed to create the cgroup");
         let files = ["memory.max", "memory.limit_in_bytes"].map(|name| group.0.join(name));
         let limit = files
             .iter()
             .find(|file| file.exists())
-            .expect("the memory controller");
-        fs::write(limit, (MEMORY_MEGABYTES << 20).to_string()).expect("a memory limit");
+            .expect("the cgroup has no memory controller");
+        fs::write(limit, (MEMORY_MEGABYTES << 20).to_string())
+            .expect("failed to set the memory limit");
         Some(group)
     }
 }
@@ -63,16 +64,20 @@ pub struct Fixture {
 
 impl Fixture {
     pub fn new(name: &'static str) -> Fixture {
-        Fixture::with_reactors(name, env_number("REEVE_MEMORY_REACTORS", 2))
+        Fixture::with_flags(name, &[])
     }
 
-    pub fn with_reactors(name: &'static str, reactors: u64) -> Fixture {
+    pub fn with_flags(name: &'static str, flags: &[&str]) -> Fixture {
+        let reactors = env_number("REEVE_MEMORY_REACTORS", 2);
         let turn = scheduler::exclusive();
         let cgroup = Cgroup::create();
         let mut launch = Launch::under_test()
             .memory(MEMORY_MEGABYTES)
             .argument("--quota-backend-bytes=8589934592")
             .argument(format!("--reactors={reactors}"));
+        for flag in flags {
+            launch = launch.argument(*flag);
+        }
         if let Some(cgroup) = &cgroup {
             launch = launch.cgroup(&cgroup.0);
         }
@@ -116,7 +121,7 @@ impl Fixture {
                 client
                     .put(b"bystander", b"value")
                     .await
-                    .expect("the bystander is served");
+                    .expect("the bystander's put failed");
                 slowest = slowest.max(begun.elapsed());
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -154,10 +159,10 @@ impl Fixture {
     pub fn finish(mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         assert!(self.server.is_running(), "{}", self.server.printed());
-        let peak = self.peak.join().expect("the member is running");
+        let peak = self.peak.join().expect("the member must be running");
         let slowest = self
             .bystander
-            .map(|thread| thread.join().expect("the bystander is served"));
+            .map(|thread| thread.join().expect("the bystander's put failed"));
         let slowest = slowest.unwrap_or_default();
         notice(&format!(
             "memory, {}: peak {} MiB, slowest put {slowest:?}",
@@ -205,7 +210,7 @@ pub async fn load(client: &mut Client, count: u64, bytes: usize) {
         client
             .call::<TxnResponse>(kv_methods::TXN, &request)
             .await
-            .expect("a transaction");
+            .expect("transaction failed");
     }
 }
 
@@ -213,11 +218,11 @@ pub async fn load(client: &mut Client, count: u64, bytes: usize) {
 /// response.
 pub async fn begin(client: &mut Client, path: &str, request: Bytes) -> Streaming<Bytes> {
     let request = tokio_stream::once(request);
-    client.stream_raw(path, request).await.expect("a response")
+    client.stream_raw(path, request).await.expect("no response")
 }
 
 /// The next message of a call.
 pub async fn next<M: Message + Default>(responses: &mut Streaming<Bytes>) -> M {
-    let message = responses.message().await.expect("the call stays open");
-    M::decode(message.expect("a message")).expect("a valid message")
+    let message = responses.message().await.expect("the call must stay open");
+    M::decode(message.expect("missing message")).expect("invalid message")
 }

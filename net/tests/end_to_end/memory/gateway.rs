@@ -29,9 +29,10 @@ fn wait_for_response(http: &mut Http) -> HttpResponse {
 
 /// The most bytes that the kernel holds for sending on any of the server's connections at `endpoint`.
 fn largest_send_queue(pid: u32, endpoint: &str) -> u64 {
-    let port = endpoint.rsplit(':').next().expect("a port");
-    let port = format!(":{:04X}", port.parse::<u16>().expect("a port"));
-    let sockets = std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).expect("the sockets");
+    let port = endpoint.rsplit(':').next().expect("invalid port");
+    let port = format!(":{:04X}", port.parse::<u16>().expect("invalid port"));
+    let sockets = std::fs::read_to_string(format!("/proc/{pid}/net/tcp"))
+        .expect("failed to list the sockets");
     let queues = sockets.lines().filter_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let (queued, _) = fields[4].split_once(':')?;
@@ -62,7 +63,7 @@ fn a_burst_of_large_json_requests_is_not_refused() {
         }
     });
     let stored = run(async { fixture.client().await.count(&FIRST, &END).await });
-    assert_eq!(stored.expect("a count") as u64, count);
+    assert_eq!(stored.expect("count failed") as u64, count);
     fixture.wait_for_metric(BODIES, |bytes| bytes == 0.0);
     fixture.finish();
 }
@@ -107,7 +108,7 @@ fn unread_json_responses_count_against_the_budget() {
     let mut http = Http::connect(&endpoint);
     http.send((request_head("/v3/kv/txn", txn.len()) + &txn).as_bytes());
     let response = serde_json::from_str::<serde_json::Value>(&wait_for_response(&mut http).body);
-    let pairs = &response.expect("JSON")["responses"][0]["response_range"]["kvs"];
+    let pairs = &response.expect("invalid JSON")["responses"][0]["response_range"]["kvs"];
     for number in 0..KEYS {
         assert!(pairs[number as usize]["value"] == STANDARD.encode(value(number, BYTES)));
     }
@@ -157,7 +158,7 @@ fn a_large_websocket_message_is_sent_in_fragments() {
         is_last = head[0] & 0x80 != 0;
         text.extend(http.take(length));
     }
-    let response: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+    let response: serde_json::Value = serde_json::from_slice(&text).expect("invalid JSON");
     let last = &response["kvs"][KEYS as usize - 1]["value"];
     assert!(*last == STANDARD.encode(value(KEYS - 1, 1_000_000)));
     fixture.finish();

@@ -13,6 +13,7 @@ mod gateway;
 mod ranges;
 mod requests;
 mod results;
+mod v2;
 mod watches;
 
 use fixture::Fixture;
@@ -20,7 +21,7 @@ use reeve_testing::process::resident_bytes;
 
 #[test]
 fn an_idle_member_with_many_reactors_uses_little_memory() {
-    let fixture = Fixture::with_reactors("idle", 64);
+    let fixture = Fixture::with_flags("idle", &["--reactors=64"]);
     let bytes = resident_bytes(fixture.server.pid());
     fixture.finish();
     assert!(bytes < 64_000_000, "{bytes} bytes");

@@ -64,14 +64,14 @@ async fn check(
             _ => next::<RangeStreamResponse>(&mut responses)
                 .await
                 .range_response
-                .expect("a chunk"),
+                .expect("missing chunk"),
         };
         pairs.extend(range.kvs);
         if range.header.is_some() {
             break;
         }
     }
-    assert!(responses.message().await.expect("success").is_none());
+    assert!(responses.message().await.expect("request failed").is_none());
     let found = pairs.into_iter().map(|pair| (pair.key, pair.value));
     assert!(
         found.eq(numbers.map(|number| (key(number), value(number, bytes)))),
@@ -98,8 +98,8 @@ fn a_compaction_does_not_affect_a_range_that_has_begun() {
         client
             .call::<DeleteRangeResponse>(kv_methods::DELETE_RANGE, &delete)
             .await
-            .expect("a delete");
-        let revision = client.put(b"later", b"").await.expect("a put");
+            .expect("delete failed");
+        let revision = client.put(b"later", b"").await.expect("put failed");
         let compaction = CompactionRequest {
             revision,
             physical: true,
@@ -107,7 +107,7 @@ fn a_compaction_does_not_affect_a_range_that_has_begun() {
         client
             .call::<CompactionResponse>(kv_methods::COMPACT, &compaction)
             .await
-            .expect("a compaction");
+            .expect("compaction failed");
         for (method, responses) in begun {
             check(method, responses, 0..KEYS, 1000).await;
         }

@@ -21,12 +21,12 @@ async fn burst(fixture: &Fixture, connections: u64, count: u64, bytes: usize) {
         let client = fixture.client().await;
         for number in (connection..count).step_by(connections as usize) {
             let (mut client, value) = (client.clone(), value.clone());
-            puts.spawn(async move { client.put(&key(number), &value).await.expect("a put") });
+            puts.spawn(async move { client.put(&key(number), &value).await.expect("put failed") });
         }
     }
     puts.join_all().await;
     let stored = fixture.client().await.count(&FIRST, &END).await;
-    assert_eq!(stored.expect("a count") as u64, count);
+    assert_eq!(stored.expect("count failed") as u64, count);
 }
 
 #[test]
@@ -105,7 +105,7 @@ async fn log_in(client: &mut Client) -> String {
     let response = client
         .call::<AuthenticateResponse>(auth_methods::AUTHENTICATE, &login)
         .await;
-    response.expect("a token").token
+    response.expect("authentication failed").token
 }
 
 /// A gRPC message with its prefix, compressed with gzip.
@@ -113,8 +113,8 @@ fn gzipped(put: &PutRequest) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
     encoder
         .write_all(&put.encode_to_vec())
-        .expect("compression");
-    let mut body = message(&encoder.finish().expect("compression"));
+        .expect("compression failed");
+    let mut body = message(&encoder.finish().expect("compression failed"));
     body[0] = 1;
     body
 }
@@ -171,7 +171,7 @@ fn a_write_whose_response_would_not_fit_in_memory_is_applied_without_it() {
         let error = deleted.await.expect_err("too large");
         let expected = "etcdserver: the request was applied, but its response exceeds 32 MiB";
         assert_eq!(error.message(), expected);
-        assert_eq!(client.count(&FIRST, &END).await.expect("a count"), 0);
+        assert_eq!(client.count(&FIRST, &END).await.expect("count failed"), 0);
     });
     fixture.finish();
 }

@@ -86,7 +86,7 @@ fn failing_guarded_write(key_bytes: usize) -> TxnRequest {
 async fn check_txn(mut client: Client, range: RangeRequest, keys: u64) {
     let request = read_and_write(range);
     let response = client.call::<TxnResponse>(kv_methods::TXN, &request).await;
-    let mut results = response.expect("a transaction").responses;
+    let mut results = response.expect("transaction failed").responses;
     let Some(Response::ResponseRange(range)) = results.remove(0).response else {
         panic!("the first result is not a range");
     };
@@ -107,7 +107,7 @@ async fn load_long_keys(client: &mut Client, count: u64, key_bytes: usize) {
     for number in 0..count {
         let mut key = key(number).to_vec();
         key.resize(key_bytes, b'x');
-        client.put(&key, b"").await.expect("a put");
+        client.put(&key, b"").await.expect("put failed");
     }
 }
 
@@ -183,10 +183,10 @@ fn clients_that_do_not_read_lose_their_reservations() {
         let mut client = fixture.client().await;
         let small = read_and_write(one_key());
         let response = client.call::<TxnResponse>(kv_methods::TXN, &small).await;
-        response.expect("a small response does not wait");
+        response.expect("a small response must not wait");
         let guarded = failing_guarded_write(120_000);
         let response = client.call::<TxnResponse>(kv_methods::TXN, &guarded).await;
-        let response = response.expect("a guarded write does not wait");
+        let response = response.expect("a guarded write must not wait");
         assert!(!response.succeeded && response.encoded_len() > 120_000);
         assert!(fixture.metric(RESERVED) >= 24e6);
     });
@@ -214,7 +214,7 @@ fn concurrent_sorted_ranges_take_turns() {
             calls.spawn(async move {
                 let request = newest_first();
                 let response = client.call::<RangeResponse>(kv_methods::RANGE, &request);
-                let pairs = response.await.expect("a range").kvs;
+                let pairs = response.await.expect("range failed").kvs;
                 let prefixes = pairs.iter().map(|pair| pair.key.slice(..key(0).len()));
                 assert!(prefixes.eq((0..KEYS).rev().map(key)));
             });
@@ -253,13 +253,16 @@ fn a_sort_that_can_never_fit_is_refused() {
             let error = outcome.map(drop).expect_err("too many keys");
             assert!(error.message().contains("too many keys to sort"), "{error}");
         }
-        assert_eq!(client.get(b"written").await.expect("a read").count, 0);
+        assert_eq!(client.get(b"written").await.expect("read failed").count, 0);
         let limited = RangeRequest {
             limit: 1,
             ..by_value
         };
         let response = client.call::<RangeResponse>(kv_methods::RANGE, &limited);
-        assert_eq!(response.await.expect("a range").kvs[0].key, key(219_999));
+        assert_eq!(
+            response.await.expect("range failed").kvs[0].key,
+            key(219_999)
+        );
     });
     fixture.finish();
 }

@@ -41,7 +41,7 @@ async fn try_watch(
     let responses = client
         .stream_raw(watch_methods::WATCH, tokio_stream::iter(requests))
         .await;
-    let (mut responses, mut refused) = (responses.expect("a stream"), 0);
+    let (mut responses, mut refused) = (responses.expect("failed to open the stream"), 0);
     for _ in 0..count {
         let response: WatchResponse = next(&mut responses).await;
         assert!(response.created);
@@ -78,13 +78,21 @@ fn an_event_is_shared_by_its_watchers() {
             .await
             .put(&key(0), &value)
             .await
-            .expect("a put");
+            .expect("put failed");
         // Read only this many messages. Those for the remaining watchers stay queued in the server.
         let read = watchers.min(5000);
         let mut ids = BTreeSet::new();
         for _ in 0..read {
             let mut response: WatchResponse = next(&mut responses).await;
-            assert!(response.events.remove(0).kv.expect("a key-value").value == value);
+            assert!(
+                response
+                    .events
+                    .remove(0)
+                    .kv
+                    .expect("missing key-value")
+                    .value
+                    == value
+            );
             ids.insert(response.watch_id);
         }
         assert_eq!(ids.len() as u64, read);
@@ -129,7 +137,7 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
         // Writes are applied in order, so the bystander's put has to wait for the delete. It must not also wait for the delivery of
         // the delete events.
         fixture.start_bystander(None);
-        client.put(&key(0), b"after").await.expect("a put");
+        client.put(&key(0), b"after").await.expect("put failed");
         // Only the first watchers are read, to limit the test's time. The events of the others stay pending in the server.
         let read = (MAX_EVENTS_READ / keys).clamp(2, streams) as usize;
         for (accepts_fragments, mut responses) in watches.drain(..read) {
@@ -144,7 +152,7 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
                         later.push(event);
                         continue;
                     }
-                    let previous = event.prev_kv.expect("a previous value");
+                    let previous = event.prev_kv.expect("missing previous value");
                     assert!(previous.key == key(number) && previous.value == value(number, bytes));
                     number += 1;
                 }
@@ -153,7 +161,10 @@ fn delete_under_watchers(name: &'static str, keys: u64, bytes: usize, streams: u
             if later.is_empty() {
                 later = next::<WatchResponse>(&mut responses).await.events;
             }
-            assert_eq!(later.remove(0).kv.expect("a key-value").value, "after");
+            assert_eq!(
+                later.remove(0).kv.expect("missing key-value").value,
+                "after"
+            );
         }
     });
     fixture.finish();
@@ -227,14 +238,15 @@ fn watchers_of_previous_values_get_every_update() {
                 while events < keys {
                     for event in next::<WatchResponse>(&mut responses).await.events {
                         let (pair, previous) = (
-                            event.kv.expect("a key-value"),
-                            event.prev_kv.expect("a previous value"),
+                            event.kv.expect("missing key-value"),
+                            event.prev_kv.expect("missing previous value"),
                         );
                         assert_eq!(
                             (pair.version, previous.version, previous.value.len()),
                             (2, 1, BYTES)
                         );
-                        let sent = u64::from_be_bytes(*pair.value.first_chunk().expect("a time"));
+                        let sent =
+                            u64::from_be_bytes(*pair.value.first_chunk().expect("invalid time"));
                         lag = lag.max(begun.elapsed() - Duration::from_micros(sent));
                         events += 1;
                     }
@@ -253,7 +265,7 @@ fn watchers_of_previous_values_get_every_update() {
                     client
                         .put(&key(number * 7919 % keys), &value)
                         .await
-                        .expect("a put");
+                        .expect("put failed");
                 }
             });
         }

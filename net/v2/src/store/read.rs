@@ -11,8 +11,8 @@ use crate::request::Get;
 use bytes::Bytes;
 use std::iter::Peekable;
 
-/// The limit on the keys and values of one listing, which is held in memory.
-const MAX_LISTING_BYTES: usize = 256 << 20;
+/// A listing that grows beyond this size is discarded, and starts again once memory has been reserved for it.
+const UNRESERVED_LISTING_BYTES: usize = 256 << 10;
 
 /// The memory that a listed node takes in addition to its key and value.
 const NODE_OVERHEAD_BYTES: usize = 200;
@@ -25,22 +25,39 @@ pub(crate) struct Listing {
     pub(crate) index: u64,
     /// The approximate size of the response.
     pub(crate) bytes: usize,
+    /// Whether the listing was abandoned because it exceeded its size limit.
+    is_truncated: bool,
     node: (KeyPath, Record),
     /// The descendants, in v3 key order.
     descendants: Vec<(KeyPath, Record)>,
 }
 
 pub(crate) async fn get(session: &Session, request: &Get) -> Result<Listing, Error> {
+    let listing = get_up_to(session, request, UNRESERVED_LISTING_BYTES).await?;
+    if !listing.is_truncated {
+        return Ok(listing);
+    }
+    drop(listing);
+    let limit = session.backend.reserve_for_listing().await;
+    let listing = get_up_to(session, request, limit).await?;
+    if listing.is_truncated {
+        let cause = format!("listing is larger than {} MiB", limit >> 20);
+        return Err(Code::InvalidField.error_at(cause, listing.index));
+    }
+    Ok(listing)
+}
+
+async fn get_up_to(session: &Session, request: &Get, limit: usize) -> Result<Listing, Error> {
     for _ in 1..ATTEMPTS {
-        match get_once(session, request).await {
+        match get_once(session, request, limit).await {
             Err(Error::Rpc(RpcError::Compacted(_))) => {}
             result => return result,
         }
     }
-    get_once(session, request).await
+    get_once(session, request, limit).await
 }
 
-async fn get_once(session: &Session, request: &Get) -> Result<Listing, Error> {
+async fn get_once(session: &Session, request: &Get, limit: usize) -> Result<Listing, Error> {
     let consistency = if request.quorum {
         Consistency::Linearizable
     } else {
@@ -51,6 +68,7 @@ async fn get_once(session: &Session, request: &Get) -> Result<Listing, Error> {
     let mut listing = Listing {
         index: lookup.state.index,
         bytes: record.value.len(),
+        is_truncated: false,
         node: (request.path.clone(), record.clone()),
         descendants: Vec::new(),
     };
@@ -79,9 +97,9 @@ async fn get_once(session: &Session, request: &Get) -> Result<Listing, Error> {
             listing.bytes += path.as_str().len() + record.value.len() + NODE_OVERHEAD_BYTES;
             listing.descendants.push((path, record));
         }
-        if listing.bytes > MAX_LISTING_BYTES {
-            let cause = format!("listing is larger than {} MiB", MAX_LISTING_BYTES >> 20);
-            return Err(Code::InvalidField.error_at(cause, listing.index));
+        if listing.bytes > limit {
+            listing.is_truncated = true;
+            break;
         }
     }
     Ok(listing)

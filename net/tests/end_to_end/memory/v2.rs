@@ -1,0 +1,62 @@
+//! Large directory listings in the v2 API.
+
+use std::ops::Range;
+use std::thread;
+use std::time::Duration;
+
+use super::fixture::{Fixture, scaled};
+use reeve_testing::http1::{Http, HttpResponse};
+
+const RESULTS: &str = "reeve_client_memory_bytes{pool=\"results\"}";
+const VALUE_BYTES: usize = 30_000;
+
+fn connect(endpoint: &str) -> Http {
+    let mut http = Http::connect(endpoint);
+    http.set_timeout(Duration::from_secs(300));
+    http
+}
+
+fn create_keys(endpoint: &str, numbers: Range<usize>) {
+    let mut http = connect(endpoint);
+    let headers = ["Content-Type: application/x-www-form-urlencoded"];
+    let body = format!("value={}", "x".repeat(VALUE_BYTES));
+    for number in numbers {
+        let response = http.request("PUT", &format!("/v2/keys/dir/{number}"), &headers, &body);
+        assert_eq!(response.status, 201, "{}", response.body);
+    }
+}
+
+fn list(endpoint: &str) -> HttpResponse {
+    connect(endpoint).request("GET", "/v2/keys/dir", &[], "")
+}
+
+#[test]
+fn v2_listings_count_against_the_budget() {
+    const KEYS: usize = 400;
+    let mut fixture = Fixture::with_flags("v2 listings", &["--enable-v2"]);
+    let endpoint = fixture.server.endpoint();
+    create_keys(&endpoint, 0..KEYS);
+    fixture.start_bystander(None);
+    // Two unread listings fill the pool, so the other clients are served only if one of the two is cut off.
+    let mut unread = [connect(&endpoint), connect(&endpoint)];
+    for http in &mut unread {
+        http.send(b"GET /v2/keys/dir HTTP/1.1\r\nHost: a\r\n\r\n");
+    }
+    fixture.wait_for_metric(RESULTS, |bytes| (24e6..25e6).contains(&bytes));
+    thread::scope(|scope| {
+        for _ in 0..scaled(5).max(2) {
+            scope.spawn(|| {
+                let listing = serde_json::from_str::<serde_json::Value>(&list(&endpoint).body);
+                let nodes = &listing.expect("invalid JSON")["node"]["nodes"];
+                assert_eq!(nodes.as_array().map(Vec::len), Some(KEYS));
+            });
+        }
+    });
+    drop(unread);
+    create_keys(&endpoint, KEYS..600);
+    let refused = list(&endpoint);
+    assert_eq!(refused.status, 400);
+    assert!(refused.body.contains("listing is larger than 16 MiB"));
+    fixture.wait_for_metric(RESULTS, |bytes| bytes == 0.0);
+    fixture.finish();
+}
