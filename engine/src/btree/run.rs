@@ -33,7 +33,7 @@ fn contents_start(hint: usize) -> usize {
 pub(crate) fn shape(owner: &RunOwner<'_>, length: usize) -> RunShape {
     assert!(
         length <= RUN_LIMIT,
-        "requests are shorter than {RUN_LIMIT} bytes"
+        "a run must not exceed {RUN_LIMIT} bytes"
     );
     let bytes = contents_start(owner.hint().len()) + length;
     RunShape {
@@ -60,7 +60,7 @@ pub(crate) fn fill(bytes: &mut [u8], kind: u8, owner: &RunOwner<'_>, contents: &
     let pages = bytes.len() / PAGE_BYTES;
     let hint = owner.hint();
     let Some(page) = bytes.first_chunk_mut::<PAGE_BYTES>() else {
-        unreachable!("a run has at least one page")
+        unreachable!("a run must have at least one page")
     };
     header::set_kind(page, kind);
     header::set_tree(page, owner.tree);

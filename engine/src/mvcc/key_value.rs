@@ -159,7 +159,7 @@ impl KeyValues {
     pub fn iter(&self) -> impl Iterator<Item = KeyValue<'_>> {
         self.messages().map(|message| {
             let Some(pair) = KeyValue::decode(message) else {
-                unreachable!("the message was encoded by push");
+                unreachable!("a message that push encoded must be valid");
             };
             pair
         })

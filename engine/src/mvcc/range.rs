@@ -321,7 +321,7 @@ impl RangeProgress {
             };
         }
         let Stage::Count { count, more } = &mut self.stage else {
-            unreachable!("the stage was just set");
+            unreachable!("the stage must be Count");
         };
         let more = *more;
         Ok(match count.step(view, spec, budget)? {

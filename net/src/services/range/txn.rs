@@ -74,7 +74,7 @@ async fn measure_txn<'r>(
     let mut held = 0;
     for operation in branch {
         let Operation::Range(request) = operation else {
-            unreachable!("the transaction is read-only");
+            unreachable!("the transaction must be read-only");
         };
         let range = measure(&read, (*request, None), held, responder).await?;
         held += range.encoded.as_ref().map_or(0, Vec::len);
