@@ -101,6 +101,26 @@ pub(crate) mod pages {
         pub fn look_for_writes(&self) {
             self.detect_external_writes();
         }
+
+        /// The former name of [`Self::load_cached_pages`].
+        #[deprecated(note = "use `load_cached_pages`")]
+        #[allow(clippy::missing_errors_doc)]
+        pub fn bring_in_cached(&self, faults: &[PageFault]) -> Result<bool, Corruption> {
+            self.load_cached_pages(faults)
+        }
+
+        /// The former name of [`Self::worst_case_cache_pages`].
+        #[deprecated(note = "use `worst_case_cache_pages`")]
+        #[must_use]
+        pub fn scattered_pages(&self) -> usize {
+            self.worst_case_cache_pages()
+        }
+
+        /// The former name of [`Self::expire_verifications`].
+        #[deprecated(note = "use `expire_verifications`")]
+        pub fn expire_checks(&self) {
+            self.expire_verifications();
+        }
     }
 
     impl TreeId {
@@ -170,7 +190,7 @@ pub(crate) mod auth {
 /// Re-exported by [`crate::btree`].
 pub(crate) mod btree {
     use crate::btree::Store;
-    use crate::pages::{CheckpointJob, Corruption, Outcome, PageSpace};
+    use crate::pages::{CheckpointJob, Corruption, Outcome, PageSpace, WritePlan};
 
     /// The former name of [`TreeStats`](crate::btree::TreeStats).
     #[deprecated(note = "use `TreeStats`")]
@@ -194,6 +214,27 @@ pub(crate) mod btree {
         #[deprecated(note = "use `release_written`")]
         pub fn take_back(&mut self, job: &mut CheckpointJob, images: usize) -> bool {
             self.release_written(job, images)
+        }
+
+        /// The former name of [`Self::begin_write_back`].
+        #[deprecated(note = "use `begin_write_back`")]
+        #[must_use]
+        pub fn begin_advance(&mut self, plan: WritePlan) -> Option<CheckpointJob> {
+            self.begin_write_back(plan)
+        }
+
+        /// The former name of [`Self::shrink_file`].
+        #[deprecated(note = "use `shrink_file`")]
+        #[must_use]
+        pub fn cut_file(&mut self) -> Option<u64> {
+            self.shrink_file()
+        }
+
+        /// The former name of [`Self::is_fragmented`].
+        #[deprecated(note = "use `is_fragmented`")]
+        #[must_use]
+        pub fn is_scattered(&self) -> bool {
+            self.is_fragmented()
         }
     }
 }
@@ -224,6 +265,10 @@ pub(crate) mod mvcc {
     #[deprecated(note = "use `ImportedState`")]
     pub type TakenOverState = crate::mvcc::ImportedState;
 
+    /// The former name of [`crate::mvcc::MAX_RESPONSE_BYTES`].
+    #[deprecated(note = "use `MAX_RESPONSE_BYTES`")]
+    pub const ANSWER_BYTES: u64 = crate::mvcc::MAX_RESPONSE_BYTES;
+
     impl CompactTask {
         /// The former name of [`CompactTask::has_dead_rows`].
         #[deprecated(note = "use `has_dead_rows`")]
@@ -249,6 +294,13 @@ pub(crate) mod mvcc {
     }
 }
 
+/// Re-exported by [`crate::snapshot`].
+pub(crate) mod snapshot {
+    /// The former name of [`crate::snapshot::BuildStatus`].
+    #[deprecated(note = "use `BuildStatus`")]
+    pub type Building = crate::snapshot::BuildStatus;
+}
+
 impl crate::lease::Lessor {
     /// The former name of [`Self::retry_later`].
     #[deprecated(note = "use `retry_later`")]
@@ -263,5 +315,60 @@ impl crate::snapshot::SnapshotBuilder {
     #[must_use]
     pub fn is_hungry(&self) -> bool {
         self.needs_input()
+    }
+}
+
+impl crate::pages::CheckpointJob {
+    /// The former name of [`Self::restart`].
+    #[deprecated(note = "use `restart`")]
+    pub fn begin_again(&mut self) {
+        self.restart();
+    }
+
+    /// The former name of [`Self::raise_queue_depth`].
+    #[deprecated(note = "use `raise_queue_depth`")]
+    pub fn hurry(&mut self) {
+        self.raise_queue_depth();
+    }
+}
+
+impl crate::apply::ApplyTask {
+    /// The former name of [`Self::discard_response`].
+    #[deprecated(note = "use `discard_response`")]
+    pub fn leave_unanswered(&mut self) {
+        self.discard_response();
+    }
+
+    /// The former name of [`Self::may_change_many_keys`].
+    #[deprecated(note = "use `may_change_many_keys`")]
+    #[must_use]
+    pub fn may_be_long(&self) -> bool {
+        self.may_change_many_keys()
+    }
+}
+
+impl crate::btree::Cursor<'_> {
+    /// The former name of [`Self::for_full_scan`].
+    #[deprecated(note = "use `for_full_scan`")]
+    #[must_use]
+    pub fn for_long_walks(self) -> Self {
+        self.for_full_scan()
+    }
+}
+
+impl crate::btree::DefragmentTask {
+    /// The former name of [`Self::run_pages`].
+    #[deprecated(note = "use `run_pages`")]
+    #[must_use]
+    pub fn in_runs(&self) -> u64 {
+        self.run_pages()
+    }
+}
+
+impl crate::disk::BufferPool {
+    /// The former name of [`Self::release`].
+    #[deprecated(note = "use `release`")]
+    pub fn give_back(&mut self, buffer: crate::disk::AlignedBuffer) {
+        self.release(buffer);
     }
 }

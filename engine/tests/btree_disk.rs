@@ -119,7 +119,7 @@ impl Run {
         if kind == 0 {
             self.job = self.rig.store.begin_spill(plan).map(|job| (job, None));
         } else if kind < 3 {
-            self.job = self.rig.store.begin_advance(plan).map(|job| (job, None));
+            self.job = self.rig.store.begin_write_back(plan).map(|job| (job, None));
         } else if let Some(job) = self.rig.store.begin_checkpoint((self.applied, 1), plan) {
             self.job = Some((job, Some((self.applied, self.published.clone()))));
         }
@@ -334,7 +334,7 @@ fn a_large_unpublished_batch_survives_partial_write_outs() {
     for _ in 0..3 {
         for _ in 0..4 {
             insert(&mut rig);
-            rig.write_in_advance();
+            rig.write_back();
         }
         insert(&mut rig);
         rig.spill();
@@ -399,7 +399,7 @@ fn an_urgent_checkpoint_submits_more_concurrent_writes() {
     while job.step(&mut rig.disk, u64::MAX) == Progress::Paced {}
     assert_eq!(rig.disk.outstanding(), 4);
 
-    job.hurry();
+    job.raise_queue_depth();
     assert_eq!(job.step(&mut rig.disk, u64::MAX), Progress::Waiting);
     assert_eq!(rig.disk.outstanding(), 24);
 

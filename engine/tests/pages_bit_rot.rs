@@ -149,13 +149,13 @@ fn a_page_is_verified_again_after_checks_expire() {
     let offset = offset_of(&rig, &key(1000));
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
     rig.flip_mapped_bit(offset + 50);
-    rig.space.expire_checks();
+    rig.space.expire_verifications();
     // The data on disk is intact, so the page is simply reread.
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
     rig.flip_mapped_bit(offset + 50);
     rig.device
         .corrupt(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
-    rig.space.expire_checks();
+    rig.space.expire_verifications();
     let stop = value(&mut rig, 1000).unwrap_err();
     assert_eq!(corrupt_page(&stop), offset / PAGE_BYTES);
 }
@@ -234,7 +234,7 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
         panic!("the page is still in memory")
     };
     drop(view);
-    let length = rig.store.cut_file().expect("the file should shrink");
+    let length = rig.store.shrink_file().expect("the file should shrink");
     let file = rig.file;
     blocking::perform(&mut rig.disk, Operation::Truncate { file, length }).unwrap();
     assert!(

@@ -90,7 +90,7 @@ fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
     let (directory, dropped) = (tempfile::tempdir().unwrap(), Dropped::default());
     let store = new_store(&directory.path().join("pages"), &dropped);
     let walk = || {
-        let mut cursor = store.cursor(TreeId::Keys).for_long_walks();
+        let mut cursor = store.cursor(TreeId::Keys).for_full_scan();
         let mut rows = 0;
         while cursor.next()?.is_some() {
             rows += 1;
@@ -100,7 +100,7 @@ fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
     assert_eq!(walk().unwrap(), KEYS);
 
     dropped.lock().unwrap().extend(0..8192);
-    store.space().expire_checks();
+    store.space().expire_verifications();
     let mut batch_sizes = Vec::new();
     while let Err(stop) = walk() {
         let Stop::NeedPages(faults) = stop else {

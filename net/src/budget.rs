@@ -11,7 +11,7 @@ mod reservation;
 pub(crate) use reservation::{Reservation, TooSlow, UNRESERVED_BYTES};
 
 use bytes::Bytes;
-use reeve_engine::mvcc::ANSWER_BYTES;
+use reeve_engine::mvcc::MAX_RESPONSE_BYTES;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A [`Charge`] is updated in steps of this many bytes, so small requests never write to a shared cache line.
@@ -89,7 +89,7 @@ impl MemoryBudget {
     /// The maximum size of the key-values in a write's response. Unlike a range response, a write's response is built in memory all
     /// at once.
     pub(crate) fn write_response_limit(&self) -> u64 {
-        ANSWER_BYTES.min(self.responses.limit() as u64)
+        MAX_RESPONSE_BYTES.min(self.responses.limit() as u64)
     }
 
     /// The most unsent data that the kernel queues for one client. In a cgroup, socket buffers count against the memory limit.

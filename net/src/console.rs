@@ -18,7 +18,7 @@ pub(crate) type SurveyFuture = Pin<Box<dyn Future<Output = Result<ClusterState, 
 /// Queries all members for the console's cluster view.
 pub(crate) trait Survey {
     /// The state of the cluster, at most a second old.
-    fn picture(self: Rc<Self>) -> SurveyFuture;
+    fn cluster_state(self: Rc<Self>) -> SurveyFuture;
 }
 
 /// The console handler of one reactor (event loop thread).
@@ -41,7 +41,7 @@ impl Console {
     ) -> Option<Response> {
         let response = if let Some(route) = request.path.strip_prefix(API) {
             if request.method != "POST" || request.header(GUARD_HEADER).is_none() {
-                Self::failure(&ApiError::Foreign)
+                Self::failure(&ApiError::CrossSite)
             } else if route == "settings" {
                 let user = certificate_name.filter(|name| !name.is_empty());
                 Response::new(

@@ -154,7 +154,7 @@ fn run(file: &[u8]) {
     );
     others.push(thread::spawn(move || {
         for _ in 0..2 {
-            space.expire_checks();
+            space.expire_verifications();
             while !scrub.step(8).unwrap() {}
         }
     }));

@@ -323,20 +323,21 @@ impl ApplyTask {
         self.name
     }
 
-    /// Lowers the limit of the response from [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES) to `bytes`. Call it before the first step.
+    /// Lowers the limit of the response from [`MAX_RESPONSE_BYTES`](crate::mvcc::MAX_RESPONSE_BYTES) to `bytes`. Call it before
+    /// the first step.
     pub fn limit_response(&mut self, bytes: u64) {
         self.response.limit(bytes);
     }
 
     /// Stops collecting a response, because no client waits for one on this member.
-    pub fn leave_unanswered(&mut self) {
+    pub fn discard_response(&mut self) {
         self.response = ResponseBudget::new(Answer::Unwanted);
     }
 
     /// Whether the command may change an unbounded number of keys. If so, the changes of earlier commands should be published
     /// first, so that their responses do not wait for this command.
     #[must_use]
-    pub fn may_be_long(&self) -> bool {
+    pub fn may_change_many_keys(&self) -> bool {
         match &self.work {
             Work::DeleteRange(delete) => !delete.range_end.is_empty(),
             Work::LeaseRevoke(..) => true,

@@ -78,7 +78,7 @@ pub enum Applied {
         tokens: Option<TokenChange>,
     },
     /// The command was applied normally, but its response would exceed the size limit, which is at most
-    /// [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES).
+    /// [`MAX_RESPONSE_BYTES`](crate::mvcc::MAX_RESPONSE_BYTES).
     TooLargeToAnswer,
 }
 

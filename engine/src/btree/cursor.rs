@@ -67,7 +67,7 @@ impl<'v> Cursor<'v> {
 
     /// Increases the read-ahead, for a scan that will cover most of the tree.
     #[must_use]
-    pub fn for_long_walks(self) -> Cursor<'v> {
+    pub fn for_full_scan(self) -> Cursor<'v> {
         Cursor {
             read_ahead: LONG_READ_AHEAD,
             ..self

@@ -22,7 +22,7 @@ pub struct DefragmentTask {
     /// free space at a lower position.
     limits: (PageNumber, PageNumber),
     /// The number of pages in runs found so far.
-    in_runs: u64,
+    run_pages: u64,
     /// The index of the current tree in [`TreeId::ALL`].
     tree: usize,
     /// The first key of the next leaf.
@@ -49,11 +49,11 @@ const RUN_PAGES: u32 = 64;
 struct LeafMoveResult {
     has_moved: bool,
     /// Pages of runs that were copied.
-    run_pages: u32,
+    moved_run_pages: u32,
     /// Whether the leaf has more runs to move.
     has_more: bool,
     /// Pages of all runs that the leaf refers to.
-    in_runs: u32,
+    run_pages: u32,
 }
 
 /// The runs that the pages of a path refer to.
@@ -63,7 +63,7 @@ struct Runs {
     high: Vec<(ReferenceLocation, Reference)>,
     /// Whether more runs need to move than `high` holds.
     has_more: bool,
-    /// See [`LeafMoveResult::in_runs`].
+    /// See [`LeafMoveResult::run_pages`].
     in_leaf: u32,
 }
 
@@ -74,25 +74,25 @@ impl DefragmentTask {
         let end = store.workspace.dense_end();
         DefragmentTask {
             limits: (end, end),
-            in_runs: 0,
+            run_pages: 0,
             tree: 0,
             key: Vec::new(),
             moved: 0,
         }
     }
 
-    /// Starts a further pass, given the number of [pages in runs](DefragmentTask::in_runs) that the previous one found.
+    /// Starts a further pass, given the number of [pages in runs](DefragmentTask::run_pages) that the previous one found.
     #[must_use]
-    pub fn after(store: &mut Store, in_runs: u64) -> Self {
+    pub fn after(store: &mut Store, run_pages: u64) -> Self {
         let mut task = DefragmentTask::new(store);
-        task.limits.0 = store.workspace.place_runs_last(in_runs);
+        task.limits.0 = store.workspace.place_runs_last(run_pages);
         task
     }
 
     /// The number of pages in runs. Complete once the pass has ended.
     #[must_use]
-    pub fn in_runs(&self) -> u64 {
-        self.in_runs
+    pub fn run_pages(&self) -> u64 {
+        self.run_pages
     }
 
     /// Processes about `pages` pages, counting each visited leaf and the pages of moved runs. When the pass ends, returns the
@@ -110,9 +110,9 @@ impl DefragmentTask {
             let next = editor.next_leaf(&self.key)?;
             let lowered = editor.move_down(&self.key, self.limits, &mut search_cache)?;
             self.moved += u64::from(lowered.has_moved);
-            left = left.saturating_sub(1 + lowered.run_pages);
+            left = left.saturating_sub(1 + lowered.moved_run_pages);
             if !lowered.has_more {
-                self.in_runs += u64::from(lowered.in_runs);
+                self.run_pages += u64::from(lowered.run_pages);
             }
             match next {
                 _ if lowered.has_more => {}
@@ -166,13 +166,13 @@ impl Editor<'_> {
         };
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
             return Ok(LeafMoveResult {
-                in_runs: found.in_leaf,
+                run_pages: found.in_leaf,
                 ..LeafMoveResult::default()
             });
         }
         self.workspace.check_space(path.top as u64 + 1, false)?;
         self.make_writable(&mut path);
-        let mut run_pages = 0;
+        let mut moved_run_pages = 0;
         for run in runs {
             let count = u32::from(RunShape::of(&run.reference).pages);
             // Earlier runs may have used up the free space at lower positions. This run then stays where it is, so that no move
@@ -183,17 +183,17 @@ impl Editor<'_> {
                 continue;
             }
             let moved = workspace.move_run(&run.reference, &run.bytes)?;
-            run_pages += count;
+            moved_run_pages += count;
             let (level, at) = run.location;
             let page = workspace.edit(path.steps[level].page);
             page[at..at + REFERENCE_BYTES].copy_from_slice(&encode_reference(&moved));
         }
         Ok(LeafMoveResult {
             has_moved: true,
-            run_pages,
+            moved_run_pages,
             // If nothing could be moved, retrying would loop forever.
-            has_more: found.has_more && run_pages > 0,
-            in_runs: found.in_leaf,
+            has_more: found.has_more && moved_run_pages > 0,
+            run_pages: found.in_leaf,
         })
     }
 

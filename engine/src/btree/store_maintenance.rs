@@ -54,19 +54,19 @@ impl Store {
     /// Starts writing the dirty pages that are unlikely to change again, ahead of the next checkpoint. Returns `None` in the same
     /// cases as [`Store::begin_spill`].
     #[must_use]
-    pub fn begin_advance(&mut self, plan: WritePlan) -> Option<CheckpointJob> {
+    pub fn begin_write_back(&mut self, plan: WritePlan) -> Option<CheckpointJob> {
         self.workspace
             .can_write_out()
-            .then(|| self.workspace.begin_advance(plan))
+            .then(|| self.workspace.begin_write_back(plan))
     }
 
-    /// Bytes of dirty pages that [`Store::begin_advance`] would write.
+    /// Bytes of dirty pages that [`Store::begin_write_back`] would write.
     #[must_use]
     pub fn settled_bytes(&self) -> u64 {
         self.workspace.settled_bytes()
     }
 
-    /// Bytes of dirty pages that [`Store::begin_advance`] would not write and that no job is writing. They wait for the next
+    /// Bytes of dirty pages that [`Store::begin_write_back`] would not write and that no job is writing. They wait for the next
     /// checkpoint.
     #[must_use]
     pub fn unsettled_bytes(&self) -> u64 {
@@ -169,15 +169,15 @@ impl Store {
 
     /// Whether the file is significantly longer than its used pages require.
     #[must_use]
-    pub fn is_scattered(&self) -> bool {
-        self.workspace.is_scattered()
+    pub fn is_fragmented(&self) -> bool {
+        self.workspace.is_fragmented()
     }
 
     /// Releases the free pages at the end of the file, except for the usual headroom. Returns the length to truncate the file to,
     /// if it shrinks. No allocation may be in flight.
     #[must_use]
-    pub fn cut_file(&mut self) -> Option<u64> {
-        self.workspace.cut_file()
+    pub fn shrink_file(&mut self) -> Option<u64> {
+        self.workspace.shrink_file()
     }
 
     /// Whether insertions are refused because only the reserve is left.

@@ -148,7 +148,7 @@ impl BufferPool {
     }
 
     /// Returns a buffer to the pool. It is freed if the pool is full or its capacity is not a power of two.
-    pub fn give_back(&mut self, buffer: AlignedBuffer) {
+    pub fn release(&mut self, buffer: AlignedBuffer) {
         let capacity = buffer.capacity();
         if !capacity.is_power_of_two() || self.free_bytes + capacity > self.limit {
             return;

@@ -16,7 +16,7 @@ pub struct OptionalFsync<D> {
 }
 
 impl<D: Disk> OptionalFsync<D> {
-    /// Passes every operation on unchanged until [`OptionalFsync::disable`] is called.
+    /// Passes every operation on unchanged until [`OptionalFsync::disable_fsync`] is called.
     pub fn new(disk: D) -> Self {
         OptionalFsync {
             disk,
@@ -26,7 +26,7 @@ impl<D: Disk> OptionalFsync<D> {
     }
 
     /// Disables fsync. Files opened afterwards do not use direct I/O.
-    pub fn disable(&mut self) {
+    pub fn disable_fsync(&mut self) {
         self.is_disabled = true;
     }
 
@@ -178,7 +178,7 @@ mod tests {
                 .collect();
             assert_eq!(outcomes, [Outcome::Done, Outcome::Durable]);
             assert_eq!(disk.disk.fsyncs, 1);
-            disk.disable();
+            disk.disable_fsync();
         }
     }
 }

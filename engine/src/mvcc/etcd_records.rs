@@ -64,7 +64,7 @@ impl EtcdRecordsTask {
         if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
         }
-        let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
+        let mut cursor = view.cursor(TreeId::Revisions).for_full_scan();
         let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(current_entry) = entry {
             if !budget.take() {

@@ -147,7 +147,7 @@ impl HashKvTask {
         if !superseded.gather(view, state, newest_up_to, budget)? {
             return Ok(false);
         }
-        let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
+        let mut cursor = view.cursor(TreeId::Revisions).for_full_scan();
         let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(current_entry) = entry {
             let key = &*current_entry.key()?;
@@ -314,7 +314,7 @@ impl HashTask {
         let Some(resume) = &mut self.resume else {
             unreachable!("hash_tree was called before step initialized the scan");
         };
-        let mut cursor = view.cursor(tree).for_long_walks();
+        let mut cursor = view.cursor(tree).for_full_scan();
         let mut entry = cursor.seek(resume)?;
         while let Some(current_entry) = entry {
             let key = &*current_entry.key()?;

@@ -61,7 +61,7 @@ pub use key_value::{KeyValue, KeyValues};
 pub use layout_migration::LayoutMigrationTask;
 pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys};
 pub use range::{RangeSummary, RangeTask, Values};
-pub use response::{ANSWER_BYTES, Answer};
+pub use response::{Answer, MAX_RESPONSE_BYTES};
 pub use revision::Revision;
 pub use revision_row::ChangeKind;
 pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
@@ -70,7 +70,9 @@ pub use txn::{OperationResult, ReadTxnTask, TxnResult};
 pub use watch::{Observer, ScanSummary, WatchScan};
 
 #[allow(deprecated)]
-pub use crate::deprecated::mvcc::{Room, RoomFor, SeparateTask, TakeOver, TakenOverState};
+pub use crate::deprecated::mvcc::{
+    ANSWER_BYTES, Room, RoomFor, SeparateTask, TakeOver, TakenOverState,
+};
 
 pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;

@@ -1,7 +1,7 @@
 //! Limits on the response data that a command collects while it is applied.
 
 /// Maximum bytes of key-values in one response. They stay in memory until the client has received them.
-pub const ANSWER_BYTES: u64 = 256 << 20;
+pub const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
 /// Whether a client on this member waits for the command's response. If none does, applying the command skips the work that only
 /// the response needs: previous key-values, and ranges in transactions.
@@ -18,7 +18,7 @@ pub enum Answer {
 #[derive(Debug)]
 pub(crate) struct ResponseBudget {
     response: Answer,
-    /// `None` once the response has exceeded its limit, which is at most [`ANSWER_BYTES`].
+    /// `None` once the response has exceeded its limit, which is at most [`MAX_RESPONSE_BYTES`].
     left: Option<u64>,
 }
 
@@ -26,7 +26,7 @@ impl ResponseBudget {
     pub(crate) fn new(response: Answer) -> Self {
         Self {
             response,
-            left: Some(ANSWER_BYTES),
+            left: Some(MAX_RESPONSE_BYTES),
         }
     }
 

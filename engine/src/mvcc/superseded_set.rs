@@ -49,7 +49,7 @@ impl SupersededSet {
             None => Revision::new(CompactionProgress::load(view)?.finished.max(0) + 1, 0),
         };
         self.next = Some(next);
-        let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
+        let mut cursor = view.cursor(TreeId::Revisions).for_full_scan();
         let mut entry = seek_change(&mut cursor, next)?;
         while let Some(current_entry) = entry {
             let revision = revision_of(&current_entry.key()?)?;

@@ -108,7 +108,7 @@ impl PageSpace {
     }
 
     /// Whether the kernel has evicted a page or run from the page cache. A page that is found in the cache counts as cached until
-    /// the next call of [`PageSpace::expire_checks`].
+    /// the next call of [`PageSpace::expire_verifications`].
     pub(super) fn is_dropped(&self, page: PageNumber, count: u32) -> bool {
         let Some(source) = &self.source else {
             return true;
@@ -137,7 +137,7 @@ impl PageSpace {
     /// Diagnoses resident pages that failed verification. Pages that the kernel merely evicted are not read again.
     pub(crate) fn find_corruption(&self, faults: &[PageFault]) -> Result<(), Corruption> {
         if self.can_query_cache.load(Ordering::Relaxed) {
-            self.bring_in_cached(faults).map(drop)
+            self.load_cached_pages(faults).map(drop)
         } else {
             self.load_pages(faults)
         }
@@ -145,8 +145,8 @@ impl PageSpace {
 
     /// Expires all verifications, so that each page's checksum is verified again on its next access. Call it periodically;
     /// [`super::residency`] explains why.
-    pub fn expire_checks(&self) {
-        self.residency.expire_checks();
+    pub fn expire_verifications(&self) {
+        self.residency.expire_verifications();
     }
 }
 

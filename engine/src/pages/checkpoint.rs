@@ -25,8 +25,8 @@ use std::sync::Arc;
 const WRITE_BYTES: usize = 256 << 10;
 /// Maximum writes in flight.
 const WRITES_IN_FLIGHT: usize = 4;
-/// Maximum writes in flight after [`CheckpointJob::hurry`]. In a fragmented file each write is small, and the job can submit new
-/// writes only once per iteration of its caller's event loop.
+/// Maximum writes in flight after [`CheckpointJob::raise_queue_depth`]. In a fragmented file each write is small, and the job can
+/// submit new writes only once per iteration of its caller's event loop.
 const URGENT_WRITES_IN_FLIGHT: usize = 24;
 /// Size limit of the job's buffer pool.
 const POOL_BYTES: usize = URGENT_WRITES_IN_FLIGHT * WRITE_BYTES;
@@ -173,7 +173,7 @@ impl CheckpointJob {
     }
 
     /// Allows more writes in flight, at the expense of other users of the disk.
-    pub fn hurry(&mut self) {
+    pub fn raise_queue_depth(&mut self) {
         self.max_in_flight = URGENT_WRITES_IN_FLIGHT;
     }
 
@@ -380,7 +380,7 @@ impl CheckpointJob {
 
     /// Restarts the job after the disk was full. After a failed fsync it is unknown which writes reached the disk, so all are
     /// repeated. That is harmless, because the bytes are the same.
-    pub fn begin_again(&mut self) {
+    pub fn restart(&mut self) {
         assert!(
             self.is_out_of_space(),
             "a job may restart only after a disk-full error"
@@ -411,7 +411,7 @@ impl CheckpointJob {
         );
         self.in_flight -= 1;
         if let Some(buffer) = completion.buffer {
-            self.buffers.give_back(buffer);
+            self.buffers.release(buffer);
         }
         if let Err(error) = completion.result {
             // No automatic retry: after a failure the disk's contents are unknown. Any other error takes precedence over a full

@@ -98,7 +98,7 @@ impl Workspace {
 
     /// Releases the unused end of the file, keeping the reserve and headroom. Returns the length to truncate the file to, if it
     /// shrinks. No space request may be in flight.
-    pub(crate) fn cut_file(&mut self) -> Option<u64> {
+    pub(crate) fn shrink_file(&mut self) -> Option<u64> {
         self.catch_up();
         let needed = self.allocator.cut();
         let end = u64::from(self.allocator.end());

@@ -140,7 +140,7 @@ impl ImagePool {
     }
 
     /// Returns an unreferenced image to the pool, or frees it.
-    pub(crate) fn give_back(&mut self, image: Image) {
+    pub(crate) fn release(&mut self, image: Image) {
         if image.pages() == 1 && self.free.len() < self.limit {
             self.free.push(image);
         }

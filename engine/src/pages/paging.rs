@@ -59,7 +59,7 @@ impl PageSpace {
             // Make concurrent loaders verify their page again.
             self.evictions.fetch_add(1, Ordering::AcqRel);
             drop(paging);
-            self.expire_checks();
+            self.expire_verifications();
         }
     }
 
@@ -116,7 +116,7 @@ impl PageSpace {
     ///
     /// # Errors
     /// The first corrupt page.
-    pub fn bring_in_cached(&self, faults: &[PageFault]) -> Result<bool, Corruption> {
+    pub fn load_cached_pages(&self, faults: &[PageFault]) -> Result<bool, Corruption> {
         let Some(source) = &self.source else {
             return Ok(true);
         };
@@ -275,7 +275,7 @@ impl PageSpace {
 
     /// How many clean pages fit in the cache budget if each is in a different block.
     #[must_use]
-    pub fn scattered_pages(&self) -> usize {
+    pub fn worst_case_cache_pages(&self) -> usize {
         let blocks = self.cache_bytes.load(Ordering::Relaxed) / BLOCK_BYTES;
         usize::try_from(blocks).unwrap_or(usize::MAX)
     }

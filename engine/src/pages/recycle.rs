@@ -161,10 +161,10 @@ impl BufferRecycler {
             .as_ref()
             .filter(|(_, version)| *version > origin.version);
         if origin.version < chain.first_version || newer.is_some() {
-            return pool.give_back(image);
+            return pool.release(image);
         }
         if let Some((older, _)) = chain.spare.replace((image, origin.version)) {
-            pool.give_back(older);
+            pool.release(older);
         }
     }
 
@@ -178,7 +178,7 @@ impl BufferRecycler {
         chain.page = PageNumber::NONE;
         chain.first_version = chain.version;
         if let Some((spare, _)) = chain.spare.take() {
-            pool.give_back(spare);
+            pool.release(spare);
         }
         self.unused.push(number as u16);
     }

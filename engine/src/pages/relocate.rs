@@ -58,7 +58,7 @@ impl Workspace {
     }
 
     /// Whether the file is significantly longer than its used pages require.
-    pub(crate) fn is_scattered(&self) -> bool {
+    pub(crate) fn is_fragmented(&self) -> bool {
         let dense = self.dense_end().0;
         self.allocator.end() > dense.saturating_add(dense / 8 + 64)
     }

@@ -9,9 +9,9 @@
 //! unverified on the next access, and any write to the file changes the mapping. Verifying on every access would cost as much as
 //! the read itself, so a verification is valid for a limited time:
 //!
-//! - The caller periodically expires all verifications ([`PageSpace::expire_checks`](super::PageSpace::expire_checks)). The next
-//!   access verifies the page again before using it. This costs one checksum per active page and interval, and adds nothing to the
-//!   fast path.
+//! - The caller periodically expires all verifications
+//!   ([`PageSpace::expire_verifications`](super::PageSpace::expire_verifications)). The next access verifies the page again
+//!   before using it. This costs one checksum per active page and interval, and adds nothing to the fast path.
 //! - The kernel evicts pages that have been idle for long, so their verification has expired by the next access. That access first
 //!   asks the kernel whether the page is cached, to avoid blocking on the disk. The kernel's answer covers the whole block. It is
 //!   reused until the verifications next expire, or until any page is found to be evicted. A scan that finds an evicted page also checks
@@ -221,7 +221,7 @@ impl Residency {
     }
 
     /// Marks all pages as unverified.
-    pub(crate) fn expire_checks(&self) {
+    pub(crate) fn expire_verifications(&self) {
         self.has_dropped.store(false, Ordering::Relaxed);
         let blocks = 64 / BLOCK_PAGES as usize;
         let end = self.end.load(Ordering::Relaxed) as usize / blocks;
@@ -306,7 +306,7 @@ mod tests {
     fn page_cache_is_queried_once_per_block() {
         let residency = Residency::new(64);
         residency.set_run(PageNumber(0), 64, true);
-        residency.expire_checks();
+        residency.expire_verifications();
         let queries = Cell::new(0);
         let is_cached = |page| {
             residency.is_cached(PageNumber(page), |block| {
@@ -323,7 +323,7 @@ mod tests {
         // After one page was found evicted, other pages may be gone too, so they are queried again.
         assert!(is_cached(9) && is_cached(9));
         assert_eq!(queries.get(), 5);
-        residency.expire_checks();
+        residency.expire_verifications();
         assert!(is_cached(9) && is_cached(9));
         assert_eq!(queries.get(), 6);
         assert_eq!(residency.touch(PageNumber(9)), Presence::Unchecked);

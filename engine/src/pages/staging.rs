@@ -32,7 +32,7 @@ impl Workspace {
             self.staged.push((page, image));
             return Ok(());
         }
-        self.pool.give_back(image);
+        self.pool.release(image);
         if expected.generation == Generation::NONE {
             return Err(Corruption::malformed(page, "its checksum is unknown").into());
         }
@@ -83,7 +83,7 @@ impl Workspace {
     pub(crate) fn begin_operation(&mut self) {
         self.unpin();
         for (_, image) in self.staged.drain(..) {
-            self.pool.give_back(image);
+            self.pool.release(image);
         }
     }
 }

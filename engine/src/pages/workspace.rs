@@ -447,7 +447,7 @@ impl Workspace {
                 self.images -= u64::from(image.pages());
                 match freed.chain_version {
                     Some(chain_version) => self.recycler.keep(image, chain_version, &mut self.pool),
-                    None => self.pool.give_back(image),
+                    None => self.pool.release(image),
                 }
             }
             None => self.space.residency.clear_run(freed.page, freed.count),
@@ -574,7 +574,7 @@ impl Workspace {
             };
             for image in images {
                 self.images -= u64::from(image.pages());
-                self.pool.give_back(image);
+                self.pool.release(image);
             }
         }
         // Releasing pages pinned the epoch. Unpin it, because the next call may be a long time away.

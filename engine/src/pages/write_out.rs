@@ -100,7 +100,7 @@ impl Workspace {
 
     /// Starts writing the settled pages (those that are unlikely to change again) ahead of the next checkpoint, so that history and
     /// values do not accumulate in memory until then.
-    pub(crate) fn begin_advance(&mut self, plan: WritePlan) -> CheckpointJob {
+    pub(crate) fn begin_write_back(&mut self, plan: WritePlan) -> CheckpointJob {
         let stamp = self.seal();
         let frozen = self.freeze(stamp, Workspace::take_settled);
         CheckpointJob::new(frozen, self.next_generation(), None, false, plan)

@@ -88,7 +88,7 @@ pub enum BuildError {
 
 /// The status of a builder after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Building {
+pub enum BuildStatus {
     /// It waits for the disk.
     Waiting,
     /// It has more work. Step it again.
@@ -121,8 +121,8 @@ enum Phase {
 
 /// Builds a new page file from a stream, next to the page file that is in use. It shares the caller's [`Disk`].
 ///
-/// Call [`SnapshotBuilder::step`] until it returns [`Building::Hungry`], then [`SnapshotBuilder::feed`]. At the end of the stream,
-/// call [`SnapshotBuilder::finish`] with the sender's summary. The options bound its memory.
+/// Call [`SnapshotBuilder::step`] until it returns [`BuildStatus::Hungry`], then [`SnapshotBuilder::feed`]. At the end of the
+/// stream, call [`SnapshotBuilder::finish`] with the sender's summary. The options bound its memory.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     path: PathBuf,
@@ -203,7 +203,7 @@ impl SnapshotBuilder {
     }
 
     /// Abandons the build. The file is removed once pending operations have completed. Keep calling [`SnapshotBuilder::step`] until
-    /// it returns [`Building::Gone`].
+    /// it returns [`BuildStatus::Gone`].
     pub fn abandon(&mut self) {
         if let Some(job) = &mut self.job {
             job.abandon();
@@ -213,7 +213,7 @@ impl SnapshotBuilder {
         }
     }
 
-    /// Returns the store and its file if the build is [`Building::Durable`].
+    /// Returns the store and its file if the build is [`BuildStatus::Durable`].
     #[must_use]
     pub fn into_store(self) -> Option<(Store, FileHandle)> {
         (self.phase == Phase::Durable).then_some(())?;
@@ -247,28 +247,28 @@ impl SnapshotBuilder {
         &mut self,
         disk: &mut impl Disk,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
-    ) -> Result<Building, BuildError> {
+    ) -> Result<BuildStatus, BuildError> {
         if self.is_waiting {
-            return Ok(Building::Waiting);
+            return Ok(BuildStatus::Waiting);
         }
         if self.job.is_some() {
             return self.continue_job(disk);
         }
         let failure = self.failure.take();
         match self.phase {
-            Phase::Gone => return Ok(Building::Gone),
+            Phase::Gone => return Ok(BuildStatus::Gone),
             // Ignore cleanup errors. A leftover file is removed at the next start.
             Phase::Close | Phase::Discard => {}
             _ => failure.map_or(Ok(()), Err)?,
         }
         match self.phase {
             Phase::Build => return self.build(disk),
-            Phase::Durable => return Ok(Building::Durable),
+            Phase::Durable => return Ok(BuildStatus::Durable),
             Phase::Finish(0) => self.phase = Phase::Directory,
             Phase::Finish(left) => {
                 self.phase = Phase::Finish(left - 1);
                 self.begin_checkpoint();
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
             _ => {}
         }
@@ -276,9 +276,9 @@ impl SnapshotBuilder {
         if let Some(operation) = operation {
             self.is_waiting = true;
             disk.submit(self.token, operation);
-            return Ok(Building::Waiting);
+            return Ok(BuildStatus::Waiting);
         }
-        Ok(Building::Busy)
+        Ok(BuildStatus::Busy)
     }
 
     /// Returns the operation of the current phase, and advances to the phase that follows its completion.
@@ -358,7 +358,7 @@ impl SnapshotBuilder {
     }
 
     /// Inserts buffered records into the trees.
-    fn build(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
+    fn build(&mut self, disk: &mut impl Disk) -> Result<BuildStatus, BuildError> {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
             unreachable!("the new page file must be open")
         };
@@ -366,7 +366,7 @@ impl SnapshotBuilder {
         for _ in 0..RECORDS_PER_STEP {
             if store.dirty_bytes() >= self.options.dirty_bytes {
                 self.begin_checkpoint();
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
             if let Some(request) = store.space_wanted() {
                 let (offset, length) = (request.offset, request.length);
@@ -377,7 +377,7 @@ impl SnapshotBuilder {
                 };
                 (self.allocation, self.is_waiting) = (Some(request), true);
                 disk.submit(self.token, operation);
-                return Ok(Building::Waiting);
+                return Ok(BuildStatus::Waiting);
             }
             let at = self.stream_hasher.bytes;
             let decoded = StreamRecord::decode(&self.input);
@@ -407,7 +407,7 @@ impl SnapshotBuilder {
                     path: self.path.clone(),
                     stop,
                 })?;
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
             self.stream_hasher.add(tree, &self.input[..length]);
             let mut last = self.last.take().map_or_else(Vec::new, |(_, key)| key);
@@ -416,13 +416,13 @@ impl SnapshotBuilder {
             self.last = Some((tree, last));
             self.input.advance(length);
         }
-        Ok(Building::Busy)
+        Ok(BuildStatus::Busy)
     }
 
     /// Handles an input buffer without a complete record: asks for more, or verifies the finished stream.
-    fn end_of_input(&mut self) -> Result<Building, BuildError> {
+    fn end_of_input(&mut self) -> Result<BuildStatus, BuildError> {
         let Some((expected, applied)) = self.expected else {
-            return Ok(Building::Hungry);
+            return Ok(BuildStatus::Hungry);
         };
         if !self.input.is_empty() {
             return Err(BuildError::Malformed {
@@ -453,11 +453,11 @@ impl SnapshotBuilder {
                     path: self.path.clone(),
                     stop,
                 })?;
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
         }
         self.phase = Phase::Finish(FINAL_CHECKPOINTS);
-        Ok(Building::Busy)
+        Ok(BuildStatus::Busy)
     }
 
     /// Only the final checkpoints record the applied index, because the file is unusable before then.
@@ -478,16 +478,16 @@ impl SnapshotBuilder {
         self.job = store.begin_checkpoint(applied, plan);
     }
 
-    fn continue_job(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
+    fn continue_job(&mut self, disk: &mut impl Disk) -> Result<BuildStatus, BuildError> {
         let Some(job) = &mut self.job else {
             unreachable!("a write job must be in progress")
         };
         match job.step(disk, self.options.slice_bytes) {
             Progress::Waiting => {
                 self.is_waiting = true;
-                Ok(Building::Waiting)
+                Ok(BuildStatus::Waiting)
             }
-            Progress::Paced => Ok(Building::Busy),
+            Progress::Paced => Ok(BuildStatus::Busy),
             Progress::Finished => {
                 let is_wanted = matches!(self.phase, Phase::Build | Phase::Finish(_));
                 if let (Some(job), Some(store), true) =
@@ -495,7 +495,7 @@ impl SnapshotBuilder {
                 {
                     store.finish_write_out(job)?;
                 }
-                Ok(Building::Busy)
+                Ok(BuildStatus::Busy)
             }
         }
     }

@@ -13,7 +13,9 @@ mod record;
 #[cfg(test)]
 mod snapshot_test;
 
-pub use builder::{BuildError, BuilderOptions, Building, SnapshotBuilder};
+#[allow(deprecated)]
+pub use crate::deprecated::snapshot::Building;
+pub use builder::{BuildError, BuildStatus, BuilderOptions, SnapshotBuilder};
 pub use reader::SnapshotReader;
 
 use crate::btree::TreeId;

@@ -35,7 +35,7 @@ impl SnapshotReader {
     /// [`Stop`](crate::pages::Stop). The records appended before the error remain part of the stream.
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
         while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
-            let mut cursor = view.cursor(tree).for_long_walks();
+            let mut cursor = view.cursor(tree).for_full_scan();
             let mut entry = cursor.seek(&self.resume)?;
             while let Some(current_entry) = entry {
                 if into.len() >= limit {

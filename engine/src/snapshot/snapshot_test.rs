@@ -97,11 +97,11 @@ fn build(
     let mut pieces = pieces.chunks(777);
     loop {
         match run_builder(device, disk, builder)? {
-            Building::Hungry => match pieces.next() {
+            BuildStatus::Hungry => match pieces.next() {
                 Some(chunk) => builder.feed(chunk),
                 None => builder.finish(summary, (STATE.applied_index, STATE.applied_term)),
             },
-            Building::Durable => return Ok(()),
+            BuildStatus::Durable => return Ok(()),
             _ => {}
         }
     }
@@ -111,7 +111,7 @@ fn run_builder(
     device: &SimulatedDevice,
     disk: &mut SimulatedDisk,
     builder: &mut SnapshotBuilder,
-) -> Result<Building, BuildError> {
+) -> Result<BuildStatus, BuildError> {
     let mut source = |path: &Path| -> std::io::Result<Box<dyn PageSource>> {
         Ok(Box::new(SimulatedSource::new(
             device,
@@ -120,7 +120,7 @@ fn run_builder(
         )?))
     };
     let building = builder.step(disk, &mut source)?;
-    if building == Building::Waiting {
+    if building == BuildStatus::Waiting {
         let mut completions = Vec::new();
         disk.wait(&mut completions);
         for completion in completions {
@@ -206,7 +206,7 @@ fn refusal(bytes: &[u8], summary: StreamSummary) -> BuildError {
     let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
     let refusal = build(&device, &mut disk, &mut builder, bytes, summary).unwrap_err();
     builder.abandon();
-    while run_builder(&device, &mut disk, &mut builder).unwrap() != Building::Gone {}
+    while run_builder(&device, &mut disk, &mut builder).unwrap() != BuildStatus::Gone {}
     assert_eq!(disk.outstanding(), 0);
     assert!(device.files().is_empty(), "the builder left a file behind");
     refusal
@@ -276,7 +276,7 @@ fn a_full_disk_fails_the_build_and_leaves_no_file() {
         BuildError::Disk(DiskError::NoSpace { .. })
     ));
     builder.abandon();
-    while run_builder(&device, &mut disk, &mut builder).unwrap() != Building::Gone {}
+    while run_builder(&device, &mut disk, &mut builder).unwrap() != BuildStatus::Gone {}
     assert_eq!(device.used(), 0);
 }
 
@@ -291,12 +291,12 @@ fn a_build_can_be_abandoned_at_any_step() {
         let mut builder = SnapshotBuilder::new(path(), TOKEN, options());
         let mut pieces = bytes.chunks(2000);
         for _ in 0..steps {
-            if run_builder(&device, &mut disk, &mut builder).unwrap() == Building::Hungry {
+            if run_builder(&device, &mut disk, &mut builder).unwrap() == BuildStatus::Hungry {
                 builder.feed(pieces.next().unwrap_or_default());
             }
         }
         builder.abandon();
-        while run_builder(&device, &mut disk, &mut builder).unwrap() != Building::Gone {}
+        while run_builder(&device, &mut disk, &mut builder).unwrap() != BuildStatus::Gone {}
         assert!(
             device.files().is_empty(),
             "a file was left after {steps} steps"

@@ -162,7 +162,7 @@ impl Wal {
             (Err(error), _) => return Err(self.poison(error)),
         }
         if let Some(buffer) = completion.buffer {
-            self.pool.give_back(buffer);
+            self.pool.release(buffer);
         }
         assert!(
             write.number == self.durable_position.0 + 1,

@@ -61,7 +61,7 @@ impl GroupBuilder {
         larger.set_length(larger.capacity());
         let used = self.blocks() * BLOCK_BYTES;
         larger[..used].copy_from_slice(&self.buffer[..used]);
-        pool.give_back(std::mem::replace(&mut self.buffer, larger));
+        pool.release(std::mem::replace(&mut self.buffer, larger));
     }
 
     /// Appends bytes. Their capacity must have been reserved.
@@ -97,7 +97,7 @@ impl GroupBuilder {
                 break;
             }
         }
-        pool.give_back(self.buffer);
+        pool.release(self.buffer);
         group
     }
 

@@ -116,7 +116,7 @@ impl Reads {
         let token = completion.token;
         let next = task.take(&completion, access);
         if let Some(buffer) = completion.buffer {
-            access.pool.give_back(buffer);
+            access.pool.release(buffer);
         }
         match next {
             Ok(Next::Read) => {

@@ -201,11 +201,11 @@ impl Rig {
     }
 
     /// Writes the dirty pages that are unlikely to change again.
-    pub fn write_in_advance(&mut self) {
+    pub fn write_back(&mut self) {
         let plan = self.plan();
         let mut job = self
             .store
-            .begin_advance(plan)
+            .begin_write_back(plan)
             .expect("the write-out should start");
         blocking::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();

@@ -3,14 +3,14 @@
 use super::server::{Server, get, put};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, DeleteRange, Refusal, Txn};
-use reeve_engine::mvcc::{ANSWER_BYTES, Budget, ReadTxnTask, Step};
+use reeve_engine::mvcc::{Budget, MAX_RESPONSE_BYTES, ReadTxnTask, Step};
 
 /// Returns a store in which the key `large` has a 1 MiB value, and how many such values it takes to exceed the response limit.
 fn server_with_large_value() -> (Server, usize) {
     let mut server = Server::new();
     let value = "x".repeat(1 << 20);
     server.put("large", &value);
-    (server, usize::try_from(ANSWER_BYTES >> 20).unwrap())
+    (server, usize::try_from(MAX_RESPONSE_BYTES >> 20).unwrap())
 }
 
 #[test]

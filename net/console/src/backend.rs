@@ -16,7 +16,7 @@ pub trait Backend {
     ) -> impl Future<Output = Result<Bytes, ApiError>>;
 
     /// Collects the state of all members. Fails unless the user is allowed to call the Status RPC.
-    fn picture(&self) -> impl Future<Output = Result<ClusterState, ApiError>>;
+    fn cluster_state(&self) -> impl Future<Output = Result<ClusterState, ApiError>>;
 }
 
 /// The error of a console API request.
@@ -35,7 +35,7 @@ pub enum ApiError {
     NotFound,
     /// The request is not a POST with [`GUARD_HEADER`](crate::GUARD_HEADER), so it may be a cross-site request.
     #[error("the console API only accepts POST requests from the console's own page")]
-    Foreign,
+    CrossSite,
     /// The request has no session token that `reevectl console` issued.
     #[error("invalid console session: open the link that reevectl console printed")]
     NoSession,
@@ -61,7 +61,7 @@ impl ApiError {
             ApiError::Rpc { code, .. } => *code,
             ApiError::Invalid(_) => 3,
             ApiError::NotFound => 5,
-            ApiError::Foreign | ApiError::NoSession | ApiError::ReadOnly => 7,
+            ApiError::CrossSite | ApiError::NoSession | ApiError::ReadOnly => 7,
             ApiError::ResponseTooLarge => 8,
             ApiError::BadResponse => 13,
         }

@@ -49,7 +49,7 @@ impl Backend for Store {
         Ok(response.encode_to_vec().into())
     }
 
-    async fn picture(&self) -> Result<reeve_doctor::ClusterState, ApiError> {
+    async fn cluster_state(&self) -> Result<reeve_doctor::ClusterState, ApiError> {
         Err(ApiError::NotFound)
     }
 }

@@ -108,7 +108,7 @@ impl Route {
             }
             Route::Children(depth) => keyspace::children(backend, range(request)?, depth).await?,
             Route::Usage(depth) => keyspace::usage(backend, range(request)?, depth).await?,
-            Route::Cluster => cluster::report(&backend.picture().await?),
+            Route::Cluster => cluster::report(&backend.cluster_state().await?),
         };
         Ok(response.to_string().into_bytes())
     }

@@ -176,7 +176,7 @@ impl Findings {
                 return self.add(Severity::Problem, text, advice);
             }
         };
-        if let Some(behind @ MAX_LAG_ENTRIES..) = cluster.behind(status) {
+        if let Some(behind @ MAX_LAG_ENTRIES..) = cluster.apply_lag(status) {
             let text = format!("{name} is {behind} entries behind");
             let advice =
                 "It may have started just now. If the lag grows, its disk or network is too slow.";

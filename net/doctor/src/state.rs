@@ -92,7 +92,7 @@ impl Member {
 impl ClusterState {
     /// The number of entries that the leader has committed but that the member with this `status` has not applied.
     #[must_use]
-    pub fn behind(&self, status: &pb::StatusResponse) -> Option<u64> {
+    pub fn apply_lag(&self, status: &pb::StatusResponse) -> Option<u64> {
         let is_leader = |status: &&pb::StatusResponse| {
             let header = status.header;
             header.is_some_and(|header| header.member_id == status.leader)

@@ -3,6 +3,8 @@
 //! Rate limits are token buckets, with a burst size and a refill rate. They use the time that the application passes in. Useful
 //! work earns tokens back, so a busy but well-behaved client never reaches these limits.
 
+#[allow(deprecated, reason = "keeps the former name available")]
+pub use crate::deprecated::OUTPUT_ROOM_BYTES;
 use std::time::Duration;
 
 /// Largest frame payload that is accepted, in bytes: the smallest value RFC 9113 allows a receiver to announce. Larger frames would
@@ -27,7 +29,7 @@ pub const MAX_HEADER_BLOCK_BYTES: usize = 64 * 1024;
 pub const MAX_CONTINUATION_FRAMES: u32 = 16;
 
 /// Streams must wait while this many bytes of output are waiting for the socket.
-pub const OUTPUT_ROOM_BYTES: usize = 256 * 1024;
+pub const OUTPUT_HIGH_WATER_BYTES: usize = 256 * 1024;
 
 /// The connection is closed above this many bytes of output, which means that the client keeps provoking responses without reading
 /// them.

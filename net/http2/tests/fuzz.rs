@@ -43,7 +43,7 @@ impl Application {
             6 => connection.grant(stream, u32::from(choice)),
             7 => connection.consumed(stream, size),
             8 => {
-                connection.hold_receiving(choice > 100);
+                connection.pause_window_updates(choice > 100);
                 Ok(())
             }
             9 => {

@@ -262,7 +262,7 @@ fn output_is_bounded_and_resumes() {
     client.ok(&window_update(0, 1 << 30));
     let mut cursors = [begin(&mut client, 1, 8 << 20)];
     let held = client.connection.output().len();
-    assert!((0..1_000).contains(&(held - limits::OUTPUT_ROOM_BYTES)));
+    assert!((0..1_000).contains(&(held - limits::OUTPUT_HIGH_WATER_BYTES)));
     assert!(!client.connection.wants_input());
     assert!(client.turn().is_empty());
     let mut total = client.output_bytes(100_000).len();
@@ -372,7 +372,7 @@ fn receive_windows_are_enforced() {
         ..Config::default()
     };
     let mut client = Client::with(config, &[]);
-    client.connection.hold_receiving(true);
+    client.connection.pause_window_updates(true);
     client.call(1, false);
     client.call(3, false);
     for stream in [1, 3, 1] {
@@ -415,7 +415,7 @@ fn the_connection_window_is_replenished_in_batches() {
 #[test]
 fn hold_receiving_withholds_the_connection_window() {
     let mut client = Client::new();
-    client.connection.hold_receiving(true);
+    client.connection.pause_window_updates(true);
     for stream in 0..12 {
         client.call(2 * stream + 1, false);
         for _ in 0..4 {
@@ -423,7 +423,7 @@ fn hold_receiving_withholds_the_connection_window() {
         }
     }
     assert!(client.output().is_empty());
-    client.connection.hold_receiving(false);
+    client.connection.pause_window_updates(false);
     let frames = client.output();
     assert_eq!((frames.len(), frames[0].number()), (1, 12 * 64_000));
 }

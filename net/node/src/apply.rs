@@ -4,7 +4,7 @@
 //! only then are the batch's results returned. One entry, such as a delete of millions of keys, may take many turns (calls of
 //! `Node::turn`); no root is published until that entry is complete.
 
-use crate::measured::{AppliedCommands, Measured, count_applied};
+use crate::measured::{AppliedCommands, Measurements, count_applied};
 use crate::recent_digests::RecentDigests;
 use crate::{NodeError, NodeOptions, prefetch};
 use bytes::Bytes;
@@ -212,7 +212,11 @@ impl Pipeline {
     }
 
     /// Moves the counters into `measured`, or discards them if the host does not measure.
-    pub(crate) fn report_counts(&mut self, started_at: Option<Instant>, measured: &mut Measured) {
+    pub(crate) fn report_counts(
+        &mut self,
+        started_at: Option<Instant>,
+        measured: &mut Measurements,
+    ) {
         let put_bytes = self.applier.take_put_bytes();
         match started_at {
             Some(started_at) => measured.note_applied(started_at, &mut self.applied, put_bytes),
@@ -288,9 +292,9 @@ impl Pipeline {
                         let task = self.task(&entry)?;
                         // No client waits for a lease expiry, so consecutive expiries are published together.
                         let is_expiry =
-                            task.may_be_long() && task.request() == RequestId::default();
+                            task.may_change_many_keys() && task.request() == RequestId::default();
                         let joins_expiry_batch = is_expiry && self.follows_short_expiry;
-                        if self.dirty && task.may_be_long() && !joins_expiry_batch {
+                        if self.dirty && task.may_change_many_keys() && !joins_expiry_batch {
                             self.entries.push_front(entry);
                             return Ok(Pause::Budget);
                         }
@@ -353,7 +357,7 @@ impl Pipeline {
         // Only the process that proposed the command needs the response. Skip it if that was another member, or this member before
         // a restart.
         if task.request().member != self.nonce {
-            task.leave_unanswered();
+            task.discard_response();
         }
         Ok(task)
     }

@@ -39,6 +39,10 @@ pub type Parcel = NodeMessage;
 #[deprecated(note = "renamed to `NodeMessageError`")]
 pub type ParcelError = NodeMessageError;
 
+/// The former name of [`crate::Measurements`].
+#[deprecated(note = "renamed to `Measurements`")]
+pub type Measured = crate::Measurements;
+
 impl<D: Disk> Node<D> {
     /// The former name of [`step_node_message`](Self::step_node_message).
     ///
@@ -67,5 +71,14 @@ impl<D: Disk> Node<D> {
         request: LeaseRequest,
     ) -> Result<(), TooManyLeaseRequests> {
         self.submit_lease_request(name, request)
+    }
+}
+
+impl crate::SnapshotOptions {
+    /// The former name of [`Self::for_tick_ms`].
+    #[deprecated(note = "renamed to `for_tick_ms`")]
+    #[must_use]
+    pub fn for_ticks_of(milliseconds: u64) -> Self {
+        Self::for_tick_ms(milliseconds)
     }
 }

@@ -33,9 +33,11 @@ mod writes;
 pub use apply::{CommandResult, LongEntry};
 pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
-pub use deprecated::{Answered, LeaseAnswer, LeaseQuestion, Parcel, ParcelError, TooManyQuestions};
+pub use deprecated::{
+    Answered, LeaseAnswer, LeaseQuestion, Measured, Parcel, ParcelError, TooManyQuestions,
+};
 pub use error::NodeError;
-pub use measured::{AppliedCommands, Measured, Transfer, TransferStep};
+pub use measured::{AppliedCommands, Measurements, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
 pub use node::{
     AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 /// Measurements that the node adds and the host drains after each turn.
 #[derive(Debug, Default)]
-pub struct Measured {
+pub struct Measurements {
     /// The host's clock. If it is `None`, nothing is recorded.
     pub clock: Option<fn() -> Instant>,
     /// Applied commands. Consecutive commands of the same kind and outcome share one item.
@@ -25,7 +25,7 @@ pub struct Measured {
     pub checkpoints: Vec<CheckpointReason>,
 }
 
-impl Measured {
+impl Measurements {
     /// The current time, or `None` if the host does not measure.
     pub(crate) fn begin(&self) -> Option<Instant> {
         self.clock.map(|now| now())

@@ -88,9 +88,9 @@ impl Backend for Caller<'_> {
         }
     }
 
-    async fn picture(&self) -> Result<ClusterState, ApiError> {
+    async fn cluster_state(&self) -> Result<ClusterState, ApiError> {
         self.call(maintenance_methods::STATUS, Bytes::new()).await?;
-        Rc::clone(&self.console.survey).picture().await
+        Rc::clone(&self.console.survey).cluster_state().await
     }
 }
 

@@ -210,7 +210,7 @@ impl Calls {
         // A message with a reservation needs the connection window to finish.
         let holds = is_exhausted && self.inflow.ready >= HOLD_BYTES && self.inflow.reserved == 0;
         if holds != std::mem::replace(&mut self.inflow.holds_window, holds) {
-            self.connection.hold_receiving(holds);
+            self.connection.pause_window_updates(holds);
         }
     }
 

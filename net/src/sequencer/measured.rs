@@ -4,7 +4,7 @@ use crate::metrics::{
     Count, Gauge, Time, TimedDisk, adjust_gauge, begin_transfer, count, count_checkpoint,
     end_transfer, milliseconds, observe, record_applied,
 };
-use reeve_node::{Measured, Node, Transfer, TransferStep, Turn};
+use reeve_node::{Measurements, Node, Transfer, TransferStep, Turn};
 use std::{
     mem::take,
     time::{Duration, Instant, SystemTime},
@@ -18,7 +18,7 @@ pub(super) fn measured_turn() -> Turn {
 }
 
 /// Drains a turn's measurements into the metrics.
-pub(super) fn count_measured(measured: &mut Measured) {
+pub(super) fn count_measured(measured: &mut Measurements) {
     let amount: u64 = measured.applied.iter().map(|commands| commands.count).sum();
     // Applying one entry may take many turns, so accumulate the elapsed time until an entry finishes.
     if let Ok(amount @ 1..) = u32::try_from(amount) {

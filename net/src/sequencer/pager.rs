@@ -113,7 +113,7 @@ impl Pager {
             crate::reactor::sleep(host.thread_delay()).await;
             return Ok(self.space.load_pages(&faults)?);
         }
-        if is_small(&faults) && self.space.bring_in_cached(&faults)? {
+        if is_small(&faults) && self.space.load_cached_pages(&faults)? {
             return Ok(());
         }
         let reply = Arc::new(ThreadReply::default());

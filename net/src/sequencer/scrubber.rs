@@ -124,7 +124,7 @@ fn run(shared: &Shared) {
         }
         let mut walk = lock(shared);
         if now >= expiry {
-            walk.space.expire_checks();
+            walk.space.expire_verifications();
             expiry = now + time_to_expiry(&walk.space);
         }
         if now < next_poll {

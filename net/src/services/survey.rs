@@ -133,17 +133,17 @@ impl Surveyor {
         let thread = std::thread::Builder::new().name("survey".to_owned());
         let spawned = thread.spawn(move || sender.send(query_all()));
         spawned.map_err(|error| Status::unavailable(format!("cannot start a thread: {error}")))?;
-        let mut picture = ClusterState {
+        let mut cluster_state = ClusterState {
             members: reply.wait().await,
             ..ClusterState::default()
         };
-        picture.alarms = picture.alarms_in_statuses();
-        Ok(picture)
+        cluster_state.alarms = cluster_state.alarms_in_statuses();
+        Ok(cluster_state)
     }
 }
 
 impl Survey for Surveyor {
-    fn picture(self: Rc<Self>) -> SurveyFuture {
+    fn cluster_state(self: Rc<Self>) -> SurveyFuture {
         Box::pin(async move {
             let is_stale = match &*self.state.borrow() {
                 State::Idle => true,
@@ -155,14 +155,16 @@ impl Survey for Surveyor {
                 // The task is detached, because other requests wait for its result even if this request is canceled.
                 let surveyor = Rc::clone(&self);
                 let task = async move {
-                    let picture = surveyor.survey().await.map_err(ApiError::from);
-                    surveyor.state.replace(State::Done(Instant::now(), picture));
+                    let cluster_state = surveyor.survey().await.map_err(ApiError::from);
+                    surveyor
+                        .state
+                        .replace(State::Done(Instant::now(), cluster_state));
                 };
                 reactor::spawn(task).detach();
             }
             loop {
-                if let State::Done(_, picture) = &*self.state.borrow() {
-                    return picture.clone();
+                if let State::Done(_, cluster_state) = &*self.state.borrow() {
+                    return cluster_state.clone();
                 }
                 reactor::sleep(POLL_INTERVAL).await;
             }

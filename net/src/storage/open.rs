@@ -120,7 +120,7 @@ pub(crate) fn open_storage(
     disk.hold(&locks.files())?;
     let mut disk = OptionalFsync::new(disk);
     if config.unsafe_no_fsync {
-        disk.disable();
+        disk.disable_fsync();
     }
     let mut disk = TimedDisk::new(disk);
     // Entries in the checkpoint are not replayed. An unreadable page file is reported later, when it is opened.

@@ -30,7 +30,7 @@ pub struct Subject<'a> {
     /// Days from now until the certificate expires. Negative for an expired one.
     pub days: i64,
     /// Whether the certificate is valid for client authentication as well as server authentication.
-    pub dials: bool,
+    pub client_auth: bool,
 }
 
 impl Subject<'_> {
@@ -41,7 +41,7 @@ impl Subject<'_> {
         hosts: &["127.0.0.1"],
         serial: 7,
         days: 30,
-        dials: true,
+        client_auth: true,
     };
 }
 
@@ -118,7 +118,7 @@ impl CertificateAuthority {
         parameters.not_before = now - Duration::days(60);
         parameters.not_after = now + Duration::days(subject.days);
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        if subject.dials {
+        if subject.client_auth {
             let usages = &mut parameters.extended_key_usages;
             usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }

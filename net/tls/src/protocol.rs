@@ -51,7 +51,7 @@ pub enum ProtocolError {
     UnknownSuite(String),
     /// TLS 1.3 is disabled, and the list has no secure suite for TLS 1.2.
     #[error("no supported TLS 1.2 cipher suite in {0:?}; supported: {all}", all = supported_names())]
-    NoSuiteLeft(String),
+    NoSecureSuite(String),
 }
 
 /// The enabled protocol versions and cipher suites. The default enables all.
@@ -97,7 +97,7 @@ impl Protocol {
             suites.is_empty() || is_tls13(suite) || suites.iter().any(|name| is_named(suite, name))
         });
         if max < Version::Tls13 && provider.cipher_suites.iter().all(is_tls13) {
-            return Err(ProtocolError::NoSuiteLeft(suites.join(",")));
+            return Err(ProtocolError::NoSecureSuite(suites.join(",")));
         }
         let versions = [(Version::Tls12, &TLS12), (Version::Tls13, &TLS13)]
             .into_iter()
@@ -161,7 +161,7 @@ mod tests {
         assert_eq!(select(&[cbc], Version::Tls13), Ok((0, 1)));
         assert_eq!(
             select(&[cbc], Version::Tls12),
-            Err(ProtocolError::NoSuiteLeft(cbc.to_owned()))
+            Err(ProtocolError::NoSecureSuite(cbc.to_owned()))
         );
         assert_eq!(
             select(&[good, "TLS_NONSENSE"], Version::Tls13),

@@ -271,7 +271,7 @@ impl Server {
     pub(crate) fn leader_and_follower(&self) -> LabResult<(String, String)> {
         let (mut leader, mut follower) = (None, None);
         for member in 0..self.members.len() {
-            let slot = if self.client_of(member)?.status()?.leads() {
+            let slot = if self.client_of(member)?.status()?.is_leader() {
                 &mut leader
             } else {
                 &mut follower

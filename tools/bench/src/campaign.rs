@@ -21,7 +21,7 @@ pub fn prepare(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<Serve
     let options = workload.run_options();
     // Validate the options before contacting a server. The store's current revision is not known yet.
     let plan = Plan::new(&with_rate(workload, None), || Ok(i64::MAX))?;
-    let servers = Servers::reach(&options.target)?;
+    let servers = Servers::connect(&options.target)?;
     let endpoints = &servers.target.endpoints;
     if let Some(unused) = endpoints
         .get(options.conns..)

@@ -66,3 +66,36 @@ impl crate::session::Caller<'_> {
         self.connection()
     }
 }
+
+impl crate::result::RunResult {
+    /// Old name of [`Self::longest_response_gaps`].
+    #[deprecated(note = "use `longest_response_gaps`")]
+    #[must_use]
+    pub fn longest_silences(&self) -> String {
+        self.longest_response_gaps()
+    }
+}
+
+impl crate::servers::Servers {
+    /// Old name of [`Self::connect`].
+    #[deprecated(note = "use `connect`")]
+    #[allow(clippy::missing_errors_doc)]
+    pub fn reach(options: &crate::options::TargetOptions) -> crate::error::BenchResult<Self> {
+        Self::connect(options)
+    }
+}
+
+impl crate::messages::responses::ServerStatus {
+    /// Old name of [`Self::is_leader`].
+    #[deprecated(note = "use `is_leader`")]
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.is_leader()
+    }
+}
+
+impl crate::storm::StormDriver {
+    /// Old name of [`Self::FIRST_RESPONSE`].
+    #[deprecated(note = "use `FIRST_RESPONSE`")]
+    pub const FIRST_ANSWER: usize = Self::FIRST_RESPONSE;
+}

@@ -271,7 +271,7 @@ impl RunResult {
 
     /// Formats the longest gap between responses, overall and, if there are several operations, for each one.
     #[must_use]
-    pub fn longest_silences(&self) -> String {
+    pub fn longest_response_gaps(&self) -> String {
         let answered = self.operations.iter().filter(|one| one.count > 0);
         let each: Vec<String> = answered
             .map(|one| format!("{} {:.1} ms", one.name, one.longest_silence_ms))

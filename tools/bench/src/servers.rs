@@ -30,7 +30,7 @@ impl Servers {
     ///
     /// # Errors
     /// [`BenchError`] if the endpoints are not etcd v3 servers of a single cluster, or authentication fails.
-    pub fn reach(options: &TargetOptions) -> BenchResult<Self> {
+    pub fn connect(options: &TargetOptions) -> BenchResult<Self> {
         let files = TlsFiles {
             cacert: options.cacert.clone(),
             cert: options.cert.clone(),
@@ -123,7 +123,7 @@ fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<ServerStatus>
 
 /// Removes all endpoints and statuses except the leader's.
 fn keep_leader(target: &mut Target, statuses: &mut Vec<ServerStatus>) -> BenchResult<()> {
-    let Some(leader) = statuses.iter().position(ServerStatus::leads) else {
+    let Some(leader) = statuses.iter().position(ServerStatus::is_leader) else {
         let text = "--target-leader: none of the endpoints is the leader";
         return Err(BenchError::Options(text.into()));
     };

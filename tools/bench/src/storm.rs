@@ -42,7 +42,7 @@ impl StormDriver {
     /// Operation index for the time from the start of connecting to the server's SETTINGS frame.
     pub const CONNECT: usize = 0;
     /// Operation index for the time from the start of connecting to the response to the first read.
-    pub const FIRST_ANSWER: usize = 1;
+    pub const FIRST_RESPONSE: usize = 1;
 
     /// Creates a driver whose `clients` each own a connection and read `key`.
     #[must_use]
@@ -114,14 +114,14 @@ impl Driver for StormDriver {
             self.succeeded += 1;
             self.failing_since = None;
             if let Some(meter) = &mut self.meter {
-                meter.completed(Self::FIRST_ANSWER, pool.opened_at(connection), now);
+                meter.completed(Self::FIRST_RESPONSE, pool.opened_at(connection), now);
                 if let Some(left) = &mut self.total {
                     *left = left.saturating_sub(1);
                 }
             }
             self.free_at[connection] = Some(now);
         } else {
-            self.count_failure(Self::FIRST_ANSWER, &status.to_string(), now);
+            self.count_failure(Self::FIRST_RESPONSE, &status.to_string(), now);
             self.free_at[connection] = Some(now + RETRY_DELAY);
         }
         pool.close(connection);

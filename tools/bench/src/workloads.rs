@@ -350,7 +350,7 @@ impl Plan {
                 make,
             }],
             to_load: Vec::new(),
-            cost_per: Some(StormDriver::FIRST_ANSWER),
+            cost_per: Some(StormDriver::FIRST_RESPONSE),
         })
     }
 }

@@ -124,7 +124,7 @@ impl Server {
         let (head, body) = request.into_parts();
         let secret = head.headers.get(GUARD_HEADER);
         let secret = secret.filter(|_| head.method == Method::POST);
-        let secret = secret.ok_or(ApiError::Foreign)?.as_bytes();
+        let secret = secret.ok_or(ApiError::CrossSite)?.as_bytes();
         let name = head.uri.path().strip_prefix(API);
         if name == Some("session") {
             let session = self.access.redeem(secret)?;

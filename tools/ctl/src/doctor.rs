@@ -66,7 +66,7 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
         (Some(_), false) => "follower",
         (None, _) => "unreachable",
     };
-    let behind = status.and_then(|status| cluster_state.behind(status));
+    let behind = status.and_then(|status| cluster_state.apply_lag(status));
     let fsync = member
         .wal_fsync_latency()
         .map(|latency| format!("{:.0} ms", latency.p99 * 1000.0));

@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, sizes, source, state};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::pages::{PageSource, Stop};
-use reeve_engine::snapshot::{BuilderOptions, Building, SnapshotBuilder, SnapshotReader};
+use reeve_engine::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
 use std::io;
 use std::path::Path;
 
@@ -43,8 +43,8 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
     let mut stream = SnapshotReader::new();
     loop {
         match step_builder(&mut builder, &mut disk, path)? {
-            Building::Hungry => {}
-            Building::Durable => break,
+            BuildStatus::Hungry => {}
+            BuildStatus::Durable => break,
             _ => continue,
         }
         let mut chunk = Vec::new();
@@ -83,14 +83,14 @@ fn step_builder(
     builder: &mut SnapshotBuilder,
     disk: &mut FileDisk,
     path: &Path,
-) -> Result<Building, Failure> {
+) -> Result<BuildStatus, Failure> {
     let mut open = |path: &Path| -> io::Result<Box<dyn PageSource>> {
         let source = source(path).map_err(|error| io::Error::other(error.to_string()))?;
         Ok(source)
     };
     let building = builder.step(disk, &mut open);
     let building = building.map_err(|error| Failure::at(path, error))?;
-    if building == Building::Waiting {
+    if building == BuildStatus::Waiting {
         let mut completions = Vec::new();
         disk.wait(&mut completions);
         for completion in completions {

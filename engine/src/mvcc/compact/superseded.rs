@@ -134,7 +134,7 @@ impl Superseded {
     }
 
     fn gather_from_next(&mut self, view: &impl View, target: i64) -> Outcome<()> {
-        let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
+        let mut cursor = view.cursor(TreeId::Revisions).for_full_scan();
         let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(current_entry) = entry {
             let (key, record) = (&*current_entry.key()?, current_entry.record());

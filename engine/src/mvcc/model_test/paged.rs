@@ -129,7 +129,7 @@ impl File {
             self.job = if self.random.one_in(2) {
                 store.begin_spill(plan)
             } else {
-                store.begin_advance(plan)
+                store.begin_write_back(plan)
             };
         }
         outcome

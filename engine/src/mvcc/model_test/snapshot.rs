@@ -9,7 +9,7 @@ use crate::disk::{Disk, SimulatedDevice};
 use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, Thoroughness};
 use crate::pages::{PAGE_BYTES, PageSource, SimulatedSource, Stop};
 use crate::rows::{Budget, Step};
-use crate::snapshot::{BuilderOptions, Building, SnapshotBuilder, SnapshotReader};
+use crate::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
 
 /// The results of Hash and HashKV for a store.
 fn hashes(store: &Store) -> (u32, u32) {
@@ -88,11 +88,11 @@ impl Member {
         let (mut walk, mut is_complete) = (SnapshotReader::new(), false);
         loop {
             match builder.step(&mut disk, &mut source).unwrap() {
-                Building::Hungry if is_complete => {
+                BuildStatus::Hungry if is_complete => {
                     let applied = (state.applied_index, state.applied_term);
                     builder.finish(walk.summary(), applied);
                 }
-                Building::Hungry => {
+                BuildStatus::Hungry => {
                     let mut bytes = Vec::new();
                     while !is_complete && bytes.len() < 3000 {
                         let view = reader.view_pinned(&pin).unwrap();
@@ -107,16 +107,16 @@ impl Member {
                     }
                     builder.feed(&bytes);
                 }
-                Building::Waiting => {
+                BuildStatus::Waiting => {
                     let mut completions = Vec::new();
                     disk.wait(&mut completions);
                     completions
                         .into_iter()
                         .for_each(|completion| builder.on_completion(completion));
                 }
-                Building::Durable => break,
-                Building::Busy => {}
-                Building::Gone => panic!("the builder gave up unexpectedly"),
+                BuildStatus::Durable => break,
+                BuildStatus::Busy => {}
+                BuildStatus::Gone => panic!("the builder gave up unexpectedly"),
             }
         }
         let (store, _) = builder.into_store().unwrap();

@@ -272,7 +272,7 @@ impl Connection {
 
     /// Stops or resumes replenishing the connection window. The application stops it when its memory for requests is exhausted.
     /// Data in flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
-    pub fn hold_receiving(&mut self, hold: bool) {
+    pub fn pause_window_updates(&mut self, hold: bool) {
         self.receive_held = hold;
         if self.error.is_none() {
             self.credit_connection();

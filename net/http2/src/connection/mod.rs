@@ -262,6 +262,6 @@ impl Connection {
 
     /// Whether the application should read more input. False while too much output waits for the client.
     pub fn wants_input(&self) -> bool {
-        self.error.is_none() && self.output.len() < crate::limits::OUTPUT_ROOM_BYTES
+        self.error.is_none() && self.output.len() < crate::limits::OUTPUT_HIGH_WATER_BYTES
     }
 }

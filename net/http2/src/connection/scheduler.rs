@@ -7,7 +7,7 @@
 
 use super::{Connection, Event};
 use crate::{
-    limits::{OUTPUT_ROOM_BYTES, TURN_BYTES},
+    limits::{OUTPUT_HIGH_WATER_BYTES, TURN_BYTES},
     streams::{Stream, StreamHandle, Streams},
 };
 use std::collections::VecDeque;
@@ -125,7 +125,7 @@ impl Connection {
     #[inline]
     pub(super) fn free_bytes(&self) -> usize {
         let window = usize::try_from(self.send_window).unwrap_or_default();
-        let output_space = OUTPUT_ROOM_BYTES.saturating_sub(self.output.len());
+        let output_space = OUTPUT_HIGH_WATER_BYTES.saturating_sub(self.output.len());
         window
             .min(output_space)
             .saturating_sub(self.scheduler.reserved)

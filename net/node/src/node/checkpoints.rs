@@ -436,7 +436,7 @@ impl<D: Disk> Node<D> {
         } else if !is_required
             && self.store.settled_bytes() >= self.options.checkpoints.settled_bytes
         {
-            self.checkpoints.job = self.store.begin_advance(self.write_plan());
+            self.checkpoints.job = self.store.begin_write_back(self.write_plan());
             self.checkpoints.waits_for_disk = false;
         }
         if self.checkpoints.job.is_some() {
@@ -537,13 +537,13 @@ impl<D: Disk> Node<D> {
             if now_ms < at {
                 return Ok(());
             }
-            job.begin_again();
+            job.restart();
             checkpoints.overwrite_space = OverwriteSpace::Retrying;
         }
         let before = job.written_bytes();
         job.sync_after(slice.sync_bytes);
         if slice.is_urgent {
-            job.hurry();
+            job.raise_queue_depth();
         }
         let progress = job.step(&mut self.disk, slice.bytes);
         self.pace.spend(job.written_bytes().saturating_sub(before));

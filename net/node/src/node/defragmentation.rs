@@ -143,12 +143,12 @@ impl<D: Disk> Node<D> {
                     return Ok(());
                 }
                 let current_length = self.store.file_bytes();
-                if let Some(length) = self.store.cut_file() {
+                if let Some(length) = self.store.shrink_file() {
                     self.checkpoints.schedule_truncation(current_length, length);
                 }
                 // Always try a second pass, even if the first moved nothing: the pages that blocked it may be free now.
                 let is_first = self.defragmentation.passes_left == MAX_PASSES - 1;
-                let needs_another_pass = (has_moved || is_first) && self.store.is_scattered();
+                let needs_another_pass = (has_moved || is_first) && self.store.is_fragmented();
                 if needs_another_pass && self.defragmentation.passes_left > 0 {
                     self.begin_pass();
                     turn.work_left = true;
@@ -182,7 +182,7 @@ impl<D: Disk> Node<D> {
         match step {
             Ok(None) => {}
             Ok(Some(moved)) => {
-                self.defragmentation.run_pages = task.in_runs();
+                self.defragmentation.run_pages = task.run_pages();
                 self.defragmentation.stage = await_checkpoints(moved > 0);
             }
             Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),

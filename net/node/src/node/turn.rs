@@ -2,7 +2,7 @@
 
 use super::leases::LeaseResponse;
 use crate::apply::{CommandResult, LongEntry};
-use crate::measured::Measured;
+use crate::measured::Measurements;
 use crate::membership::MembersChanged;
 use crate::node_message::NodeMessage;
 use reeve_engine::auth::TokenChange;
@@ -76,5 +76,5 @@ pub struct Turn {
     /// counter too.
     pub leases_expired: u64,
     /// Further counters and timings, which the host drains.
-    pub measured: Measured,
+    pub measured: Measurements,
 }

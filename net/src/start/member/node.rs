@@ -179,7 +179,7 @@ impl Member {
                 ..checkpoints
             },
             large_store_keys: LARGE_STORE_KEYS,
-            snapshots: SnapshotOptions::for_ticks_of(config.heartbeat_interval),
+            snapshots: SnapshotOptions::for_tick_ms(config.heartbeat_interval),
             comparison_ticks: self.comparison_ticks(),
             // The auto-compaction flags were validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),

@@ -46,7 +46,7 @@ pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
     let threads = (processors - 1).clamp(1, MAX_THREADS);
     let reader = started.node.reader();
     // Each prefetch thread keeps one window in memory, and the replay keeps another.
-    let fitting = reader.space().scattered_pages() / PAGES_PER_COMMAND / (threads + 1);
+    let fitting = reader.space().worst_case_cache_pages() / PAGES_PER_COMMAND / (threads + 1);
     let window = fitting.clamp(1, WINDOW).min(commands.len());
     // Record the file's modification state now. Otherwise the first check for external writes would invalidate all prefetched
     // pages, and they would be verified again.

@@ -58,9 +58,9 @@ impl Pki {
 
     /// Like `arguments`, but with separate server and client certificates.
     fn with_separate_client_certificate(&self, member: usize) -> Vec<String> {
-        let issue = |file: &str, dials| {
+        let issue = |file: &str, client_auth| {
             let subject = Subject {
-                dials,
+                client_auth,
                 ..Subject::LOCAL
             };
             let file = format!("{}-{file}", name(member));

@@ -51,7 +51,7 @@ pub(crate) fn run(
 ) -> BenchResult<()> {
     options.check(run)?;
     run.output.json.as_deref().map_or(Ok(()), check_writable)?;
-    let servers = Servers::reach(&run.target)?;
+    let servers = Servers::connect(&run.target)?;
     let objects = Objects::new(&run.data.key_prefix, options.incompressible);
     let objects = Arc::new(objects.with_versions(!options.no_key_versions));
     let mut report = Report::default();

@@ -182,7 +182,7 @@ impl ServerStatus {
 
     /// Whether this member is the leader.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.leader != 0 && self.leader == self.member
     }
 }

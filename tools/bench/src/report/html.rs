@@ -272,7 +272,7 @@ fn costs(result: &RunResult) -> String {
 fn remarks(result: &RunResult) -> String {
     let mut text = format!(
         "<h2>Remarks</h2><ul><li>Longest time without a response: {}",
-        escape(&result.longest_silences())
+        escape(&result.longest_response_gaps())
     );
     if let Some((p50, p99)) = result.lateness_us {
         let _ = write!(

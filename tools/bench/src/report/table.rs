@@ -115,7 +115,7 @@ pub fn run(result: &RunResult) -> String {
     costs(result, &mut push);
     push(format!(
         "longest time without a response: {}",
-        result.longest_silences()
+        result.longest_response_gaps()
     ));
     if let Some((p50, p99)) = result.lateness_us {
         push(format!(

@@ -39,7 +39,7 @@ pub fn verify(options: &VerifyOptions, stop: &Arc<AtomicBool>) -> BenchResult<()
     if let Some(path) = &options.history {
         check_writable(path)?;
     }
-    let servers = Servers::reach(&options.target)?;
+    let servers = Servers::connect(&options.target)?;
     let history = record(options, &servers, stop)?;
     if let Some(path) = &options.history {
         write_history(path, &history)?;

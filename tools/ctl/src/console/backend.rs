@@ -184,7 +184,7 @@ impl Backend for Caller {
         }
     }
 
-    async fn picture(&self) -> Result<ClusterState, ApiError> {
+    async fn cluster_state(&self) -> Result<ClusterState, ApiError> {
         // Check the permission for Status first. Otherwise a permission error would make every member look unreachable.
         self.call(maintenance_methods::STATUS, Bytes::new()).await?;
         let list = self
@@ -209,17 +209,17 @@ impl Backend for Caller {
         let queries: Vec<_> = members
             .map(|member| spawn_local(self.clone().query(member)))
             .collect();
-        let mut picture = ClusterState {
+        let mut cluster_state = ClusterState {
             own_certificates: doctor::own_certificates(&self.cluster.globals),
             ..ClusterState::default()
         };
         for query in queries {
-            picture
+            cluster_state
                 .members
                 .push(query.await.map_err(|_| ApiError::BadResponse)?);
         }
-        picture.alarms = picture.alarms_in_statuses();
-        Ok(picture)
+        cluster_state.alarms = cluster_state.alarms_in_statuses();
+        Ok(cluster_state)
     }
 }
 

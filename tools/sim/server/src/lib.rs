@@ -21,6 +21,6 @@ mod scenario;
 mod scheduler;
 mod world;
 
-pub use options::{FAULT_NAMES, Trait};
+pub use options::{FAULT_NAMES, SeedProperty};
 pub use report::{Check, Finding, Summary};
 pub use run::{Run, planted_bugs, run_seeds, silence_servers};

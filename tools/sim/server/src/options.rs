@@ -133,7 +133,7 @@ pub(crate) struct Options {
 
 /// A property of a seed's options. A search for a planted bug can skip the seeds that lack what the bug needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trait {
+pub enum SeedProperty {
     /// More than one member, and at least 5 ms between members.
     Latency,
     /// No faults.
@@ -218,33 +218,35 @@ impl Options {
         }
     }
 
-    pub(crate) fn has(&self, wanted: Trait) -> bool {
+    pub(crate) fn has(&self, wanted: SeedProperty) -> bool {
         let workload = &self.workload;
         match wanted {
-            Trait::Latency => self.voters > 1 && self.hardware.peer_latency >= 10 * MILLISECOND,
-            Trait::NoFaults => self.is_fault_free(),
-            Trait::OnlyLinkResets => self.faults == [Fault::LinkReset],
-            Trait::Snapshots => {
+            SeedProperty::Latency => {
+                self.voters > 1 && self.hardware.peer_latency >= 10 * MILLISECOND
+            }
+            SeedProperty::NoFaults => self.is_fault_free(),
+            SeedProperty::OnlyLinkResets => self.faults == [Fault::LinkReset],
+            SeedProperty::Snapshots => {
                 self.voters > 1
                     && self.faults.len() > 1
                     && self.storage.snapshot_count <= 20
                     && self.storage.catchup_entries <= 10
             }
-            Trait::Crashes => {
+            SeedProperty::Crashes => {
                 self.faults.contains(&Fault::Kill) || self.faults.contains(&Fault::PowerLoss)
             }
-            Trait::LongReplays => self.storage.snapshot_count >= 10_000,
-            Trait::Partitions => self.faults.contains(&Fault::Partition),
-            Trait::Auth => workload.has_auth,
-            Trait::Compactions => workload.has_compactions,
-            Trait::Leases => workload.leases > 0,
-            Trait::ManyLeases => workload.leases >= 100,
-            Trait::Locks => workload.lockers > 0,
-            Trait::ManyKeys => workload.keys_per_zone >= 500,
-            Trait::LargeValues => workload.max_value_bytes == LARGE_VALUE_BYTES,
-            Trait::SlowReaders => workload.has_slow_readers,
-            Trait::Watches => workload.watch_streams > 0,
-            Trait::ManyWatchers => workload.abandoned_watchers >= 1000,
+            SeedProperty::LongReplays => self.storage.snapshot_count >= 10_000,
+            SeedProperty::Partitions => self.faults.contains(&Fault::Partition),
+            SeedProperty::Auth => workload.has_auth,
+            SeedProperty::Compactions => workload.has_compactions,
+            SeedProperty::Leases => workload.leases > 0,
+            SeedProperty::ManyLeases => workload.leases >= 100,
+            SeedProperty::Locks => workload.lockers > 0,
+            SeedProperty::ManyKeys => workload.keys_per_zone >= 500,
+            SeedProperty::LargeValues => workload.max_value_bytes == LARGE_VALUE_BYTES,
+            SeedProperty::SlowReaders => workload.has_slow_readers,
+            SeedProperty::Watches => workload.watch_streams > 0,
+            SeedProperty::ManyWatchers => workload.abandoned_watchers >= 1000,
         }
     }
 

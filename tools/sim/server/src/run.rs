@@ -1,6 +1,6 @@
 //! Runs seeds, each on a thread of its own.
 
-use crate::options::{Options, Trait};
+use crate::options::{Options, SeedProperty};
 use crate::report::{self, Check, Finding, Summary, fail};
 use crate::world::World;
 use crate::{random, scenario, scheduler};
@@ -66,7 +66,7 @@ impl Run {
 
     /// Whether the seed's options have all these traits.
     #[must_use]
-    pub fn has(&self, traits: &[Trait]) -> bool {
+    pub fn has(&self, traits: &[SeedProperty]) -> bool {
         random::seed(self.seed);
         let options = Options::draw(Planted::default());
         traits.iter().all(|wanted| options.has(*wanted))

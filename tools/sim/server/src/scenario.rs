@@ -2,7 +2,7 @@
 
 use crate::checks::{User, ZONES};
 use crate::clients::{Client, auth, demanding, get_all, kv, leases, operator, put, watches};
-use crate::options::{Fault, Trait};
+use crate::options::{Fault, SeedProperty};
 use crate::random::{chance, pick};
 use crate::report::{self, Check, fail};
 use crate::scheduler::{self, MILLISECOND, SECOND, now, sleep, spawn, timeout};
@@ -184,7 +184,7 @@ async fn read_every_member(world: &Rc<World>) {
 /// Checks that the leader does not change without faults, and that link resets cause no election storm.
 fn check_elections(world: &World, elections: u64, faults: u64) {
     report::count_many("elections", elections);
-    if world.options.has(Trait::OnlyLinkResets) {
+    if world.options.has(SeedProperty::OnlyLinkResets) {
         report::count_many("link resets without other faults", faults);
         report::count_many("elections after link resets", elections);
         // A follower whose handshake is reset assumes the leader is down, so a reset during a reconnection can cause an election.

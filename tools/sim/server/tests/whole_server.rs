@@ -6,11 +6,13 @@
     reason = "a test's failure is a panic"
 )]
 
-use reeve_server_sim::Trait::{
+use reeve_server_sim::SeedProperty::{
     Auth, Compactions, Crashes, LargeValues, Latency, Leases, Locks, LongReplays, ManyKeys,
     ManyLeases, ManyWatchers, NoFaults, OnlyLinkResets, SlowReaders, Snapshots, Watches,
 };
-use reeve_server_sim::{Check, FAULT_NAMES, Run, Summary, Trait, run_seeds, silence_servers};
+use reeve_server_sim::{
+    Check, FAULT_NAMES, Run, SeedProperty, Summary, run_seeds, silence_servers,
+};
 use std::ops::{ControlFlow, Range};
 
 /// The number of fixed seeds in an ordinary run, and in a thorough one (`REEVE_THOROUGH`, as in CI).
@@ -50,7 +52,7 @@ fn is_thorough() -> bool {
 }
 
 /// The first seeds, up to [`SEEDS_PER_BUG`], that have all `traits`.
-fn runs_with(traits: &[Trait]) -> impl Iterator<Item = Run> {
+fn runs_with(traits: &[SeedProperty]) -> impl Iterator<Item = Run> {
     silence_servers().unwrap();
     let runs = (1..=SEEDS_PER_BUG).map(|seed| Run {
         seed,
@@ -127,7 +129,7 @@ fn link_resets_cause_no_election_storm() {
 
 /// Checks that one of the first [`SEEDS_PER_BUG`] seeds fails one of `checks` with a planted bug. To save time, only the seeds with
 /// `traits` are run.
-fn check_planted(bug: &str, checks: &[Check], traits: &[Trait]) {
+fn check_planted(bug: &str, checks: &[Check], traits: &[SeedProperty]) {
     if !is_thorough() || !cfg!(debug_assertions) {
         return println!("skipped: {bug} requires REEVE_THOROUGH=1 and debug assertions");
     }

@@ -15,7 +15,7 @@ use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
 use reeve_engine::mvcc::{Budget, Step};
 use reeve_engine::pages::Stop;
-use reeve_engine::snapshot::{BuildError, BuilderOptions, Building, SnapshotBuilder};
+use reeve_engine::snapshot::{BuildError, BuildStatus, BuilderOptions, SnapshotBuilder};
 use reeve_raft::{Body, MemberId, Message, SnapshotPoint, StepError};
 use std::collections::BTreeMap;
 
@@ -347,13 +347,13 @@ impl<D: Disk> Node<D> {
             .builder
             .step(&mut self.disk, &mut |path| files.source(path));
         match stepped {
-            Ok(Building::Waiting) => {}
-            Ok(Building::Hungry) => {
+            Ok(BuildStatus::Waiting) => {}
+            Ok(BuildStatus::Hungry) => {
                 // The next part may already be buffered.
                 turn.work_left |= receiving.buffered.contains_key(&receiving.next);
             }
-            Ok(Building::Busy) => turn.work_left = true,
-            Ok(Building::Durable) => {
+            Ok(BuildStatus::Busy) => turn.work_left = true,
+            Ok(BuildStatus::Durable) => {
                 let lessor = Lessor::new(LessorOptions {
                     minimum_ttl: self.options.minimum_lease_ttl,
                     retry_ms: self.options.lease_retry_ms,
@@ -361,7 +361,7 @@ impl<D: Disk> Node<D> {
                 receiving.stage = Stage::Leases(Box::new((lessor, LessorLoad::default())));
                 turn.work_left = true;
             }
-            Ok(Building::Gone) => {
+            Ok(BuildStatus::Gone) => {
                 let from = receiving.from;
                 self.incoming.receiving = None;
                 self.incoming.record_transfer(from, TransferStep::Failed);

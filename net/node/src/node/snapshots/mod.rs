@@ -66,7 +66,7 @@ impl SnapshotOptions {
     /// The defaults for a tick of the given length: at most 80 MiB/s, a resend after 500 ms, a timeout after 10 s of silence, a
     /// maximum duration of 30 minutes, a backoff from 2 s to 1 minute, and 4 GiB of pinned pages.
     #[must_use]
-    pub fn for_ticks_of(milliseconds: u64) -> Self {
+    pub fn for_tick_ms(milliseconds: u64) -> Self {
         let tick_ms = milliseconds.max(1);
         let ticks = |ms: u64| ms.div_ceil(tick_ms).max(1);
         let part_bytes = 64 << 10;
@@ -89,7 +89,7 @@ impl SnapshotOptions {
 impl Default for SnapshotOptions {
     /// The defaults for a tick of 100 ms.
     fn default() -> Self {
-        SnapshotOptions::for_ticks_of(100)
+        SnapshotOptions::for_tick_ms(100)
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn rates_and_timeouts_do_not_depend_on_the_tick_length() {
         for tick_ms in [1, 10, 100, 500, 9_999] {
-            let options = SnapshotOptions::for_ticks_of(tick_ms);
+            let options = SnapshotOptions::for_tick_ms(tick_ms);
             let rate = options.bytes_per_tick * 1000 / tick_ms;
             let exact = BYTES_PER_SECOND - 1000..=BYTES_PER_SECOND;
             assert!(exact.contains(&rate), "{rate} bytes/s at {tick_ms} ms");

@@ -4,7 +4,7 @@ use super::client::{Client, ErrorOutcome, PASSWORD};
 use super::requests::{get, key, put, zone_range};
 use super::watches::{WatchClient, create_request};
 use crate::checks::{Grant, READ, User, WRITE, ZONES};
-use crate::options::{Fault, TOKEN_TTL, Trait};
+use crate::options::{Fault, SeedProperty, TOKEN_TTL};
 use crate::platform::Machine;
 use crate::random::{between, chance, pick};
 use crate::report::{self, fail};
@@ -244,7 +244,8 @@ async fn check_invalid(
 
 /// In a run with crashes, kills and restarts a member, so that it replays the login of a token that it has just rejected.
 fn restart(world: &World, machine: &Rc<Machine>) {
-    let has_crashes = world.options.has(Trait::Crashes) && world.phase.get() == Phase::Faults;
+    let has_crashes =
+        world.options.has(SeedProperty::Crashes) && world.phase.get() == Phase::Faults;
     if has_crashes && machine.is_running() {
         report::count(Fault::Kill.name());
         machine.kill();
