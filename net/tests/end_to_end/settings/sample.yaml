@@ -1,4 +1,4 @@
-# Settings as the file that is shipped beside etcd has them: every key, most of them empty.
+# Modelled on etcd's sample configuration file: every key is present, and most are empty.
 
 name: 'default'
 data-dir:
