@@ -175,7 +175,7 @@ fn a_scrub_finds_corruption_in_unread_pages() {
             Ok(steps)
         };
         let steps: u32 = round().unwrap();
-        assert!((5..100).contains(&steps), "{steps}");
+        assert!((5..100).contains(&steps), "unexpected step count: {steps}");
         rig.flip_mapped_bit(offset + 40);
         rig.device
             .corrupt(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
@@ -265,7 +265,10 @@ fn a_scrub_keeps_its_rate_when_values_exceed_the_step_budget() {
         rounds += usize::from(scrub.step(10).unwrap());
     }
     let expected = rounds * VALUES as usize * PAGES / 10;
-    assert!(steps.abs_diff(expected) <= expected / 8, "{steps}");
+    assert!(
+        steps.abs_diff(expected) <= expected / 8,
+        "unexpected step count: {steps}"
+    );
 }
 
 #[test]
@@ -286,5 +289,5 @@ fn a_scrub_stays_paced_when_few_pages_are_resident() {
     while !scrub.step(1).unwrap() {
         steps += 1;
     }
-    assert!((5..100).contains(&steps), "{steps}");
+    assert!((5..100).contains(&steps), "unexpected step count: {steps}");
 }

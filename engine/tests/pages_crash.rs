@@ -175,7 +175,10 @@ fn crash_startups(script: &Script, image: &SimulatedDevice, limit: u64, depth: u
             }
             let found = script.open_and_check(&after_crash, limit);
             let oldest = script.rig.store.oldest_checkpoint().applied_index;
-            assert!(found.is_some_and(|index| index >= oldest), "{found:?}");
+            assert!(
+                found.is_some_and(|index| index >= oldest),
+                "recovered a stale or unknown state: {found:?}"
+            );
         }
     }
     images
@@ -204,7 +207,7 @@ fn a_crash_during_startup_loses_no_checkpoint() {
         images
     });
     println!("{images} crash images of startups with an unreadable block");
-    assert!(images > 100, "{images}");
+    assert!(images > 100, "only {images} crash images");
 }
 
 /// Kills a startup between a write and its fsync, so that the write is visible but not durable. The next startup then loses power
@@ -255,7 +258,7 @@ fn a_killed_startup_followed_by_a_crash_loses_no_checkpoint() {
         }
         images
     });
-    assert!(images > 20, "{images}");
+    assert!(images > 20, "only {images} crash images");
 }
 
 #[test]
@@ -348,7 +351,7 @@ fn a_failure_of_any_operation_leaves_a_checkpoint() {
             .count() as u64
     });
     println!("{failed} operations failed in turn");
-    assert!(failed > 200, "{failed}");
+    assert!(failed > 200, "only {failed} faults were injected");
 }
 
 /// Injects a fault into one write of the page file. The returned flag is set once that write happens.
@@ -413,5 +416,5 @@ fn silent_write_faults_are_detected() {
         found.filter(|(_, found)| *found).count() as u64
     });
     println!("{found} silent faults were detected");
-    assert!(found > 100, "{found}");
+    assert!(found > 100, "only {found} faults were detected");
 }

@@ -109,6 +109,9 @@ fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
         batch_sizes.push(faults.len());
         store.space().load_pages(&faults).unwrap();
     }
-    assert!(batch_sizes.iter().sum::<usize>() > 50, "{batch_sizes:?}");
-    assert!(batch_sizes.len() < 5, "{batch_sizes:?}");
+    assert!(
+        batch_sizes.iter().sum::<usize>() > 50,
+        "batches too small: {batch_sizes:?}"
+    );
+    assert!(batch_sizes.len() < 5, "too many batches: {batch_sizes:?}");
 }

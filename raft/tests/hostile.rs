@@ -429,6 +429,6 @@ fn no_message_causes_a_panic() {
     let floor = SEEDS;
     assert!(
         led > floor && committed > floor && installed > floor && removed > floor / 20,
-        "{led} {committed} {installed} {removed}"
+        "low coverage: led {led}, committed {committed}, installed {installed}, removed {removed}"
     );
 }

@@ -47,7 +47,10 @@ fn only_a_large_store_uses_prefix_compression() {
     });
     // A cell and its slot take 80 bytes without prefix compression, and 19 bytes with it.
     assert_eq!(small, 20_000_u64.div_ceil(CAPACITY as u64 / 80));
-    assert!(large <= 20_000 * 21 / CAPACITY as u64, "{large}");
+    assert!(
+        large <= 20_000 * 21 / CAPACITY as u64,
+        "too many leaves: {large}"
+    );
 }
 
 #[test]
@@ -82,7 +85,7 @@ fn leaves_are_merged_after_their_rows_shrink() {
     }
     assert!(
         leaves(&store) * 4 < before,
-        "{} of {before}",
+        "{} of {before} leaves remain",
         leaves(&store)
     );
     assert_eq!(store.count_live(TreeId::Keys, &[], None).unwrap(), 20_000);

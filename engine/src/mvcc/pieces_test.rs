@@ -92,7 +92,10 @@ fn incompressible_values_of_any_size_have_little_space_overhead() {
         }
         let ratio = member.used_bytes() as f64 / logical as f64;
         println!("{length} bytes: {ratio:.3}");
-        assert!(ratio < 1.03 + 140.0 / length as f64, "{length}: {ratio}");
+        assert!(
+            ratio < 1.03 + 140.0 / length as f64,
+            "size ratio too high for length {length}: {ratio}"
+        );
     }
 }
 

@@ -577,7 +577,11 @@ mod tests {
             (estimate.purpose, estimate.deleted),
             (SpacePurpose::Deletion, 20)
         );
-        assert!(estimate.pages <= 4, "{}", estimate.pages);
+        assert!(
+            estimate.pages <= 4,
+            "estimate too high: {} pages",
+            estimate.pages
+        );
     }
 
     #[test]
@@ -598,11 +602,11 @@ mod tests {
                 assert_eq!(estimate.purpose, SpacePurpose::Growth);
                 assert!(
                     taken <= estimate.pages + copies,
-                    "{length}: {estimate:?}, {taken}"
+                    "estimate too low for length {length}: {estimate:?}, {taken} pages used"
                 );
                 assert!(
                     estimate.pages <= taken + 1,
-                    "{length}: {estimate:?}, {taken}"
+                    "estimate too high for length {length}: {estimate:?}, {taken} pages used"
                 );
                 estimate.runs
             };

@@ -225,6 +225,6 @@ mod tests {
                 recycler.keep(image, origin, &mut pool);
             }
         }
-        assert!(recycled > 5000, "{recycled}");
+        assert!(recycled > 5000, "only {recycled} buffers were recycled");
     }
 }

@@ -31,7 +31,11 @@ fn only_compressible_values_within_the_limits_are_compressed() {
             assert_eq!(unpacked_length(&packed), Some(length));
             assert!(unpack(&packed) == Some(value), "{length}");
             if compressible && (min..=max).contains(&length) {
-                assert!(packed.len() < length / 2, "{length}: {}", packed.len());
+                assert!(
+                    packed.len() < length / 2,
+                    "{length} bytes were packed into {}",
+                    packed.len()
+                );
             } else {
                 assert_eq!(packed.len(), length + 1);
             }

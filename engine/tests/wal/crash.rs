@@ -255,7 +255,10 @@ fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
         }
     }
     println!("{images} crash images of startups with an unreadable block");
-    assert!(images as usize > 200 * seeds.count(), "{images}");
+    assert!(
+        images as usize > 200 * seeds.count(),
+        "only {images} crash images"
+    );
 }
 
 /// Kills a recovery between a write and its fsync, so that the write is visible but not durable. The next recovery then loses power
@@ -308,7 +311,7 @@ fn a_recovery_killed_between_crashes_loses_nothing() {
         }
     }
     println!("{images} crash images of startups that follow a killed startup");
-    assert!(images > 20, "{images}");
+    assert!(images > 20, "only {images} crash images");
 }
 
 /// Recovery copies the last group to another file before it rewrites the group. Here the disk is full and the WAL has no next
@@ -343,7 +346,7 @@ fn recovery_on_a_full_disk_copies_the_last_group_to_a_spare_file() {
             rig.settle().unwrap();
         }
     }
-    assert!(images > 10, "{images}");
+    assert!(images > 10, "only {images} crash images");
 }
 
 /// After truncation, the last group can be the only group in the WAL.
@@ -445,7 +448,10 @@ fn acknowledged_records_survive_a_crash_at_any_point_of_recovery() {
         }
     }
     println!("{count} crash images of recoveries");
-    assert!(count > 1_000 * seeds.count() as u64, "{count}");
+    assert!(
+        count > 1_000 * seeds.count() as u64,
+        "only {count} crash images"
+    );
 }
 
 /// Runs a script in which operation `number` fails, and checks the result. Returns false if the script has fewer operations.
@@ -537,7 +543,7 @@ fn acknowledged_records_survive_a_failure_of_any_operation() {
                 .take_while(|number| fail_one(*number, fault, stock))
                 .count();
             println!("{fault:?}: {count} operations failed in turn");
-            assert!(count > 200, "{count}");
+            assert!(count > 200, "only {count} faults were injected");
         }
     }
 }

@@ -49,7 +49,7 @@ fn zero_writes_are_small_with_one_client_and_grow_when_idle() {
     assert_eq!(writes[..40], [32 << 10; 40]);
     assert!(
         writes.contains(&(1 << 20)) && writes.len() < 100,
-        "{writes:?}"
+        "unexpected write sizes: {writes:?}"
     );
 }
 

@@ -108,7 +108,11 @@ fn large_folders_are_counted_without_being_read() {
         format!("{}/{index}", index % 10)
     });
     assert_eq!(list_top_level(&store, b"\0", 100).len(), 10);
-    assert!(store.keys_read.get() <= 160, "{:?}", store.keys_read);
+    assert!(
+        store.keys_read.get() <= 160,
+        "too many keys read: {:?}",
+        store.keys_read
+    );
 }
 
 #[test]

@@ -216,7 +216,10 @@ fn control_frame_floods() {
         client.connection.respond_unary(ended, &[]).unwrap();
         client.output();
         let (rounds, error) = until_closed(&mut client, 10_000, flood);
-        assert!(rounds <= limits::CONTROL_FRAMES.burst, "{name}: {rounds}");
+        assert!(
+            rounds <= limits::CONTROL_FRAMES.burst,
+            "{name}: {rounds} rounds exceed the burst limit"
+        );
         assert_eq!(error.reason, "too_many_control_frames", "{name}");
     }
 }
@@ -433,7 +436,10 @@ fn unread_ping_acks_end_the_connection() {
     }
     assert_eq!(close_reason, Some("responses_not_read"));
     let held = client.connection.output().len();
-    assert!(held <= limits::OUTPUT_LIMIT_BYTES + 20_000, "{held}");
+    assert!(
+        held <= limits::OUTPUT_LIMIT_BYTES + 20_000,
+        "too many bytes buffered: {held}"
+    );
 }
 
 #[test]

@@ -188,7 +188,10 @@ fn many_huge_responses_share_equally() {
         .map(|((_, data), before)| before - data.len());
     let sent: Vec<_> = sent.collect();
     let (least, most) = (sent.iter().min().unwrap(), sent.iter().max().unwrap());
-    assert!(most - least <= 64 * 1024 && *least > 500_000, "{sent:?}");
+    assert!(
+        most - least <= 64 * 1024 && *least > 500_000,
+        "unfair or low byte counts: {sent:?}"
+    );
 }
 
 #[test]

@@ -135,7 +135,11 @@ fn an_oversized_length_is_rejected_and_a_large_one_is_not_preallocated() {
     frame[..4].copy_from_slice(&(1_u32 << 31).to_le_bytes());
     let mut reader = FrameReader::new(usize::MAX);
     assert_eq!(reader.next(&mut &frame[..]), Ok(None));
-    assert!(reader.held_bytes() <= 256 << 10, "{}", reader.held_bytes());
+    assert!(
+        reader.held_bytes() <= 256 << 10,
+        "too many bytes buffered: {}",
+        reader.held_bytes()
+    );
 }
 
 #[test]

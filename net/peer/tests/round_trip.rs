@@ -309,7 +309,11 @@ fn peer_urls_are_sent_up_to_the_size_limit() {
     hello.push(&mut output);
     let frames = read(&output.to_vec()[MAGIC.len()..], &[]);
     let content = &frames[0].content;
-    assert!(content.len() <= HANDSHAKE_BYTES, "{}", content.len());
+    assert!(
+        content.len() <= HANDSHAKE_BYTES,
+        "handshake too large: {} bytes",
+        content.len()
+    );
     let received = Hello::read(content).unwrap().peer_urls;
     assert!(
         received.len() > 10 && urls.starts_with(&received),

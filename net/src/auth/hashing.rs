@@ -198,7 +198,7 @@ mod tests {
             let position = done.lock().unwrap().iter().position(|name| *name == "ann");
             assert!(
                 position.is_some_and(|position| position <= 2),
-                "{position:?}"
+                "served too late: position {position:?}"
             );
             for one in many {
                 one.await.unwrap();

@@ -167,7 +167,7 @@ fn message_of(body: &[u8]) -> &[u8] {
 fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + Duration::from_secs(8);
     while !holds() {
-        assert!(Instant::now() < end, "{what}");
+        assert!(Instant::now() < end, "timed out: {what}");
         sleep(Duration::from_millis(5));
     }
 }
@@ -369,7 +369,7 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     server.reactors.take().unwrap().join().unwrap();
     assert!(
         started_at.elapsed() < Duration::from_millis(1500),
-        "{:?}",
+        "took too long: {:?}",
         started_at.elapsed()
     );
     assert!(TcpStream::connect(server.at).is_err());

@@ -24,7 +24,10 @@ fn counters_are_summed_across_threads() {
         .into_iter()
         .for_each(|thread| thread.join().unwrap());
     let after = value(&expose(String::new()), "etcd_mvcc_txn_total");
-    assert!(after >= before + 6.0, "{before} {after}");
+    assert!(
+        after >= before + 6.0,
+        "the counter went from {before} to {after}"
+    );
 }
 
 #[test]

@@ -51,7 +51,7 @@ mod tests {
         for pause in &pauses {
             assert!(
                 *pause >= expected / 2 && *pause <= expected + expected / 2,
-                "{pauses:?}"
+                "backoff out of range: {pauses:?}"
             );
             expected = (expected * 2).min(MAX_DELAY);
         }

@@ -155,7 +155,7 @@ mod tests {
         assert!(matches!(bound.err(), Some(BindError::InUse { .. })));
         assert!(
             BIND_RETRY_INTERVAL * pauses <= Duration::from_secs(1),
-            "{pauses}"
+            "too many retries: {pauses}"
         );
     }
 }

@@ -80,7 +80,7 @@ fn put(by: &Server, value: &str) {
             Ok(Ok(_)) => return,
             other => assert!(
                 Instant::now() < end,
-                "{other:?}\n{}",
+                "timed out: {other:?}\n{}",
                 by.stderr.lines_so_far().concat()
             ),
         }

@@ -250,8 +250,14 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
         );
         (before, (status(&mut client).await.db_size, pages(&server)))
     });
-    assert!(after.0 < before.0 / 4, "{before:?} {after:?}");
-    assert!(after.1 < before.1 * 3 / 4, "{before:?} {after:?}");
+    assert!(
+        after.0 < before.0 / 4,
+        "sizes shrank only from {before:?} to {after:?}"
+    );
+    assert!(
+        after.1 < before.1 * 3 / 4,
+        "sizes shrank only from {before:?} to {after:?}"
+    );
     server.kill();
     server.restart();
     let full = run(async {

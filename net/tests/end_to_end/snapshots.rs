@@ -255,9 +255,12 @@ fn a_snapshot_can_be_downloaded_through_the_gateway() {
     let remaining: Vec<u64> = lines.collect();
     assert!(
         remaining.len() > 3 && remaining.ends_with(&[0, 0]),
-        "{remaining:?}"
+        "unexpected remaining_bytes: {remaining:?}"
     );
-    assert!(remaining.is_sorted_by(|a, b| a >= b), "{remaining:?}");
+    assert!(
+        remaining.is_sorted_by(|a, b| a >= b),
+        "remaining_bytes must not grow: {remaining:?}"
+    );
 }
 
 /// One client disconnects halfway, and another reads slowly while writes continue.

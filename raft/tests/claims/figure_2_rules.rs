@@ -167,7 +167,7 @@ fn votes_of_a_majority_make_a_leader() {
             assert_eq!(
                 lab.role(1) == Role::Leader,
                 voter > needed,
-                "{voter} of {voters}"
+                "wrong role after voter {voter} of {voters}"
             );
             lab.inject(voter, 1, 1, Body::VoteResponse { granted: true });
         }

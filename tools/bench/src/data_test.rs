@@ -66,7 +66,10 @@ fn key_orders_have_the_expected_distribution() {
     };
     let uniform = share_of_top_ten("uniform", &mut random);
     let zipfian = share_of_top_ten("zipfian", &mut random);
-    assert!((900..1500).contains(&uniform), "{uniform}");
+    assert!(
+        (900..1500).contains(&uniform),
+        "the top 10 keys got {uniform} draws"
+    );
     assert!(
         zipfian > 30_000,
         "{zipfian}: the top 10 of 1,000 keys must get over a third"
@@ -75,7 +78,7 @@ fn key_orders_have_the_expected_distribution() {
     let newest = (0..1000)
         .filter(|_| space.choose(&latest, &mut random) >= 990)
         .count();
-    assert!(newest > 300, "{newest}");
+    assert!(newest > 300, "the newest keys got only {newest} draws");
     assert!(Order::parse("random", 1, 0.5).is_err());
 }
 
@@ -92,7 +95,7 @@ fn zipfian_ranks_follow_zipfs_law() {
     let expected = 100f64.powf(0.99);
     assert!(
         (ratio / expected - 1.0).abs() < 0.25,
-        "{ratio} against {expected}"
+        "ratio {ratio}, expected {expected}"
     );
 }
 
@@ -111,12 +114,15 @@ fn sizes_are_parsed_and_sampled() {
     let large = (0..10_000)
         .filter(|_| sizes.draw(&mut random) == 1024)
         .count();
-    assert!((2300..2700).contains(&large), "{large}");
+    assert!(
+        (2300..2700).contains(&large),
+        "unexpected number of large values: {large}"
+    );
     let sizes: Sizes = "10..20".parse().unwrap();
     assert!((0..1000).all(|_| (10..=20).contains(&sizes.draw(&mut random))));
     let sizes: Sizes = "exp:100".parse().unwrap();
     let mean = (0..100_000).map(|_| sizes.draw(&mut random)).sum::<usize>() / 100_000;
-    assert!((95..105).contains(&mean), "{mean}");
+    assert!((95..105).contains(&mean), "mean out of range: {mean}");
     for bad in ["", "x", "5..2", "5:0", "5:1,6", "99999999999", "-1", "exp:"] {
         assert!(bad.parse::<Sizes>().is_err(), "{bad:?} was accepted");
     }
@@ -139,7 +145,7 @@ fn arrivals_are_evenly_spaced_across_workers() {
     let gaps: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert!(
         gaps.iter().all(|gap| gap.abs_diff(SECOND / 300) < 10),
-        "{gaps:?}"
+        "uneven intervals: {gaps:?}"
     );
 }
 

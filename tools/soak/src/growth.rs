@@ -58,6 +58,6 @@ mod tests {
     fn a_leak_is_found() {
         let leak: Vec<u64> = (0..100).map(|at| (100 + 3 * at + at % 7) * MB).collect();
         let (before, after) = find(&leak).unwrap();
-        assert!(after > before, "{after}, {before}");
+        assert!(after > before, "no growth from {before} to {after}");
     }
 }

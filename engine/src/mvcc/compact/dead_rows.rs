@@ -358,7 +358,7 @@ mod tests {
         let bytes = thick.measure(&store).unwrap();
         assert!(
             bytes.abs_diff(rows * 4000) <= 2 * PAGE_BYTES as u64,
-            "{bytes}"
+            "inaccurate size: {bytes} bytes"
         );
         assert_eq!(Stretch(9).measure(&store).unwrap(), 0);
     }

@@ -45,7 +45,7 @@ fn revisions_older_than_the_period_are_compacted_on_all_members() {
     // The compacted revision was ten seconds old at the time of the compaction, and at most ten more seconds have passed since.
     assert!(
         revision - 22 <= all[0] && all[0] <= revision - 10,
-        "{all:?} of {revision}"
+        "compacted to {all:?} at revision {revision}"
     );
     assert!(all.iter().all(|revision| *revision == all[0]), "{all:?}");
     let count_logged = |what: &str| {

@@ -128,7 +128,11 @@ fn leases_that_expire_together_are_revoked_at_once_and_published_in_batches() {
         let mut members = cluster.members.values();
         members.all(|member| member.node.lessor().is_empty())
     });
-    assert!(cluster.now_ms <= deadline_ms + 1_000, "{}", cluster.now_ms);
+    assert!(
+        cluster.now_ms <= deadline_ms + 1_000,
+        "deadline missed: now {} ms",
+        cluster.now_ms
+    );
     let roots = cluster.members[&leader].turn.published.len() - roots_before;
     assert!(roots < 500, "{roots} roots were published");
     assert_eq!(cluster.value(leader, &LEASES.to_be_bytes()), None);

@@ -89,8 +89,11 @@ fn a_member_whose_wal_always_lags_still_truncates_it() {
         assert_eq!(until_another_leads(&mut cluster, leader, 30_000), None);
         let consensus = cluster.node(slow).consensus();
         let (first, committed) = (consensus.start_point().index, consensus.commit_index());
-        assert!(committed >= 300, "{committed}");
-        assert!(first > committed / 2, "from {first} to {committed}");
+        assert!(committed >= 300, "only {committed} entries committed");
+        assert!(
+            first > committed / 2,
+            "the Raft log still holds entries from {first} to {committed}"
+        );
         assert!(consensus.applied_index() + 10 > committed);
     }
 }

@@ -235,7 +235,10 @@ fn a_full_disk_admits_only_the_large_values_that_fit() {
             let command = member.encoder.encode(&Header::default(), &txn).unwrap();
             admitted += usize::from(member.node.propose(command).is_ok());
         }
-        assert!((10..200).contains(&admitted), "{admitted}");
+        assert!(
+            (10..200).contains(&admitted),
+            "unexpected number of writes admitted: {admitted}"
+        );
         idle_for_seconds(&mut member, 10);
         assert_eq!(member.all().len(), admitted * usize::from(values));
         propose_and_apply(&mut member, &deletion(b"\0", b"\0")).unwrap();
@@ -414,7 +417,7 @@ fn roles_do_not_exhaust_the_reserve() {
         }
     };
     assert_eq!(refusal, ProposalRefusal::NoSpace);
-    assert!(admitted > 10, "{admitted}");
+    assert!(admitted > 10, "only {admitted} writes admitted");
     idle_for_seconds(&mut member, 10);
     let status = member.node.status();
     assert!(status.applied == status.committed && !status.waits_for_room);

@@ -98,7 +98,7 @@ fn the_file_shrinks_to_its_contents() {
     let saved = (before.file_bytes - after.file_bytes) as usize;
     assert!(
         file_bytes(&device) < length - saved / 4,
-        "{}",
+        "the file still has {} bytes",
         file_bytes(&device)
     );
     assert_eq!(member.all(), pairs);

@@ -353,7 +353,11 @@ fn replay_publishes_few_roots() {
     let all = member.all();
     drop(member);
     let mut member = Member::start_with(&device, options());
-    assert!(member.replayed > 8192, "{}", member.replayed);
+    assert!(
+        member.replayed > 8192,
+        "only {} entries replayed",
+        member.replayed
+    );
     member.settle();
     assert_eq!(member.all(), all);
     // One root for the entries known to be committed, and one for the rest after the election.

@@ -70,7 +70,7 @@ fn put_burst(member: &mut Member) -> usize {
 fn a_burst_of_puts_does_not_exhaust_the_reserve() {
     let mut member = member_with_nearly_full_disk();
     let admitted = put_burst(&mut member);
-    assert!(admitted > 200, "{admitted}");
+    assert!(admitted > 200, "only {admitted} writes admitted");
     assert_applies_all_entries(&mut member);
 }
 
@@ -161,7 +161,10 @@ fn a_new_leader_leaves_space_for_entries_committed_earlier() {
         }
     }
     let applied = member.node.status().applied;
-    assert!(applied < u64::from(COMMITTED), "{applied}");
+    assert!(
+        applied < u64::from(COMMITTED),
+        "too many entries applied: {applied}"
+    );
     let mut admitted = 0_u32;
     let refusal = loop {
         let put = Body::Put(Put {

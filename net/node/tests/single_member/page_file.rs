@@ -375,7 +375,7 @@ fn replayed_after_puts(key: fn(u64) -> Vec<u8>, value_bytes: usize) -> u64 {
 #[test]
 fn a_cheap_checkpoint_replaces_an_early_write_back() {
     let in_order = replayed_after_puts(|number| number.to_be_bytes().to_vec(), 2000);
-    assert!(in_order < 300, "{in_order}");
+    assert!(in_order < 300, "too many entries replayed: {in_order}");
     let scattered = replayed_after_puts(|number| key(number).repeat(20), 2000);
-    assert!(scattered >= 1000, "{scattered}");
+    assert!(scattered >= 1000, "only {scattered} entries replayed");
 }

@@ -93,7 +93,11 @@ fn repeated_kills_do_not_lengthen_the_replay() {
     for _ in 0..8 {
         let mut member = Member::start_with(&device, high_dirty_limits());
         // A checkpoint is due after ten of these puts.
-        assert!(member.replayed < 25, "{}", member.replayed);
+        assert!(
+            member.replayed < 25,
+            "too many entries replayed: {}",
+            member.replayed
+        );
         member.settle();
         for _ in 0..6 {
             member.put(b"key", &[7; 100 << 10]);

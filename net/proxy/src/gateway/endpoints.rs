@@ -208,6 +208,9 @@ mod tests {
         let all = endpoints(&[(1, 0, 10), (2, 0, 30), (3, 0, 0)]);
         let first = (0..4000).filter(|_| ports(&all.order())[0] == 2).count();
         // The expected count is 3000, with a standard deviation of 27.
-        assert!((2800..3200).contains(&first), "{first}");
+        assert!(
+            (2800..3200).contains(&first),
+            "the first endpoint was chosen {first} times"
+        );
     }
 }

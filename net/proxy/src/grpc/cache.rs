@@ -314,7 +314,7 @@ mod tests {
                 }
             }
         }
-        assert!(hits > 1000, "{hits}");
+        assert!(hits > 1000, "only {hits} cache hits");
     }
 
     #[test]
@@ -346,7 +346,7 @@ mod tests {
         }
         assert!(
             cache.bytes <= MAX_BYTES && cache.len() < 100,
-            "{}",
+            "cache over its limit with {} entries",
             cache.len()
         );
         add(&mut cache, "too large", MAX_ENTRY_BYTES);

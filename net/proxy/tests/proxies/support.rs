@@ -21,7 +21,7 @@ pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = probe() {
             return found;
         }
-        assert!(Instant::now() < end, "{what}");
+        assert!(Instant::now() < end, "timed out: {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -83,7 +83,7 @@ impl Process {
         while !self.log().contains(text) {
             let has_ended = self.child.try_wait().unwrap();
             assert!(has_ended.is_none(), "{text}: {}", self.log());
-            assert!(Instant::now() < end, "{text}: {}", self.log());
+            assert!(Instant::now() < end, "timed out: {text}: {}", self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
     }

@@ -252,7 +252,7 @@ fn remove(cluster: &Cluster, id: u64) {
             Err(status) => {
                 let is_early = status.message() == "etcdserver: unhealthy cluster";
                 assert!(is_early, "{status}");
-                assert!(Instant::now() < end, "{status}");
+                assert!(Instant::now() < end, "timed out: {status}");
             }
         }
         std::thread::sleep(Duration::from_millis(100));

@@ -169,7 +169,7 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
             if !registered.is_empty() {
                 break registered;
             }
-            assert!(Instant::now() < end, "{}", waiting.printed());
+            assert!(Instant::now() < end, "timed out: {}", waiting.printed());
             std::thread::sleep(Duration::from_millis(50));
         };
         all.push(registered);

@@ -83,7 +83,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
             UNKNOWN_MEMBER,
         )) {
             Ok(reported) => break reported,
-            Err(refused) => assert!(Instant::now() < end, "{refused:?}"),
+            Err(refused) => assert!(Instant::now() < end, "timed out: {refused:?}"),
         }
         std::thread::sleep(POLL_INTERVAL);
     };

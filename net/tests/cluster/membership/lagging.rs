@@ -205,7 +205,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
         count.is_some_and(|count| count == "1")
     };
     while !sent(counts(leader)) {
-        assert!(Instant::now() < end, "{:?}", counts(leader));
+        assert!(Instant::now() < end, "timed out: {:?}", counts(leader));
         std::thread::sleep(RETRY_DELAY);
     }
 }

@@ -198,7 +198,7 @@ fn members_with_certificates_from_one_ca() {
                 assert!(promoted.members.iter().all(|member| !member.is_learner));
                 break;
             }
-            Err(status) => assert!(std::time::Instant::now() < end, "{status}"),
+            Err(status) => assert!(std::time::Instant::now() < end, "timed out: {status}"),
         }
         std::thread::sleep(Duration::from_millis(100));
     }

@@ -110,7 +110,11 @@ pub fn await_three_voters(cluster: &mut Cluster, queried_member: usize, old: u64
         if voters.count() == 3 && members.iter().all(|entry| entry.id != old) {
             return;
         }
-        assert!(Instant::now() < end, "{members:?}\n{}", cluster.printed());
+        assert!(
+            Instant::now() < end,
+            "timed out: {members:?}\n{}",
+            cluster.printed()
+        );
         std::thread::sleep(Duration::from_millis(100));
     }
 }
@@ -147,7 +151,7 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
         let expected = run(hash(&endpoints[leader], revision));
         assert!(expected.is_some(), "no hash of {revision}");
         while run(hash(endpoint, revision)) != expected {
-            assert!(Instant::now() < end, "{}", cluster.printed());
+            assert!(Instant::now() < end, "timed out: {}", cluster.printed());
             std::thread::sleep(Duration::from_millis(100));
         }
     }

@@ -76,7 +76,12 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     let end = Instant::now() + PROMOTION_TIMEOUT;
     let is_voter = |line: &&str| line.ends_with("false");
     while list().lines().filter(is_voter).count() < 3 {
-        assert!(Instant::now() < end, "{}\n{}", list(), cluster.printed());
+        assert!(
+            Instant::now() < end,
+            "timed out: {}\n{}",
+            list(),
+            cluster.printed()
+        );
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_ne!(list(), before);

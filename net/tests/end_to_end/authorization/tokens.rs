@@ -156,14 +156,17 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
         }
         // The test's clients compete with the server for CPU.
         times.sort_unstable();
-        assert!(times[25] < Duration::from_millis(500), "{times:?}");
+        assert!(
+            times[25] < Duration::from_millis(500),
+            "latency too high: {times:?}"
+        );
         let sent_at = Instant::now();
         log_in(&mut auth.anonymous, "root", PASSWORD)
             .await
             .expect("another user's login failed");
         assert!(
             sent_at.elapsed() < Duration::from_secs(20),
-            "{:?}",
+            "took too long: {:?}",
             sent_at.elapsed()
         );
         for one in tries {
@@ -174,7 +177,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
         }
         assert!(
             started_at.elapsed() < Duration::from_secs(180),
-            "{:?}",
+            "took too long: {:?}",
             started_at.elapsed()
         );
     });

@@ -88,6 +88,6 @@ fn unread_responses_use_bounded_memory() {
     ));
     assert!(
         !under_test_is_reeve() || peak <= before + MAX_MEMORY_GROWTH,
-        "{before}, then {peak}"
+        "peak RSS grew from {before} to {peak} bytes"
     );
 }

@@ -318,7 +318,7 @@ fn changed_files_are_reloaded_without_a_restart() {
     while put(&oracle, &server, "https", &second).code != Some(0) {
         assert!(
             Instant::now() < end,
-            "{}",
+            "timed out: {}",
             server.stderr.lines_so_far().concat()
         );
     }

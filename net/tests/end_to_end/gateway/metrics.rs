@@ -295,7 +295,7 @@ fn requests_are_counted_as_by_etcd() {
             if is_counted("lease_revoked") && is_counted("server_lease_expired") {
                 break request_counters(&text, &names);
             }
-            assert!(Instant::now() < end, "{text}");
+            assert!(Instant::now() < end, "timed out: {text}");
             std::thread::sleep(Duration::from_millis(200));
         }
     });
@@ -322,7 +322,7 @@ fn scrapes_are_compressed_on_request_and_do_not_block_others() {
     assert!(text.contains("\netcd_server_has_leader 1\n"), "{text}");
     assert!(
         packed.len() * 5 < text.len(),
-        "{} {}",
+        "{} bytes compressed, {} uncompressed",
         packed.len(),
         text.len()
     );

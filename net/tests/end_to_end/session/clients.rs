@@ -118,7 +118,11 @@ fn make_mirror_and_snapshot_save_work() {
     let await_copy = |expected: &str| {
         let end = Instant::now() + Duration::from_secs(30);
         while run(&copy, "get a --from-key") != expected {
-            assert!(Instant::now() < end, "{}", run(&copy, "get a --from-key"));
+            assert!(
+                Instant::now() < end,
+                "timed out: {}",
+                run(&copy, "get a --from-key")
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
     };

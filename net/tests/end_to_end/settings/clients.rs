@@ -169,7 +169,7 @@ fn self_signed_certificates_have_the_configured_validity() {
         while !generated.exists() {
             assert!(
                 std::time::Instant::now() < end,
-                "{}",
+                "timed out: {}",
                 server.stderr.lines_so_far().concat()
             );
             std::thread::sleep(Duration::from_millis(50));

@@ -116,7 +116,7 @@ fn memory_is_locked_but_not_the_page_file() {
     let all = locked(&server);
     assert!(all > plain + (16 << 10), "{all} kB instead of {plain} kB");
     // The page file's mapping covers its maximum size, and must not be locked.
-    assert!(all < 64 << 20, "{all} kB");
+    assert!(all < 64 << 20, "too much memory: {all} kB");
 }
 
 #[test]

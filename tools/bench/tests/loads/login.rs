@@ -49,7 +49,10 @@ fn an_expired_token_is_renewed_during_a_run() {
     let again = result.counters[RETRY_COUNTER];
     // Expect about seven times the number of requests in flight. The bound is loose, because on a busy machine concurrent logins
     // can invalidate each other's tokens.
-    assert!((1..2000).contains(&again), "{again}");
+    assert!(
+        (1..2000).contains(&again),
+        "unexpected retry count: {again}"
+    );
     let open = [
         "put",
         "--rate",

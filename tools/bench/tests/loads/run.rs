@@ -250,7 +250,7 @@ fn a_server_that_dies_leaves_a_partial_result() {
     assert!(result.ended_early.unwrap().contains("down for 5 s"));
     assert!(
         (400..=500).contains(&result.operations[0].count),
-        "{}",
+        "unexpected request count: {}",
         result.operations[0].count
     );
     assert!(
