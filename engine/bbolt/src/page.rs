@@ -106,16 +106,16 @@ impl Page {
                 value: value..end,
             })
         })();
-        found.ok_or(self.outside())
+        found.ok_or(self.out_of_bounds_error())
     }
 
     /// The child page of a branch element.
     pub(crate) fn child_page(&self, index: usize) -> Result<u64, FileError> {
         let at = PAGE_HEADER_BYTES + index * ELEMENT_BYTES + 8;
-        u64_at(&self.bytes, at).ok_or(self.outside())
+        u64_at(&self.bytes, at).ok_or(self.out_of_bounds_error())
     }
 
-    fn outside(&self) -> FileError {
+    fn out_of_bounds_error(&self) -> FileError {
         FileError::Damaged {
             page: self.number,
             what: "has an element that is out of bounds",

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 const KEYS: u32 = 120;
-const RANGE_BYTES: u64 = 2 << 20;
+const MAX_FILE_BYTES: u64 = 2 << 20;
 /// A cache of eight pages, which is less than the trees need.
 const CACHE_BYTES: u64 = 64 << 10;
 
@@ -44,7 +44,7 @@ struct Writer {
 impl Writer {
     fn open(device: &SimulatedDevice) -> Writer {
         let mut disk = device.attach();
-        let source = SimulatedSource::new(device, path().to_path_buf(), RANGE_BYTES).unwrap();
+        let source = SimulatedSource::new(device, path().to_path_buf(), MAX_FILE_BYTES).unwrap();
         let options = StoreOptions {
             reserve_bytes: 64 << 10,
             cache_bytes: CACHE_BYTES,

@@ -147,7 +147,7 @@ impl AlarmTable {
     /// Raises an alarm. If a client and a corruption check have both raised it, the client is recorded as its cause.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub(crate) fn raise(
         &mut self,
         store: &mut impl Writer,
@@ -167,7 +167,7 @@ impl AlarmTable {
     /// Clears an alarm. Returns false if it is not active, or if a corruption check tries to clear an alarm that a client raised.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub(crate) fn end(
         &mut self,
         store: &mut impl Writer,

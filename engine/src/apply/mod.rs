@@ -109,7 +109,7 @@ impl Applier {
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
     ///
     /// # Errors
-    /// Returns [`Stop`](crate::pages::Stop) without changing the store. If pages or space are missing, provide them and call
+    /// Returns [`Stop`](crate::pages::Stop) without changing the store. If it asks for pages or space, provide them and call
     /// `save` again.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         self.state.save(store)
@@ -349,7 +349,7 @@ impl ApplyTask {
     /// applied.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). If pages or space are missing, provide them and call this again. Any other error is permanent.
+    /// [`Stop`](crate::pages::Stop). If it asks for pages or space, provide them and call this again. Any other error is permanent.
     /// In both cases the command is partly applied, so the store's root must not be published.
     pub fn step<W: Writer>(
         &mut self,

@@ -93,7 +93,7 @@ impl Reader {
         })
     }
 
-    /// The store's pages, through which the caller loads those that are not in memory.
+    /// The page space. Callers use it to load non-resident pages.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         &self.shared.space

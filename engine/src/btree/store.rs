@@ -158,7 +158,7 @@ impl Store {
         self.workspace.unpin();
     }
 
-    /// The store's pages, through which the caller loads those that are not in memory.
+    /// The page space. Callers use it to load non-resident pages.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         self.workspace.space()
@@ -182,7 +182,7 @@ impl Store {
     /// run of overflow pages.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     ///
     /// # Panics
     /// If `inline` is longer than [`RECORD_INLINE_LIMIT`](super::RECORD_INLINE_LIMIT), or the key or blob is longer than 256 MiB.
@@ -205,7 +205,7 @@ impl Store {
     /// Removes the record under `key`. Returns false if there is none.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         self.editor(tree).remove(key)
     }
@@ -214,7 +214,7 @@ impl Store {
     /// shortens all records of a tree in key order.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.editor(tree).pack(key)
     }

@@ -50,7 +50,7 @@ pub fn load_lease(view: &impl View, id: i64) -> Outcome<Option<LeaseRow>> {
 /// Writes a lease.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
 pub fn save_lease(store: &mut impl Writer, id: i64, lease: LeaseRow) -> Outcome<()> {
     let mut row = [0; 16];
     let (ttl, remaining) = row.split_at_mut(8);

@@ -29,7 +29,7 @@ use crate::rows::{Refusal, Writer};
 /// Applies a member's published attributes. If the member does not exist, changes nothing and returns [`Refusal::MemberNotFound`].
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
 pub(crate) fn set_attributes(
     store: &mut impl Writer,
     attributes: &MemberAttributes<'_>,
@@ -52,7 +52,7 @@ pub(crate) fn set_attributes(
 /// Sets the cluster version, unless that would lower the command format. Returns the resulting version.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
 pub(crate) fn set_version(
     store: &mut impl Writer,
     version: &ClusterVersion<'_>,
@@ -73,7 +73,7 @@ pub(crate) fn set_version(
 /// Starts or ends a downgrade, and returns its target version, if any.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
 pub(crate) fn set_downgrade(
     store: &mut impl Writer,
     downgrade: &Downgrade<'_>,

@@ -54,7 +54,7 @@ impl MemberTable {
 /// Writes the record of a member.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
 pub fn save_member(store: &mut impl Writer, record: &MemberRecord) -> Outcome<()> {
     let (key, row) = (key(MEMBER, record.id), record.to_bytes());
     store.insert(TreeId::Members, &key, &[], Some(&row), true)
@@ -73,7 +73,7 @@ pub fn remove_member(store: &mut impl Writer, id: u64) -> Outcome<()> {
 /// Writes the cluster version.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
 pub fn save_version(store: &mut impl Writer, version: &AgreedVersion) -> Outcome<()> {
     let row = version.to_bytes();
     store.insert(TreeId::Members, VERSION, &[], Some(&row), true)

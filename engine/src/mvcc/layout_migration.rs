@@ -109,7 +109,7 @@ impl LayoutMigrationTask {
     /// after the store's next publication.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt.
     pub fn step<W: Writer>(&mut self, store: &mut W, budget: &mut Budget) -> Outcome<Step<()>> {
         let mut progress = match self.progress.take() {
             Some(progress) => progress,

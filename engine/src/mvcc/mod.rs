@@ -8,7 +8,7 @@
 //! [`apply`](crate::apply) performs writes, one command at a time, on the store's unpublished state. Reads need only a
 //! [`View`](crate::btree::View): see [`RangeTask`], [`ReadTxnTask`], [`WatchScan`], [`HashKvTask`] and [`HashTask`]. These tasks
 //! run in *slices*, which are steps with a bounded amount of work. A call of `step` returns when the task is done, its [`Budget`]
-//! is spent or pages are missing, and the next call resumes the work.
+//! is spent or pages must be loaded, and the next call resumes the work.
 
 mod compact;
 mod compare;

@@ -6,7 +6,7 @@
 //!               applied term, digest, index at which the digest starts
 //!               (early releases did not write the last two)
 //! "alarm/"...   an alarm, see `crate::alarms`                              all members
-//! "bump"        revision of etcd's bump record (16 bytes big-endian)       all members
+//! "bump"        marker revision of --bump-revision (16 bytes big-endian)   all members
 //! "compaction"  finished revision, target revision, next main, next sub    this store and its snapshots
 //! "facts"       progress of the layout migration, see `layout_migration`   this store only
 //! ```
@@ -90,7 +90,7 @@ impl State {
     /// Writes the state.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         let row = [
             self.revision,

@@ -232,7 +232,7 @@ impl SegmentIdentity {
         {
             return Err(IdentityError::Newer(format!(
                 "its format is version {version}, must-understand bits {must_understand:#x}, cipher {cipher}, \
-                 block size {block_bytes}; this release knows version {VERSION}, no bits, no \
+                 block size {block_bytes}; this release supports version {VERSION}, no such bits, no \
                  cipher, block size {BLOCK_BYTES}"
             )));
         }

@@ -16,7 +16,7 @@ pub fn path() -> PathBuf {
 }
 
 /// The maximum size of a test's page file.
-const RANGE_BYTES: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// The number of retries after which an operation is considered stuck.
 const ATTEMPTS: u64 = 2000;
@@ -87,7 +87,7 @@ impl Rig {
         usable: impl FnMut(&CheckpointSummary) -> bool,
     ) -> Result<Rig, OpenError> {
         let mut disk = device.attach();
-        let source = SimulatedSource::new(device, path(), RANGE_BYTES).unwrap();
+        let source = SimulatedSource::new(device, path(), MAX_FILE_BYTES).unwrap();
         let memory = source.base();
         let options = options(cache_bytes);
         let opened = Store::open(&mut disk, &path(), Box::new(source), &options, usable)?;
@@ -214,7 +214,7 @@ impl Rig {
     /// Flips a bit in the file's mapping, as if the operating system had evicted the page and reread it from a disk with bit rot.
     #[allow(unsafe_code)]
     pub fn flip_mapped_bit(&mut self, offset: usize) {
-        assert!((offset as u64) < RANGE_BYTES);
+        assert!((offset as u64) < MAX_FILE_BYTES);
         // SAFETY: the offset is within the source's range, which lives as long as the store, and no view is alive.
         unsafe { *self.memory.as_ptr().add(offset) ^= 1 }
     }

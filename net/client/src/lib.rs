@@ -182,7 +182,8 @@ impl Client {
     /// # Errors
     /// The server's error, or the reason why there is no response. In the latter case the request may still have taken effect.
     pub async fn call(&self, path: &'static str, request: &impl Message) -> Result<Bytes, Status> {
-        self.call_up_to(path, request, self.largest_answer).await
+        self.call_with_size_limit(path, request, self.largest_answer)
+            .await
     }
 
     /// Like [`Client::call`], but retries while the cluster is unavailable, provided that it has responded to this client before.
@@ -199,7 +200,9 @@ impl Client {
     ) -> Result<Bytes, Status> {
         let end = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let outcome = self.call_up_to(path, request, max_response_bytes).await;
+            let outcome = self
+                .call_with_size_limit(path, request, max_response_bytes)
+                .await;
             match outcome {
                 Err(status)
                     if is_transient(&status)
@@ -213,7 +216,7 @@ impl Client {
         }
     }
 
-    async fn call_up_to(
+    async fn call_with_size_limit(
         &self,
         path: &'static str,
         request: &impl Message,

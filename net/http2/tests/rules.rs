@@ -427,7 +427,7 @@ fn malformed_requests_are_reset() {
         ("space in a name", with(&[("to ken", "x")])),
         ("colon in a name", with(&[("to:ken", "x")])),
         ("empty name", with(&[("", "x")])),
-        ("byte beyond ASCII in a name", with(&[("tokén", "x")])),
+        ("non-ASCII byte in a name", with(&[("tokén", "x")])),
         ("line feed in a value", with(&[("token", "a\nb")])),
         ("carriage return in a value", with(&[("token", "a\rb")])),
         ("NUL in a value", with(&[("token", "a\0b")])),
@@ -443,7 +443,7 @@ fn malformed_requests_are_reset() {
         ("upgrade", with(&[("upgrade", "h2c")])),
         ("te gzip", with(&[("te", "gzip")])),
         (
-            "content-length without number",
+            "non-numeric content-length",
             with(&[("content-length", "x")]),
         ),
         ("empty content-length", with(&[("content-length", "")])),

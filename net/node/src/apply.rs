@@ -31,7 +31,7 @@ pub struct CommandResult {
     pub took_ms: u64,
 }
 
-/// An entry that took more than one turn to apply.
+/// An entry that took more than one event loop iteration to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongEntry {
     /// The entry's command.
@@ -40,7 +40,7 @@ pub struct LongEntry {
     pub took_ms: u64,
 }
 
-/// Limits on how much one turn applies.
+/// Limits on how much one event loop iteration applies.
 #[derive(Debug)]
 pub(crate) struct Limits {
     /// Records that may be read or modified.
@@ -107,7 +107,7 @@ pub(crate) struct Pipeline {
     /// The latest entry ran out of budget before it finished. Its results are published before the next entry starts. Otherwise a
     /// series of such entries could end every turn in the middle of an entry, and unpublished results would pile up.
     has_yielded: bool,
-    /// Entries that took more than one turn and were not yet reported.
+    /// Entries that took more than one event loop iteration and were not yet reported.
     long_entries: Vec<LongEntry>,
     /// Counts of applied commands that were not yet reported.
     applied: Vec<AppliedCommands>,
@@ -201,7 +201,7 @@ impl Pipeline {
         std::mem::take(&mut self.ended_alarms)
     }
 
-    /// Takes the entries that needed more than one turn since the last call.
+    /// Takes the entries that needed more than one event loop iteration since the last call.
     pub(crate) fn take_long_entries(&mut self) -> std::vec::Drain<'_, LongEntry> {
         self.long_entries.drain(..)
     }

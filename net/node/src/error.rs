@@ -70,7 +70,7 @@ pub enum NodeError {
     /// The WAL does not continue from the page file's checkpoint.
     #[error(
         "the WAL holds entries {first} to {last}, but the page file needs the entries from {needed} onward. One of the two was \
-             replaced or removed: restore both from the same copy"
+             replaced or removed: restore both from the same backup"
     )]
     Gap {
         /// First entry in the WAL.

@@ -3,8 +3,8 @@
 use reeve_engine::mvcc::{Digest, State};
 use std::collections::VecDeque;
 
-/// Number of digests kept. It exceeds the number of entries that one turn applies, so a pending digest request is answered before
-/// its index is evicted.
+/// Number of digests kept. It exceeds the number of entries applied in one event loop iteration, so a pending digest request is
+/// answered before its index is evicted.
 const CAPACITY: usize = 8192;
 
 /// A ring buffer of the most recent digests.

@@ -291,7 +291,7 @@ const FEATURES: &[Flag] = &[
 
 #[rustfmt::skip]
 const REEVE: &[Flag] = &[
-    Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means one per available core, capped at one per 64 MiB of memory. This cap is never lower than 2."),
+    Flag::new("reactors", "0", number!(reactors), "Number of reactor (event loop) threads. 0 means min(cores, max(2, memory / 64 MiB))."),
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),

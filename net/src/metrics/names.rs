@@ -93,7 +93,7 @@ table! {
         SlowWatchers => ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the current revision."),
         LogBytes => ("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL."),
         Defragmentations => ("etcd_disk_defrag_inflight", "Defragmentation requests in progress."),
-        PutBytes => ("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values put, through any member."),
+        PutBytes => ("etcd_debugging_mvcc_total_put_size_in_bytes", "Total size of keys and values written by puts, cluster-wide."),
         LastCompaction => ("etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction; 0 if there has been none since startup."),
         Installations => ("etcd_server_snapshot_apply_in_progress_total", "Whether this member is installing a snapshot from the leader."),
     }
@@ -111,7 +111,7 @@ table! {
         HashKv => ("etcd_mvcc_hash_rev_duration_seconds", "Duration of HashKV requests.", bounds(0.01, 15)),
         LeaseTtl => ("etcd_debugging_lease_ttl_total", "TTLs of granted leases, in seconds.", bounds(1.0, 24)),
         SnapshotSave => ("etcd_snap_db_save_total_duration_seconds", "Time to receive and store a snapshot from the leader.", bounds(0.1, 10)),
-        Compaction => ("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", "Time until a compaction had freed its space.", bounds(100.0, 14)),
+        Compaction => ("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", "Time taken by a compaction to free its space.", bounds(100.0, 14)),
         CompactionPause => ("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", "Time that writes waited for one compaction slice.", bounds(1.0, 13)),
         WatchSend => ("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "Average time to deliver one transaction's events to a watcher.", bounds(0.001, 14)),
         WatchSendEach => ("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "Average time to deliver one event to a watcher.", bounds(0.001, 14)),

@@ -91,7 +91,7 @@ pub(super) fn write(to: &mut Exposition) {
             }
         }
         let name = format!("etcd_network_snapshot_{verb}_total_duration_seconds");
-        let help = format!("Time until a snapshot was {what}.");
+        let help = format!("Time taken to {verb} a snapshot.");
         to.family(Kind::Histogram, &name, &help);
         for (peer, counts) in &known {
             let labels = [(label, peer.as_str())];

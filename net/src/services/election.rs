@@ -100,7 +100,7 @@ async fn campaign(
         return Err(not_leader());
     }
     Ok(CampaignResponse {
-        header: queues.header(entry.seen),
+        header: queues.header(entry.store_revision),
         leader: Some(leader),
     })
 }

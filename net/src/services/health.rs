@@ -117,7 +117,7 @@ impl Source for Member {
 
     fn readings(&self) -> SourceFuture<String> {
         let handle = Rc::clone(&self.0);
-        Box::pin(async move { readings::take(&handle).await })
+        Box::pin(async move { readings::collect(&handle).await })
     }
 
     fn raft_status(&self) -> String {

@@ -97,7 +97,7 @@ pub(super) struct QueueEntry {
     /// The key's create revision, which distinguishes it from a later key with the same name.
     pub(super) revision: i64,
     /// The store's revision when the key was created or found.
-    pub(super) seen: i64,
+    pub(super) store_revision: i64,
     /// The key's value, if it already existed.
     pub(super) value_before: Option<Bytes>,
     /// Whether dropping this deletes the key.
@@ -161,8 +161,9 @@ impl Queues {
         // key.
         let (sender, receiver) = oneshot();
         let (handle, caller, own) = (Rc::clone(&self.handle), context.clone(), key.clone());
-        let waiter =
-            move |outcome: Outcome| sender.send(QueueEntry::found(handle, caller, own, outcome));
+        let waiter = move |outcome: Outcome| {
+            sender.send(QueueEntry::from_txn_outcome(handle, caller, own, outcome))
+        };
         let proposer = Proposer::Client(context);
         self.handle
             .propose_with(proposer, &Body::Txn(txn), Priority::Client, waiter);
@@ -272,13 +273,13 @@ fn created_at(key: &[u8], revision: i64) -> Compare<'_> {
 
 impl QueueEntry {
     /// The entry that the transaction in [`Queues::enter`] has created or found.
-    fn found(
+    fn from_txn_outcome(
         handle: Rc<SequencerHandle>,
         context: RequestContext,
         key: Bytes,
         outcome: Outcome,
     ) -> Result<QueueEntry, Status> {
-        let (seen, result) = match outcome {
+        let (store_revision, result) = match outcome {
             Ok(Applied::Txn { revision, result }) => (revision, result),
             other => return Err(unexpected(other)),
         };
@@ -289,13 +290,14 @@ impl QueueEntry {
                 .map(|pair| (pair.create_revision, Bytes::copy_from_slice(pair.value))),
             _ => None,
         };
-        let (revision, value_before) = before.map_or((seen, None), |(at, value)| (at, Some(value)));
+        let (revision, value_before) =
+            before.map_or((store_revision, None), |(at, value)| (at, Some(value)));
         Ok(QueueEntry {
             handle,
             context,
             key,
             revision,
-            seen,
+            store_revision,
             // Delete only a key that this call created, because another call may rely on a key that already existed.
             delete_on_drop: result.succeeded,
             value_before,

@@ -12,7 +12,7 @@ use reeve_engine::mvcc::State;
 use std::sync::atomic::Ordering;
 
 /// Computes the metrics, in the Prometheus text format.
-pub(super) async fn take(handle: &SequencerHandle) -> String {
+pub(super) async fn collect(handle: &SequencerHandle) -> String {
     let mut to = Exposition::default();
     let (published, own) = (&handle.published, handle.identity.member);
     member(published, own, &mut to);

@@ -90,8 +90,7 @@ pub enum StorageError {
 }
 
 /// The advice for the operator when data is corrupt or lost.
-pub(crate) const REBUILD: &str = "Run `reeve rebuild` with the same flags to rebuild this member from its peers; if it has no peers, restore a copy that was \
- made while the server was stopped";
+pub(crate) const REBUILD: &str = "Run `reeve rebuild` with the same flags to rebuild this member from its peers; if it has no peers, restore a backup";
 
 /// The opened storage from which a node is started.
 pub(crate) struct Storage {

@@ -222,7 +222,11 @@ impl Cluster {
 
     /// Restarts a stopped member without waiting for it.
     pub fn respawn(&mut self, member: usize) {
-        assert!(!self.members[member].is_running(), "{} runs", name(member));
+        assert!(
+            !self.members[member].is_running(),
+            "{} is still running",
+            name(member)
+        );
         self.members[member] = self.members[member].launch().spawn();
         self.register_process(member);
     }

@@ -42,7 +42,7 @@ pub struct OperationEntry {
     pub key_size: Option<String>,
     /// Size of a value.
     pub val_size: Option<String>,
-    /// sequential, uniform, zipfian or latest.
+    /// Key distribution: sequential, uniform, zipfian or latest.
     pub key_order: Option<String>,
     /// `l` (linearizable) or `s` (serializable).
     pub consistency: Option<String>,

@@ -274,15 +274,15 @@ pub struct RunOptions {
     /// Warm-up time before measuring [default: 1s, or none with --total]
     #[arg(long, value_parser = parse_duration)]
     pub warm_up: Option<Duration>,
-    /// Open loop: requests per second (0: closed loop); RATE,RATE,... or FROM..TO/BY for steps, each
-    /// run for --duration. Latency counts from when a request was due
+    /// Target rate in requests/s (0 runs closed-loop). To step through rates, pass RATE,RATE,... or FROM..TO/BY;
+    /// each step runs for --duration. Latency counts from when a request was due
     #[arg(long, alias = "put-rate", default_value = "0", value_parser = parse_rate_list)]
     #[arg(allow_negative_numbers = true)]
     pub rate: RateList,
     /// Search for the highest rate whose 99th percentile stays within this latency
     #[arg(long, value_parser = parse_duration)]
     pub search_p99: Option<Duration>,
-    /// Compact the history at its current revision at this interval, starting after half an interval
+    /// Interval between compactions to the current revision; the first runs after half an interval
     #[arg(long, value_parser = parse_duration)]
     pub compact_every: Option<Duration>,
     /// Request timeout
@@ -357,7 +357,7 @@ pub struct DataOptions {
     /// Use sequential keys
     #[arg(long)]
     pub sequential_keys: bool,
-    /// sequential, uniform, zipfian or latest
+    /// Key distribution: sequential, uniform, zipfian or latest
     #[arg(long, default_value = "uniform", conflicts_with = "sequential_keys")]
     pub key_order: String,
     /// Exponent of the zipfian order, between 0 and 1

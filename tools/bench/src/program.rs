@@ -79,7 +79,7 @@ fn execute(command: Command, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     }
 }
 
-/// Runs a workload: once, at each step of a rate, or in a search.
+/// Runs a workload: once, once per rate step, or repeatedly to find the maximum rate.
 fn measure(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     let options = workload.run_options();
     let rates = &options.rate.0;

@@ -39,7 +39,7 @@ const INPUT_OUTPUT_ERROR: i32 = 5;
 /// The page cache size, small enough to make page faults frequent.
 const CACHE_BYTES: u64 = 64 << 10;
 /// Address space for the page file.
-const RANGE_BYTES: u64 = 64 << 20;
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// The latency and fault state of a member's disk.
 #[derive(Debug)]
@@ -284,7 +284,8 @@ impl Member {
             create_page_file(&mut disk, Path::new(PAGES), [1, self.id]).map_err(text)?;
         }
         recover_page_files(&mut disk, &log.wal, Path::new(PAGES)).map_err(text)?;
-        let source = SimulatedSource::new(&self.device, PAGES.into(), RANGE_BYTES).map_err(text)?;
+        let source =
+            SimulatedSource::new(&self.device, PAGES.into(), MAX_FILE_BYTES).map_err(text)?;
         let sizes = StoreOptions {
             reserve_bytes: 1 << 20,
             cache_bytes: CACHE_BYTES,
@@ -306,7 +307,7 @@ impl Member {
         let page_files = Box::new(SimulatedPageFiles {
             medium: self.device.clone(),
             path: PAGES.into(),
-            range_bytes: RANGE_BYTES,
+            range_bytes: MAX_FILE_BYTES,
             sizes,
         });
         let started = Node::start(node_options, disk, log, opened, page_files);

@@ -174,8 +174,11 @@ impl State {
         }
         let (offset, length) = extent(operation);
         let block = BLOCK_BYTES as u64;
-        let moves = matches!(action, Action::Read | Action::Write);
-        if moves && open.direct && !(offset.is_multiple_of(block) && length.is_multiple_of(block)) {
+        let transfers_data = matches!(action, Action::Read | Action::Write);
+        if transfers_data
+            && open.direct
+            && !(offset.is_multiple_of(block) && length.is_multiple_of(block))
+        {
             return refuse(libc::EINVAL);
         }
         Ok(Some(open))
@@ -383,7 +386,7 @@ impl State {
                         path: path.clone(),
                     });
                 }
-                self.flush_names(path, number);
+                self.sync_directory_entries(path, number);
                 self.forget_unreachable();
             }
             Operation::List { path } => return self.visible.list(path).map(Outcome::Listed),

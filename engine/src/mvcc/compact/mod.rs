@@ -82,7 +82,7 @@ impl CompactTask {
     /// publication.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt.
     pub fn step<W: Writer>(
         &mut self,
         store: &mut W,

@@ -190,7 +190,7 @@ impl Member {
         Self::finish(random, conditions, |budget| {
             let outcome = step(&mut FaultyStore { store, faults }, budget);
             match file {
-                Some(file) => file.serve(store, outcome),
+                Some(file) => file.resolve_stop(store, outcome),
                 None => outcome,
             }
         })
@@ -214,7 +214,7 @@ impl Member {
             .compaction
             .step(&mut store, compacted, thoroughness, budget);
         if let Some(file) = &mut self.file {
-            outcome = file.serve(&mut self.store, outcome);
+            outcome = file.resolve_stop(&mut self.store, outcome);
         }
         match outcome {
             Ok(_) | Err(Stop::NeedPages(_)) => self.store.publish(),
@@ -240,7 +240,7 @@ impl Member {
         let store = &mut FaultyStore { store, faults };
         let mut outcome = self.migration.step(store, &mut Budget::new(budget as u32));
         if let Some(file) = &mut self.file {
-            outcome = file.serve(&mut self.store, outcome);
+            outcome = file.resolve_stop(&mut self.store, outcome);
         }
         match outcome {
             Ok(_) | Err(Stop::NeedPages(_)) => self.store.publish(),

@@ -14,7 +14,7 @@ use crate::pages::{
 };
 
 /// The maximum size of the page file.
-const RANGE_BYTES: u64 = 1 << 30;
+const MAX_FILE_BYTES: u64 = 1 << 30;
 
 const JOB: u64 = 3;
 const ALLOCATION: u64 = 4;
@@ -112,7 +112,7 @@ impl File {
     }
 
     /// Provides the pages or space that a step of a writing task has asked for.
-    pub(super) fn serve<T>(&mut self, store: &mut Store, outcome: Outcome<T>) -> Outcome<T> {
+    pub(super) fn resolve_stop<T>(&mut self, store: &mut Store, outcome: Outcome<T>) -> Outcome<T> {
         match &outcome {
             Err(Stop::NeedPages(faults)) if !faults.is_empty() => {
                 store.unpin();
@@ -210,7 +210,7 @@ fn open(
     limit: u64,
 ) -> (SimulatedDisk, OpenedStore) {
     let mut disk = device.attach();
-    let source = SimulatedSource::new(device, path(), RANGE_BYTES).unwrap();
+    let source = SimulatedSource::new(device, path(), MAX_FILE_BYTES).unwrap();
     let opened = Store::open(&mut disk, &path(), Box::new(source), options, |summary| {
         summary.applied_index <= limit
     });

@@ -64,7 +64,7 @@ use snapshots::{Incoming, Outgoing};
 use version::VersionProposals;
 use wal_space::{Origin, WalSpace};
 
-/// Records that one turn applies before it yields.
+/// Records that one event loop iteration applies before it yields.
 const APPLY_BUDGET: u32 = 4096;
 
 /// Pages copied per applied record; rarely exceeded. The replay at startup budgets this much

@@ -48,7 +48,7 @@ pub struct Turn {
     pub notices: Vec<String>,
     /// Informational messages to log.
     pub reports: Vec<String>,
-    /// Entries that took more than one turn to be applied.
+    /// Entries that took more than one event loop iteration to be applied.
     pub long_entries: Vec<LongEntry>,
     /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,

@@ -26,7 +26,7 @@ trait HasHeader: Message + Default + PartialEq + Debug {
     fn header(&mut self) -> &mut Option<ResponseHeader>;
 }
 
-macro_rules! answers {
+macro_rules! impl_has_header {
     ($($name:ident),*) => {$(
         impl HasHeader for $name {
             fn header(&mut self) -> &mut Option<ResponseHeader> {
@@ -36,7 +36,7 @@ macro_rules! answers {
     )*};
 }
 
-answers!(
+impl_has_header!(
     CompactionResponse,
     DeleteRangeResponse,
     LeaseGrantResponse,
@@ -83,7 +83,7 @@ impl BothClients {
     }
 
     /// Sends a request that both proxies must reject.
-    async fn refuse(&self, path: &'static str, request: &impl Message) {
+    async fn assert_both_reject(&self, path: &'static str, request: &impl Message) {
         let refused = async |client: &Client| client.call::<()>(path, request).await.unwrap_err();
         let (ours, etcds) = (
             refused(&self.clients[0]).await,
@@ -312,7 +312,7 @@ async fn leases(both: &BothClients) {
 
 async fn refusals(both: &BothClients) {
     let name = || "nobody".to_owned();
-    both.refuse(
+    both.assert_both_reject(
         auth_methods::AUTHENTICATE,
         &AuthenticateRequest {
             name: name(),
@@ -320,21 +320,21 @@ async fn refusals(both: &BothClients) {
         },
     )
     .await;
-    both.refuse(auth_methods::USER_GET, &AuthUserGetRequest { name: name() })
+    both.assert_both_reject(auth_methods::USER_GET, &AuthUserGetRequest { name: name() })
         .await;
-    both.refuse(auth_methods::ROLE_GET, &AuthRoleGetRequest { role: name() })
+    both.assert_both_reject(auth_methods::ROLE_GET, &AuthRoleGetRequest { role: name() })
         .await;
-    both.refuse(
+    both.assert_both_reject(
         cluster_methods::MEMBER_REMOVE,
         &MemberRemoveRequest { id: 1 },
     )
     .await;
-    both.refuse(
+    both.assert_both_reject(
         maintenance_methods::MOVE_LEADER,
         &MoveLeaderRequest { target_id: 5 },
     )
     .await;
-    both.refuse(
+    both.assert_both_reject(
         maintenance_methods::HASH_KV,
         &HashKvRequest { revision: 1 << 40 },
     )
@@ -343,11 +343,11 @@ async fn refusals(both: &BothClients) {
         version: name(),
         ..DowngradeRequest::default()
     };
-    both.refuse(maintenance_methods::DOWNGRADE, &downgrade)
+    both.assert_both_reject(maintenance_methods::DOWNGRADE, &downgrade)
         .await;
-    both.refuse(election_methods::PROCLAIM, &ProclaimRequest::default())
+    both.assert_both_reject(election_methods::PROCLAIM, &ProclaimRequest::default())
         .await;
-    both.refuse(
+    both.assert_both_reject(
         election_methods::LEADER,
         &LeaderRequest { name: "e".into() },
     )

@@ -133,7 +133,7 @@ impl Observer for Gatherer<'_, '_> {
                 self.matched.push(member);
             }
         });
-        // Read the previous value before adding the event for any watcher, because the event is retried if pages are missing.
+        // Read the previous value before adding the event for any watcher, because the event is retried if pages must be loaded.
         self.previous.clear();
         if self.matched.iter().any(|member| member.options.prev_kv)
             && !is_planted(Bug::CatchUpWithoutPrevKv)

@@ -70,7 +70,7 @@ fn corrupt(file: &PathBuf) {
     fs::write(file, bytes).expect("failed to write the file");
 }
 
-/// The ID of `member`, according to the member at index `asked`.
+/// The ID of `member`, according to the member at index `queried_member`.
 fn id_of(cluster: &Cluster, queried_member: usize, member: usize) -> u64 {
     let name = crate::members::name(member);
     let listed = run(members(&cluster.endpoints()[queried_member]));
@@ -196,7 +196,7 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     for error in ["reeve.fenced: it differs", "reeve rebuild"] {
         assert!(exit.stderr.contains(error), "{}", exit.stderr);
     }
-    // The corruption check has not reported the consistent members.
+    // The corruption check must not flag healthy members.
     let lines = |cluster: &Cluster| cluster.members[leader].stderr.lines_so_far().concat();
     assert!(!lines(&cluster).contains("differ"), "{}", lines(&cluster));
     rebuild(&cluster, fenced);

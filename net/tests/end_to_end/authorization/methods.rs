@@ -201,7 +201,7 @@ async fn first_stream_result(client: &mut Client, path: &str, request: Bytes) ->
     };
     match tokio::time::timeout(Duration::from_secs(20), response).await {
         Err(_) => "nothing".to_owned(),
-        Ok(Ok(None)) => "the end".to_owned(),
+        Ok(Ok(None)) => "end of stream".to_owned(),
         Ok(Ok(Some(response))) if path == watch_methods::WATCH => {
             let response = pb::WatchResponse::decode(response).expect("no valid response");
             format!(
@@ -209,7 +209,7 @@ async fn first_stream_result(client: &mut Client, path: &str, request: Bytes) ->
                 response.canceled, response.cancel_reason
             )
         }
-        Ok(Ok(Some(_))) => "an answer".to_owned(),
+        Ok(Ok(Some(_))) => "a response".to_owned(),
         Ok(Err(status)) => describe(&status),
     }
 }
@@ -245,7 +245,7 @@ async fn call_all_methods(launch: Launch) -> BTreeMap<String, String> {
                 continue;
             }
             let response = match client.call_raw(path, request).await {
-                Ok(_) => "an answer".to_owned(),
+                Ok(_) => "a response".to_owned(),
                 Err(status) => describe(&status),
             };
             responses.insert(format!("{path} {number} as {name}"), response);

@@ -45,7 +45,7 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "a stream older than the last",
+        name: "a decreasing stream ID",
         fatal: true,
         run: |connection| {
             connection.send(&frame(HEADERS, END_HEADERS, 9, &call_headers(RANGE)));
@@ -61,21 +61,21 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "settings of a wrong length",
+        name: "SETTINGS with an invalid length",
         fatal: true,
         run: |connection| {
             connection.send(&frame(SETTINGS, 0, 0, b"12345"));
         },
     },
     Attack {
-        name: "settings with a wrong window",
+        name: "SETTINGS with an invalid window size",
         fatal: true,
         run: |connection| {
             connection.send(&frame(SETTINGS, 0, 0, &[0, 4, 0xff, 0xff, 0xff, 0xff]));
         },
     },
     Attack {
-        name: "a ping of a wrong length",
+        name: "PING with an invalid length",
         fatal: true,
         run: |connection| {
             connection.send(&frame(PING, 0, 0, b"1234"));
@@ -104,7 +104,7 @@ const ATTACKS: &[Attack] = &[
         },
     },
     Attack {
-        name: "a window beyond its limit",
+        name: "flow-control window overflow",
         fatal: true,
         run: |connection| {
             let max_increment = 0x7fff_ffff_u32.to_be_bytes();

@@ -215,20 +215,28 @@ fn client_cert_auth_requires_a_valid_certificate() {
     let flags_for = |name: &str, subject| with(Some(fixture.client(name, subject)));
     let clients = [
         ("without a certificate", with(None), false),
-        ("with a good one", flags_for("good", CLIENT), true),
+        ("with a valid certificate", flags_for("good", CLIENT), true),
         ("from another CA", with(Some(foreign)), false),
         (
-            "with one that has expired",
+            "with an expired certificate",
             flags_for("expired", expired),
             false,
         ),
-        ("with a revoked one", flags_for("revoked", revoked), false),
+        (
+            "with a revoked certificate",
+            flags_for("revoked", revoked),
+            false,
+        ),
         (
             "from an address in its SANs",
             flags_for("here", loopback),
             true,
         ),
-        ("from elsewhere", flags_for("elsewhere", elsewhere), true),
+        (
+            "from an address outside its SANs",
+            flags_for("elsewhere", elsewhere),
+            true,
+        ),
     ];
     let arguments = [
         "--client-cert-auth".to_owned(),

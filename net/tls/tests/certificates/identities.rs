@@ -20,7 +20,10 @@ fn start(server: &Program, tls_flags: &str) -> Result<(Process, String), String>
         && member.wait_for(|member| {
             let serves = server.vendor == Vendor::Reeve
                 || member.output().contains("serving client traffic securely");
-            member.exit().map(|_| false).or(serves.then_some(true))
+            member
+                .try_exit_success()
+                .map(|_| false)
+                .or(serves.then_some(true))
         });
     if has_started {
         Ok((member, url))

@@ -117,7 +117,7 @@ impl Process {
     }
 
     /// Whether the program exited successfully; `None` while it is running.
-    pub(crate) fn exit(&mut self) -> Option<bool> {
+    pub(crate) fn try_exit_success(&mut self) -> Option<bool> {
         self.child
             .try_wait()
             .unwrap()
@@ -128,7 +128,7 @@ impl Process {
     pub(crate) fn wait_for<T>(&mut self, mut condition: impl FnMut(&mut Self) -> Option<T>) -> T {
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let has_exited = self.exit().is_some();
+            let has_exited = self.try_exit_success().is_some();
             if let Some(value) = condition(self) {
                 return value;
             }
@@ -146,7 +146,7 @@ impl Process {
     pub(crate) fn starts(&mut self, is_ready: impl Fn() -> bool) -> bool {
         self.wait_for(|process| {
             process
-                .exit()
+                .try_exit_success()
                 .map(|_| false)
                 .or_else(|| is_ready().then_some(true))
         })

@@ -106,7 +106,7 @@ impl State {
     }
 
     /// Simulates a directory fsync, which also covers earlier namespace changes that the directory's changes depend on.
-    pub(super) fn flush_names(&mut self, directory: &Path, number: u64) {
+    pub(super) fn sync_directory_entries(&mut self, directory: &Path, number: u64) {
         let mut needed: BTreeSet<PathBuf> = BTreeSet::new();
         let mut selected = BTreeSet::new();
         for unit in self.unflushed.iter().rev() {

@@ -72,7 +72,7 @@ impl<D: Disk> Node<D> {
             }
             Some(_) => {
                 turn.notices.push(format!(
-                    "member {:x} reported that this member differs from the majority at entry {}, but the majority agrees with it: \
+                    "member {:x} reported that this member differs from the majority at entry {}, but this member matches the majority: \
                      check member {:x}",
                     confirmation.from, confirmation.index, confirmation.from
                 ));

@@ -12,7 +12,7 @@ use reeve_engine::disk::Disk;
 use reeve_engine::lease::Lessor;
 use std::collections::VecDeque;
 
-/// Revokes proposed in one turn.
+/// Revokes proposed in one event loop iteration.
 const BATCH: usize = 512;
 
 /// Revokes that may be proposed and not yet applied.

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Maximum number of concurrent transfers. Other members wait.
 const MAX_CONCURRENT: usize = 2;
-/// Parts that are read and sent in one turn.
+/// Parts that are read and sent in one event loop iteration.
 const PARTS_PER_TURN: usize = 4;
 /// Maximum number of parts in one resend.
 const PARTS_PER_RESEND: usize = 16;

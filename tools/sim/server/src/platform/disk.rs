@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Waker};
 const PAGES: &str = "/pages";
 const WAL: &str = "/wal";
 /// The address space for the page file.
-const RANGE_BYTES: u64 = 1 << 30;
+const MAX_FILE_BYTES: u64 = 1 << 30;
 /// The errno value of EIO.
 const INPUT_OUTPUT_ERROR: i32 = 5;
 
@@ -155,7 +155,7 @@ impl Drive {
             let ids = [identity.cluster_id, identity.member_id];
             create_page_file(&mut disk, pages, ids).map_err(text)?;
         }
-        let source = SimulatedSource::new(&device, PAGES.into(), RANGE_BYTES).map_err(text)?;
+        let source = SimulatedSource::new(&device, PAGES.into(), MAX_FILE_BYTES).map_err(text)?;
         let sizes = StoreOptions {
             reserve_bytes: 1 << 20,
             cache_bytes: options.storage.cache_bytes,
@@ -172,7 +172,7 @@ impl Drive {
             page_files: Box::new(SimulatedPageFiles {
                 medium: device,
                 path: PAGES.into(),
-                range_bytes: RANGE_BYTES,
+                range_bytes: MAX_FILE_BYTES,
                 sizes,
             }),
         })
