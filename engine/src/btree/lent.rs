@@ -4,16 +4,16 @@ use elsa::FrozenVec;
 
 /// An append-only list of values. It allocates nothing while it is empty.
 #[derive(Default)]
-pub(super) struct LentValues(FrozenVec<Vec<u8>>);
+pub(super) struct ValueArena(FrozenVec<Vec<u8>>);
 
-impl LentValues {
+impl ValueArena {
     pub(super) fn keep(&self, value: Vec<u8>) -> &[u8] {
         self.0.push_get(value)
     }
 }
 
-impl std::fmt::Debug for LentValues {
+impl std::fmt::Debug for ValueArena {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "LentValues({})", self.0.len())
+        write!(formatter, "ValueArena({})", self.0.len())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Readers see a *root*: an immutable state of all trees that the writer has published. Roots are numbered by increasing *stamps*.
 
-use super::lent::LentValues;
+use super::lent::ValueArena;
 use super::root::{Root, TreeRoot};
 use super::view::View;
 use super::view::sealed::Rooted;
@@ -45,7 +45,7 @@ impl Reader {
             epoch,
             root,
             space: &self.shared.space,
-            lent: LentValues::default(),
+            lent: ValueArena::default(),
         }
     }
 
@@ -89,7 +89,7 @@ impl Reader {
             epoch,
             root: pinned.root.clone(),
             space: &self.shared.space,
-            lent: LentValues::default(),
+            lent: ValueArena::default(),
         })
     }
 
@@ -106,7 +106,7 @@ pub struct ReadView<'a> {
     epoch: EpochGuard<'a>,
     root: Root,
     space: &'a PageSpace,
-    lent: LentValues,
+    lent: ValueArena,
 }
 
 impl ReadView<'_> {

@@ -5,7 +5,7 @@
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
-use super::lent::LentValues;
+use super::lent::ValueArena;
 use super::reader::{Reader, Shared};
 use super::root::{Root, TreeRoot};
 use super::view::View;
@@ -62,7 +62,7 @@ pub struct Store {
     last_inserts: [LastInsert; TreeId::COUNT],
     use_reserve: bool,
     shared: Arc<Shared>,
-    lent: LentValues,
+    lent: ValueArena,
 }
 
 impl Store {
@@ -136,7 +136,7 @@ impl Store {
             scratch: Scratch::default(),
             last_inserts: [LastInsert::default(); TreeId::COUNT],
             use_reserve: false,
-            lent: LentValues::default(),
+            lent: ValueArena::default(),
         }
     }
 
@@ -227,7 +227,7 @@ impl Store {
     /// Publishes the working root, which atomically makes all changes since the last call visible to readers. Costs about a
     /// microsecond. Each page is copied at most once between two calls.
     pub fn publish(&mut self) {
-        self.lent = LentValues::default();
+        self.lent = ValueArena::default();
         let (root, shared) = (&mut self.root, &self.shared);
         self.workspace.publish(|stamp, write_outs, guard| {
             (root.stamp, root.write_outs) = (stamp, write_outs);
