@@ -76,12 +76,8 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     let end = Instant::now() + PROMOTION_TIMEOUT;
     let is_voter = |line: &&str| line.ends_with("false");
     while list().lines().filter(is_voter).count() < 3 {
-        assert!(
-            Instant::now() < end,
-            "timed out: {}\n{}",
-            list(),
-            cluster.printed()
-        );
+        let state = || format!("{}\n{}", list(), cluster.printed());
+        assert!(Instant::now() < end, "timed out: {}", state());
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_ne!(list(), before);
