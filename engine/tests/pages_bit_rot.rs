@@ -98,7 +98,7 @@ fn offset_of(rig: &Rig, bytes: &[u8]) -> usize {
 }
 
 fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
-    rig.look(|reader: &Reader| {
+    rig.read_with_retry(|reader: &Reader| {
         let view = reader.view();
         let found = view.get(TreeId::Keys, &key(number))?;
         Ok(found.map(|record| record.inline().to_vec()))
@@ -149,13 +149,13 @@ fn a_page_is_verified_again_after_checks_expire() {
     let offset = offset_of(&rig, &key(1000));
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
     rig.flip_mapped_bit(offset + 50);
-    rig.space.expire_checks();
+    rig.space.expire_verifications();
     // The data on disk is intact, so the page is simply reread.
     assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
     rig.flip_mapped_bit(offset + 50);
     rig.device
         .corrupt(&path(), offset as u64 + 50, |byte| byte[0] ^= 1);
-    rig.space.expire_checks();
+    rig.space.expire_verifications();
     let stop = value(&mut rig, 1000).unwrap_err();
     assert_eq!(corrupt_page(&stop), offset / PAGE_BYTES);
 }
@@ -175,7 +175,7 @@ fn a_scrub_finds_corruption_in_unread_pages() {
             Ok(steps)
         };
         let steps: u32 = round().unwrap();
-        assert!((5..100).contains(&steps), "{steps}");
+        assert!((5..100).contains(&steps), "unexpected step count: {steps}");
         rig.flip_mapped_bit(offset + 40);
         rig.device
             .corrupt(&path(), offset as u64 + 40, |byte| byte[0] ^= 1);
@@ -198,7 +198,7 @@ fn defragmentation_does_not_copy_corrupt_data() {
         assert!(defragment(&mut rig).unwrap() > 0);
         release_old_pages(&mut rig);
         assert_eq!(value(&mut rig, 1000).unwrap().unwrap(), VALUE);
-        let found = rig.look(|reader: &Reader| {
+        let found = rig.read_with_retry(|reader: &Reader| {
             let view = reader.view();
             let found = view.get(TreeId::Revisions, b"large")?.unwrap();
             Ok(found.blob()?.unwrap() == blob)
@@ -234,7 +234,7 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
         panic!("the page is still in memory")
     };
     drop(view);
-    let length = rig.store.cut_file().expect("the file should shrink");
+    let length = rig.store.shrink_file().expect("the file should shrink");
     let file = rig.file;
     blocking::perform(&mut rig.disk, Operation::Truncate { file, length }).unwrap();
     assert!(
@@ -265,7 +265,10 @@ fn a_scrub_keeps_its_rate_when_values_exceed_the_step_budget() {
         rounds += usize::from(scrub.step(10).unwrap());
     }
     let expected = rounds * VALUES as usize * PAGES / 10;
-    assert!(steps.abs_diff(expected) <= expected / 8, "{steps}");
+    assert!(
+        steps.abs_diff(expected) <= expected / 8,
+        "unexpected step count: {steps}"
+    );
 }
 
 #[test]
@@ -286,5 +289,5 @@ fn a_scrub_stays_paced_when_few_pages_are_resident() {
     while !scrub.step(1).unwrap() {
         steps += 1;
     }
-    assert!((5..100).contains(&steps), "{steps}");
+    assert!((5..100).contains(&steps), "unexpected step count: {steps}");
 }

@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 const KEYS: u32 = 120;
-const RANGE_BYTES: u64 = 2 << 20;
+const MAX_FILE_BYTES: u64 = 2 << 20;
 /// A cache of eight pages, which is less than the trees need.
 const CACHE_BYTES: u64 = 64 << 10;
 
@@ -44,7 +44,7 @@ struct Writer {
 impl Writer {
     fn open(device: &SimulatedDevice) -> Writer {
         let mut disk = device.attach();
-        let source = SimulatedSource::new(device, path().to_path_buf(), RANGE_BYTES).unwrap();
+        let source = SimulatedSource::new(device, path().to_path_buf(), MAX_FILE_BYTES).unwrap();
         let options = StoreOptions {
             reserve_bytes: 64 << 10,
             cache_bytes: CACHE_BYTES,
@@ -154,7 +154,7 @@ fn run(file: &[u8]) {
     );
     others.push(thread::spawn(move || {
         for _ in 0..2 {
-            space.expire_checks();
+            space.expire_verifications();
             while !scrub.step(8).unwrap() {}
         }
     }));
@@ -215,6 +215,8 @@ fn a_planted_race_is_found() {
     });
     plant(None);
     let panic = found.expect_err("the planted bug was not found");
-    let message = panic.downcast_ref::<String>().expect("a String payload");
-    assert!(message.contains("was staged before"), "{message}");
+    let message = panic
+        .downcast_ref::<String>()
+        .expect("the panic payload should be a String");
+    assert!(message.contains("must be staged before"), "{message}");
 }

@@ -89,7 +89,10 @@ impl Applier {
 
     /// Marks an entry as applied and adds it to the state digest. The node calls this directly for entries that hold no command.
     pub fn skip(&mut self, index: u64, term: u64) {
-        assert!(index > self.state.applied_index, "entries apply in order");
+        assert!(
+            index > self.state.applied_index,
+            "entries must apply in order"
+        );
         self.state.applied_index = index;
         self.state.applied_term = term;
         let mut digest = Mixer::new(self.state.digest.value);
@@ -106,7 +109,7 @@ impl Applier {
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
     ///
     /// # Errors
-    /// Returns [`Stop`](crate::pages::Stop) without changing the store. If pages or space are missing, provide them and call
+    /// Returns [`Stop`](crate::pages::Stop) without changing the store. If it asks for pages or space, provide them and call
     /// `save` again.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         self.state.save(store)
@@ -161,7 +164,7 @@ impl<W: Writer> Context<'_, W> {
         let mut previous = wanted.then(KeyValues::default);
         let value = if self.has_packed_values {
             let value = StoredValue::from_packed(put.value);
-            value.unwrap_or_else(|| unreachable!("parsing the command has checked the header"))
+            value.unwrap_or_else(|| unreachable!("invalid packed value header in a parsed command"))
         } else {
             StoredValue::Plain(put.value)
         };
@@ -320,20 +323,21 @@ impl ApplyTask {
         self.name
     }
 
-    /// Lowers the limit of the response from [`ANSWER_BYTES`](crate::mvcc::ANSWER_BYTES) to `bytes`. Call it before the first step.
+    /// Lowers the limit of the response from [`MAX_RESPONSE_BYTES`](crate::mvcc::MAX_RESPONSE_BYTES) to `bytes`. Call it before
+    /// the first step.
     pub fn limit_response(&mut self, bytes: u64) {
         self.response.limit(bytes);
     }
 
     /// Stops collecting a response, because no client waits for one on this member.
-    pub fn leave_unanswered(&mut self) {
+    pub fn discard_response(&mut self) {
         self.response = ResponseBudget::new(Answer::Unwanted);
     }
 
     /// Whether the command may change an unbounded number of keys. If so, the changes of earlier commands should be published
     /// first, so that their responses do not wait for this command.
     #[must_use]
-    pub fn may_be_long(&self) -> bool {
+    pub fn may_change_many_keys(&self) -> bool {
         match &self.work {
             Work::DeleteRange(delete) => !delete.range_end.is_empty(),
             Work::LeaseRevoke(..) => true,
@@ -345,7 +349,7 @@ impl ApplyTask {
     /// applied.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). If pages or space are missing, provide them and call this again. Any other error is permanent.
+    /// [`Stop`](crate::pages::Stop). If it asks for pages or space, provide them and call this again. Any other error is permanent.
     /// In both cases the command is partly applied, so the store's root must not be published.
     pub fn step<W: Writer>(
         &mut self,
@@ -362,7 +366,7 @@ impl ApplyTask {
                 applier.skip(self.index, self.term);
             }
             Step::Refused(_) => {
-                assert!(self.changes == 0, "a refused command has changed something");
+                assert!(self.changes == 0, "a refused command must change nothing");
                 applier.skip(self.index, self.term);
             }
             Step::Yield => return Ok(step),

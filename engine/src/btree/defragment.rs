@@ -22,7 +22,7 @@ pub struct DefragmentTask {
     /// free space at a lower position.
     limits: (PageNumber, PageNumber),
     /// The number of pages in runs found so far.
-    in_runs: u64,
+    run_pages: u64,
     /// The index of the current tree in [`TreeId::ALL`].
     tree: usize,
     /// The first key of the next leaf.
@@ -34,14 +34,14 @@ pub struct DefragmentTask {
 type ReferenceLocation = (usize, usize);
 
 /// A run to be moved.
-struct HighRun {
+struct RunToMove {
     /// Where the reference to the run is stored.
     location: ReferenceLocation,
     reference: Reference,
     bytes: Vec<u8>,
 }
 
-/// One call of `lower` stops moving runs once it has moved this many run pages.
+/// One call of `move_down` stops moving runs once it has moved this many run pages.
 const RUN_PAGES: u32 = 64;
 
 /// The result of processing one leaf.
@@ -49,11 +49,11 @@ const RUN_PAGES: u32 = 64;
 struct LeafMoveResult {
     has_moved: bool,
     /// Pages of runs that were copied.
-    run_pages: u32,
+    moved_run_pages: u32,
     /// Whether the leaf has more runs to move.
     has_more: bool,
     /// Pages of all runs that the leaf refers to.
-    in_runs: u32,
+    run_pages: u32,
 }
 
 /// The runs that the pages of a path refer to.
@@ -63,7 +63,7 @@ struct Runs {
     high: Vec<(ReferenceLocation, Reference)>,
     /// Whether more runs need to move than `high` holds.
     has_more: bool,
-    /// See [`LeafMoveResult::in_runs`].
+    /// See [`LeafMoveResult::run_pages`].
     in_leaf: u32,
 }
 
@@ -74,25 +74,25 @@ impl DefragmentTask {
         let end = store.workspace.dense_end();
         DefragmentTask {
             limits: (end, end),
-            in_runs: 0,
+            run_pages: 0,
             tree: 0,
             key: Vec::new(),
             moved: 0,
         }
     }
 
-    /// Starts a further pass, given the number of [pages in runs](DefragmentTask::in_runs) that the previous one found.
+    /// Starts a further pass, given the number of [pages in runs](DefragmentTask::run_pages) that the previous one found.
     #[must_use]
-    pub fn after(store: &mut Store, in_runs: u64) -> Self {
+    pub fn after(store: &mut Store, run_pages: u64) -> Self {
         let mut task = DefragmentTask::new(store);
-        task.limits.0 = store.workspace.place_runs_last(in_runs);
+        task.limits.0 = store.workspace.place_runs_last(run_pages);
         task
     }
 
     /// The number of pages in runs. Complete once the pass has ended.
     #[must_use]
-    pub fn in_runs(&self) -> u64 {
-        self.in_runs
+    pub fn run_pages(&self) -> u64 {
+        self.run_pages
     }
 
     /// Processes about `pages` pages, counting each visited leaf and the pages of moved runs. When the pass ends, returns the
@@ -108,11 +108,11 @@ impl DefragmentTask {
             };
             let mut editor = store.editor(*tree);
             let next = editor.next_leaf(&self.key)?;
-            let lowered = editor.lower(&self.key, self.limits, &mut search_cache)?;
+            let lowered = editor.move_down(&self.key, self.limits, &mut search_cache)?;
             self.moved += u64::from(lowered.has_moved);
-            left = left.saturating_sub(1 + lowered.run_pages);
+            left = left.saturating_sub(1 + lowered.moved_run_pages);
             if !lowered.has_more {
-                self.in_runs += u64::from(lowered.in_runs);
+                self.run_pages += u64::from(lowered.run_pages);
             }
             match next {
                 _ if lowered.has_more => {}
@@ -147,7 +147,7 @@ impl Editor<'_> {
 
     /// Moves the leaf that covers `key`, its ancestors and the runs that they refer to, if they are beyond their limit and there is
     /// free space at a lower position.
-    fn lower(
+    fn move_down(
         &mut self,
         key: &[u8],
         limits: (PageNumber, PageNumber),
@@ -157,7 +157,7 @@ impl Editor<'_> {
             return Ok(LeafMoveResult::default());
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
-        let found = self.high_references(&path, limits, search_cache)?;
+        let found = self.runs_to_move(&path, limits, search_cache)?;
         let runs = self.copies(&found.high)?;
         let mut steps = path.steps[..=path.top].iter();
         let mut is_high = |page| {
@@ -166,13 +166,13 @@ impl Editor<'_> {
         };
         if runs.is_empty() && !steps.any(|step| is_high(step.page)) {
             return Ok(LeafMoveResult {
-                in_runs: found.in_leaf,
+                run_pages: found.in_leaf,
                 ..LeafMoveResult::default()
             });
         }
         self.workspace.check_space(path.top as u64 + 1, false)?;
         self.make_writable(&mut path);
-        let mut run_pages = 0;
+        let mut moved_run_pages = 0;
         for run in runs {
             let count = u32::from(RunShape::of(&run.reference).pages);
             // Earlier runs may have used up the free space at lower positions. This run then stays where it is, so that no move
@@ -183,27 +183,27 @@ impl Editor<'_> {
                 continue;
             }
             let moved = workspace.move_run(&run.reference, &run.bytes)?;
-            run_pages += count;
+            moved_run_pages += count;
             let (level, at) = run.location;
             let page = workspace.edit(path.steps[level].page);
             page[at..at + REFERENCE_BYTES].copy_from_slice(&encode_reference(&moved));
         }
         Ok(LeafMoveResult {
             has_moved: true,
-            run_pages,
+            moved_run_pages,
             // If nothing could be moved, retrying would loop forever.
-            has_more: found.has_more && run_pages > 0,
-            in_runs: found.in_leaf,
+            has_more: found.has_more && moved_run_pages > 0,
+            run_pages: found.in_leaf,
         })
     }
 
     /// Copies the contents of these runs.
-    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<HighRun>> {
+    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<RunToMove>> {
         let (mut copies, mut missing) = (Vec::with_capacity(runs.len()), Vec::new());
         for (location, reference) in runs {
             let count = RunShape::of(reference).pages;
             match self.workspace.copy_run(reference, count) {
-                Ok(bytes) => copies.push(HighRun {
+                Ok(bytes) => copies.push(RunToMove {
                     location: *location,
                     reference: *reference,
                     bytes,
@@ -221,7 +221,7 @@ impl Editor<'_> {
     }
 
     /// Finds the runs that the pages on `path` refer to and that should move, up to about [`RUN_PAGES`] pages.
-    fn high_references(
+    fn runs_to_move(
         &self,
         path: &TreePath,
         limits: (PageNumber, PageNumber),

@@ -2,7 +2,7 @@
 //!
 //! Readers see a *root*: an immutable state of all trees that the writer has published. Roots are numbered by increasing *stamps*.
 
-use super::lent::LentValues;
+use super::lent::ValueArena;
 use super::root::{Root, TreeRoot};
 use super::view::View;
 use super::view::sealed::Rooted;
@@ -45,7 +45,7 @@ impl Reader {
             epoch,
             root,
             space: &self.shared.space,
-            lent: LentValues::default(),
+            lent: ValueArena::default(),
         }
     }
 
@@ -78,7 +78,7 @@ impl Reader {
     pub fn view_pinned<'a>(&'a self, pinned: &'a Pinned) -> Option<ReadView<'a>> {
         assert!(
             Arc::ptr_eq(&self.shared, &pinned.shared),
-            "reader and pin are of one store"
+            "the pin belongs to another store"
         );
         // Enter the epoch before checking the pin, so that a concurrent abort cannot free pages under this view.
         let epoch = self.participant.pin();
@@ -89,11 +89,11 @@ impl Reader {
             epoch,
             root: pinned.root.clone(),
             space: &self.shared.space,
-            lent: LentValues::default(),
+            lent: ValueArena::default(),
         })
     }
 
-    /// The store's pages, through which the caller loads those that are not in memory.
+    /// The page space. Callers use it to load non-resident pages.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         &self.shared.space
@@ -106,7 +106,7 @@ pub struct ReadView<'a> {
     epoch: EpochGuard<'a>,
     root: Root,
     space: &'a PageSpace,
-    lent: LentValues,
+    lent: ValueArena,
 }
 
 impl ReadView<'_> {

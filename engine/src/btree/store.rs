@@ -5,7 +5,7 @@
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
-use super::lent::LentValues;
+use super::lent::ValueArena;
 use super::reader::{Reader, Shared};
 use super::root::{Root, TreeRoot};
 use super::view::View;
@@ -62,7 +62,7 @@ pub struct Store {
     last_inserts: [LastInsert; TreeId::COUNT],
     use_reserve: bool,
     shared: Arc<Shared>,
-    lent: LentValues,
+    lent: ValueArena,
 }
 
 impl Store {
@@ -136,7 +136,7 @@ impl Store {
             scratch: Scratch::default(),
             last_inserts: [LastInsert::default(); TreeId::COUNT],
             use_reserve: false,
-            lent: LentValues::default(),
+            lent: ValueArena::default(),
         }
     }
 
@@ -158,7 +158,7 @@ impl Store {
         self.workspace.unpin();
     }
 
-    /// The store's pages, through which the caller loads those that are not in memory.
+    /// The page space. Callers use it to load non-resident pages.
     #[must_use]
     pub fn space(&self) -> &Arc<PageSpace> {
         self.workspace.space()
@@ -182,7 +182,7 @@ impl Store {
     /// run of overflow pages.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), having changed nothing.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     ///
     /// # Panics
     /// If `inline` is longer than [`RECORD_INLINE_LIMIT`](super::RECORD_INLINE_LIMIT), or the key or blob is longer than 256 MiB.
@@ -205,7 +205,7 @@ impl Store {
     /// Removes the record under `key`. Returns false if there is none.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         self.editor(tree).remove(key)
     }
@@ -214,7 +214,7 @@ impl Store {
     /// shortens all records of a tree in key order.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages or space are missing, or if data is corrupt. Nothing has changed in that case.
+    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
     pub fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.editor(tree).pack(key)
     }
@@ -227,7 +227,7 @@ impl Store {
     /// Publishes the working root, which atomically makes all changes since the last call visible to readers. Costs about a
     /// microsecond. Each page is copied at most once between two calls.
     pub fn publish(&mut self) {
-        self.lent = LentValues::default();
+        self.lent = ValueArena::default();
         let (root, shared) = (&mut self.root, &self.shared);
         self.workspace.publish(|stamp, write_outs, guard| {
             (root.stamp, root.write_outs) = (stamp, write_outs);

@@ -147,7 +147,7 @@ impl HashKvTask {
         if !superseded.gather(view, state, newest_up_to, budget)? {
             return Ok(false);
         }
-        let mut cursor = view.cursor(TreeId::Revisions).for_long_walks();
+        let mut cursor = view.cursor(TreeId::Revisions).for_full_scan();
         let mut entry = seek_change(&mut cursor, self.next)?;
         while let Some(current_entry) = entry {
             let key = &*current_entry.key()?;
@@ -312,9 +312,9 @@ impl HashTask {
         budget: &mut Budget,
     ) -> Outcome<bool> {
         let Some(resume) = &mut self.resume else {
-            unreachable!("step has begun the tree");
+            unreachable!("hash_tree was called before step initialized the scan");
         };
-        let mut cursor = view.cursor(tree).for_long_walks();
+        let mut cursor = view.cursor(tree).for_full_scan();
         let mut entry = cursor.seek(resume)?;
         while let Some(current_entry) = entry {
             let key = &*current_entry.key()?;
@@ -326,7 +326,7 @@ impl HashTask {
                 tree == TreeId::Revisions && (is_piece(key) || self.dead.contains(view, key)?);
             if !is_skipped
                 && (is_fully_compacted
-                    || outlasts_compaction(view, tree, key, record, state, &self.superseded)?)
+                    || row_survives_compaction(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)
                     .map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
@@ -374,7 +374,7 @@ fn hashed_form<'v, V: View>(
 }
 
 /// Whether a row will still exist after physical compaction has finished.
-fn outlasts_compaction<V: View>(
+fn row_survives_compaction<V: View>(
     view: &V,
     tree: TreeId,
     key: &[u8],

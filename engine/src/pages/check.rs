@@ -46,7 +46,7 @@ impl PageSpace {
         into: &mut PageBytes,
     ) -> Result<(), Corruption> {
         let end = fault.page.0.saturating_add(fault.count);
-        if end > self.cut_at.load(Ordering::Acquire) {
+        if end > self.truncated_at.load(Ordering::Acquire) {
             return Err(Corruption::malformed(
                 fault.page,
                 "past the end of the file",
@@ -98,7 +98,7 @@ impl PageSpace {
         let found = if self.is_dropped(fault.page, fault.count) {
             Recheck::Dropped
         } else if is_same().is_some() {
-            self.note_read(fault);
+            self.probe_cache_queries(fault);
             return Recheck::Same;
         } else {
             Recheck::Changed
@@ -108,7 +108,7 @@ impl PageSpace {
     }
 
     /// Whether the kernel has evicted a page or run from the page cache. A page that is found in the cache counts as cached until
-    /// the next call of [`PageSpace::expire_checks`].
+    /// the next call of [`PageSpace::expire_verifications`].
     pub(super) fn is_dropped(&self, page: PageNumber, count: u32) -> bool {
         let Some(source) = &self.source else {
             return true;
@@ -123,9 +123,9 @@ impl PageSpace {
         !self.residency.is_cached(page, query)
     }
 
-    /// Tests whether page cache queries work, using pages that were just read and so must be cached. Once a query has reported such
+    /// Tests whether page cache queries work. Pages that were just read must be reported as cached. Once a query has reported such
     /// pages as cached, queries are trusted.
-    pub(super) fn note_read(&self, fault: &PageFault) {
+    pub(super) fn probe_cache_queries(&self, fault: &PageFault) {
         if !self.can_query_cache.load(Ordering::Relaxed)
             && let Some(source) = &self.source
             && source.is_cached(fault.page, fault.count)
@@ -137,7 +137,7 @@ impl PageSpace {
     /// Diagnoses resident pages that failed verification. Pages that the kernel merely evicted are not read again.
     pub(crate) fn find_corruption(&self, faults: &[PageFault]) -> Result<(), Corruption> {
         if self.can_query_cache.load(Ordering::Relaxed) {
-            self.bring_in_cached(faults).map(drop)
+            self.load_cached_pages(faults).map(drop)
         } else {
             self.load_pages(faults)
         }
@@ -145,8 +145,8 @@ impl PageSpace {
 
     /// Expires all verifications, so that each page's checksum is verified again on its next access. Call it periodically;
     /// [`super::residency`] explains why.
-    pub fn expire_checks(&self) {
-        self.residency.expire_checks();
+    pub fn expire_verifications(&self) {
+        self.residency.expire_verifications();
     }
 }
 

@@ -22,9 +22,9 @@ unsafe impl Send for Image {}
 unsafe impl Sync for Image {}
 
 fn layout(pages: u16) -> Layout {
-    assert!(pages > 0, "an image has at least one page");
+    assert!(pages > 0, "an image must have at least one page");
     let Ok(layout) = Layout::from_size_align(usize::from(pages) * PAGE_BYTES, ALIGNMENT) else {
-        unreachable!("65535 pages fit in the address space")
+        unreachable!("the image exceeds the address space")
     };
     layout
 }
@@ -140,7 +140,7 @@ impl ImagePool {
     }
 
     /// Returns an unreferenced image to the pool, or frees it.
-    pub(crate) fn give_back(&mut self, image: Image) {
+    pub(crate) fn release(&mut self, image: Image) {
         if image.pages() == 1 && self.free.len() < self.limit {
             self.free.push(image);
         }

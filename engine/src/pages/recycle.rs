@@ -116,7 +116,7 @@ impl BufferRecycler {
         let image = match chain.spare.take() {
             Some((mut spare, version)) => {
                 chain.changed_since(version).copy(bytes, spare.page_mut());
-                debug_assert!(spare.page() == bytes, "every modification was tracked");
+                debug_assert!(spare.page() == bytes, "untracked page modification");
                 spare
             }
             None => pool.copy_of(bytes),
@@ -161,10 +161,10 @@ impl BufferRecycler {
             .as_ref()
             .filter(|(_, version)| *version > origin.version);
         if origin.version < chain.first_version || newer.is_some() {
-            return pool.give_back(image);
+            return pool.release(image);
         }
         if let Some((older, _)) = chain.spare.replace((image, origin.version)) {
-            pool.give_back(older);
+            pool.release(older);
         }
     }
 
@@ -178,7 +178,7 @@ impl BufferRecycler {
         chain.page = PageNumber::NONE;
         chain.first_version = chain.version;
         if let Some((spare, _)) = chain.spare.take() {
-            pool.give_back(spare);
+            pool.release(spare);
         }
         self.unused.push(number as u16);
     }
@@ -225,6 +225,6 @@ mod tests {
                 recycler.keep(image, origin, &mut pool);
             }
         }
-        assert!(recycled > 5000, "{recycled}");
+        assert!(recycled > 5000, "only {recycled} buffers were recycled");
     }
 }

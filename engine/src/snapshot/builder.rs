@@ -17,7 +17,7 @@ use std::sync::Arc;
 const RECORDS_PER_STEP: usize = 256;
 
 /// The number of checkpoints written at the end. With two, both meta pages describe the whole snapshot.
-const LAST_CHECKPOINTS: u8 = 2;
+const FINAL_CHECKPOINTS: u8 = 2;
 
 /// The settings of a [`SnapshotBuilder`].
 #[derive(Clone, Debug)]
@@ -88,7 +88,7 @@ pub enum BuildError {
 
 /// The status of a builder after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Building {
+pub enum BuildStatus {
     /// It waits for the disk.
     Waiting,
     /// It has more work. Step it again.
@@ -121,8 +121,8 @@ enum Phase {
 
 /// Builds a new page file from a stream, next to the page file that is in use. It shares the caller's [`Disk`].
 ///
-/// Call [`SnapshotBuilder::step`] until it returns [`Building::Hungry`], then [`SnapshotBuilder::feed`]. At the end of the stream,
-/// call [`SnapshotBuilder::finish`] with the sender's summary. The options bound its memory.
+/// Call [`SnapshotBuilder::step`] until it returns [`BuildStatus::Hungry`], then [`SnapshotBuilder::feed`]. At the end of the
+/// stream, call [`SnapshotBuilder::finish`] with the sender's summary. The options bound its memory.
 #[derive(Debug)]
 pub struct SnapshotBuilder {
     path: PathBuf,
@@ -134,7 +134,7 @@ pub struct SnapshotBuilder {
     store: Option<Store>,
     job: Option<CheckpointJob>,
     /// Whether a disk operation or the job must complete first.
-    waits: bool,
+    is_waiting: bool,
     /// The space allocation in flight.
     allocation: Option<SpaceRequest>,
     input: BytesMut,
@@ -159,7 +159,7 @@ impl SnapshotBuilder {
             file: None,
             store: None,
             job: None,
-            waits: false,
+            is_waiting: false,
             allocation: None,
             input: BytesMut::new(),
             last: None,
@@ -203,7 +203,7 @@ impl SnapshotBuilder {
     }
 
     /// Abandons the build. The file is removed once pending operations have completed. Keep calling [`SnapshotBuilder::step`] until
-    /// it returns [`Building::Gone`].
+    /// it returns [`BuildStatus::Gone`].
     pub fn abandon(&mut self) {
         if let Some(job) = &mut self.job {
             job.abandon();
@@ -213,7 +213,7 @@ impl SnapshotBuilder {
         }
     }
 
-    /// Returns the store and its file if the build is [`Building::Durable`].
+    /// Returns the store and its file if the build is [`BuildStatus::Durable`].
     #[must_use]
     pub fn into_store(self) -> Option<(Store, FileHandle)> {
         (self.phase == Phase::Durable).then_some(())?;
@@ -222,7 +222,7 @@ impl SnapshotBuilder {
 
     /// Handles the completion of a disk operation with this builder's token.
     pub fn on_completion(&mut self, completion: Completion) {
-        self.waits = false;
+        self.is_waiting = false;
         if let Some(job) = &mut self.job {
             job.on_completion(completion);
             return;
@@ -247,38 +247,38 @@ impl SnapshotBuilder {
         &mut self,
         disk: &mut impl Disk,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
-    ) -> Result<Building, BuildError> {
-        if self.waits {
-            return Ok(Building::Waiting);
+    ) -> Result<BuildStatus, BuildError> {
+        if self.is_waiting {
+            return Ok(BuildStatus::Waiting);
         }
         if self.job.is_some() {
             return self.continue_job(disk);
         }
         let failure = self.failure.take();
         match self.phase {
-            Phase::Gone => return Ok(Building::Gone),
+            Phase::Gone => return Ok(BuildStatus::Gone),
             // Ignore cleanup errors. A leftover file is removed at the next start.
             Phase::Close | Phase::Discard => {}
             _ => failure.map_or(Ok(()), Err)?,
         }
         match self.phase {
             Phase::Build => return self.build(disk),
-            Phase::Durable => return Ok(Building::Durable),
+            Phase::Durable => return Ok(BuildStatus::Durable),
             Phase::Finish(0) => self.phase = Phase::Directory,
             Phase::Finish(left) => {
                 self.phase = Phase::Finish(left - 1);
                 self.begin_checkpoint();
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
             _ => {}
         }
         let operation = self.next_operation(source)?;
         if let Some(operation) = operation {
-            self.waits = true;
+            self.is_waiting = true;
             disk.submit(self.token, operation);
-            return Ok(Building::Waiting);
+            return Ok(BuildStatus::Waiting);
         }
-        Ok(Building::Busy)
+        Ok(BuildStatus::Busy)
     }
 
     /// Returns the operation of the current phase, and advances to the phase that follows its completion.
@@ -305,7 +305,7 @@ impl SnapshotBuilder {
                 return Ok(self.file.take().map(|file| Operation::Close { file }));
             }
             Phase::Length | Phase::FirstPage(_) | Phase::FirstSync => {
-                return self.next_first_page(source);
+                return self.next_initial_write(source);
             }
             Phase::Build | Phase::Finish(_) | Phase::Durable | Phase::Gone => return Ok(None),
         };
@@ -314,12 +314,12 @@ impl SnapshotBuilder {
     }
 
     /// Returns the next operation that initializes the empty file.
-    fn next_first_page(
+    fn next_initial_write(
         &mut self,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
     ) -> Result<Option<Operation>, BuildError> {
         let (Some(file), Some(empty)) = (self.file, &self.empty) else {
-            unreachable!("the file was opened, and is empty until it is built")
+            unreachable!("the new page file must be open and still empty")
         };
         if self.phase == Phase::Length {
             self.phase = Phase::FirstPage(0);
@@ -358,15 +358,15 @@ impl SnapshotBuilder {
     }
 
     /// Inserts buffered records into the trees.
-    fn build(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
+    fn build(&mut self, disk: &mut impl Disk) -> Result<BuildStatus, BuildError> {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
-            unreachable!("the file is there")
+            unreachable!("the new page file must be open")
         };
         store.unpin();
         for _ in 0..RECORDS_PER_STEP {
             if store.dirty_bytes() >= self.options.dirty_bytes {
                 self.begin_checkpoint();
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
             if let Some(request) = store.space_wanted() {
                 let (offset, length) = (request.offset, request.length);
@@ -375,9 +375,9 @@ impl SnapshotBuilder {
                     offset,
                     length,
                 };
-                (self.allocation, self.waits) = (Some(request), true);
+                (self.allocation, self.is_waiting) = (Some(request), true);
                 disk.submit(self.token, operation);
-                return Ok(Building::Waiting);
+                return Ok(BuildStatus::Waiting);
             }
             let at = self.stream_hasher.bytes;
             let decoded = StreamRecord::decode(&self.input);
@@ -407,7 +407,7 @@ impl SnapshotBuilder {
                     path: self.path.clone(),
                     stop,
                 })?;
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
             self.stream_hasher.add(tree, &self.input[..length]);
             let mut last = self.last.take().map_or_else(Vec::new, |(_, key)| key);
@@ -416,13 +416,13 @@ impl SnapshotBuilder {
             self.last = Some((tree, last));
             self.input.advance(length);
         }
-        Ok(Building::Busy)
+        Ok(BuildStatus::Busy)
     }
 
     /// Handles an input buffer without a complete record: asks for more, or verifies the finished stream.
-    fn end_of_input(&mut self) -> Result<Building, BuildError> {
+    fn end_of_input(&mut self) -> Result<BuildStatus, BuildError> {
         let Some((expected, applied)) = self.expected else {
-            return Ok(Building::Hungry);
+            return Ok(BuildStatus::Hungry);
         };
         if !self.input.is_empty() {
             return Err(BuildError::Malformed {
@@ -438,7 +438,7 @@ impl SnapshotBuilder {
             });
         }
         let Some(store) = &mut self.store else {
-            unreachable!("the file is there")
+            unreachable!("the new page file must be open")
         };
         match State::load(store) {
             Ok(state) if (state.applied_index, state.applied_term) == applied => {}
@@ -453,17 +453,17 @@ impl SnapshotBuilder {
                     path: self.path.clone(),
                     stop,
                 })?;
-                return Ok(Building::Busy);
+                return Ok(BuildStatus::Busy);
             }
         }
-        self.phase = Phase::Finish(LAST_CHECKPOINTS);
-        Ok(Building::Busy)
+        self.phase = Phase::Finish(FINAL_CHECKPOINTS);
+        Ok(BuildStatus::Busy)
     }
 
     /// Only the final checkpoints record the applied index, because the file is unusable before then.
     fn begin_checkpoint(&mut self) {
         let (Some(store), Some(file)) = (&mut self.store, self.file) else {
-            unreachable!("the file is there")
+            unreachable!("the new page file must be open")
         };
         let plan = WritePlan {
             file,
@@ -478,16 +478,16 @@ impl SnapshotBuilder {
         self.job = store.begin_checkpoint(applied, plan);
     }
 
-    fn continue_job(&mut self, disk: &mut impl Disk) -> Result<Building, BuildError> {
+    fn continue_job(&mut self, disk: &mut impl Disk) -> Result<BuildStatus, BuildError> {
         let Some(job) = &mut self.job else {
-            unreachable!("the caller has seen the job")
+            unreachable!("a write job must be in progress")
         };
         match job.step(disk, self.options.slice_bytes) {
             Progress::Waiting => {
-                self.waits = true;
-                Ok(Building::Waiting)
+                self.is_waiting = true;
+                Ok(BuildStatus::Waiting)
             }
-            Progress::Paced => Ok(Building::Busy),
+            Progress::Paced => Ok(BuildStatus::Busy),
             Progress::Finished => {
                 let is_wanted = matches!(self.phase, Phase::Build | Phase::Finish(_));
                 if let (Some(job), Some(store), true) =
@@ -495,7 +495,7 @@ impl SnapshotBuilder {
                 {
                     store.finish_write_out(job)?;
                 }
-                Ok(Building::Busy)
+                Ok(BuildStatus::Busy)
             }
         }
     }

@@ -16,13 +16,13 @@ pub fn path() -> PathBuf {
 }
 
 /// The maximum size of a test's page file.
-const RANGE_BYTES: u64 = 256 << 20;
+const MAX_FILE_BYTES: u64 = 256 << 20;
 
 /// The number of retries after which an operation is considered stuck.
 const ATTEMPTS: u64 = 2000;
 
 /// Checks that each page fault carries the page's expected generation, as it must if it comes from a new view.
-pub fn check_known(faults: &[PageFault]) {
+pub fn assert_generations_known(faults: &[PageFault]) {
     for fault in faults {
         assert!(
             fault.generation != Generation::NONE,
@@ -87,7 +87,7 @@ impl Rig {
         usable: impl FnMut(&CheckpointSummary) -> bool,
     ) -> Result<Rig, OpenError> {
         let mut disk = device.attach();
-        let source = SimulatedSource::new(device, path(), RANGE_BYTES).unwrap();
+        let source = SimulatedSource::new(device, path(), MAX_FILE_BYTES).unwrap();
         let memory = source.base();
         let options = options(cache_bytes);
         let opened = Store::open(&mut disk, &path(), Box::new(source), &options, usable)?;
@@ -115,7 +115,7 @@ impl Rig {
             assert!(attempt < ATTEMPTS, "the write is stuck retrying");
             match act(&mut self.store) {
                 Err(Stop::NeedPages(faults)) => {
-                    check_known(&faults);
+                    assert_generations_known(&faults);
                     self.store.unpin();
                     self.page_ins += 1;
                     self.space.load_pages(&faults)?;
@@ -128,7 +128,7 @@ impl Rig {
                 outcome => return outcome,
             }
         }
-        unreachable!("attempts are bounded")
+        unreachable!("the retry loop must return or panic")
     }
 
     /// Allocates file space if the store requests any. Returns whether space was allocated.
@@ -150,19 +150,19 @@ impl Rig {
     }
 
     /// Retries a read of the published state, loading pages as it requests them.
-    pub fn look<T>(&mut self, mut act: impl FnMut(&Reader) -> Outcome<T>) -> Outcome<T> {
+    pub fn read_with_retry<T>(&mut self, mut act: impl FnMut(&Reader) -> Outcome<T>) -> Outcome<T> {
         for attempt in 0.. {
             assert!(attempt < ATTEMPTS, "the read is stuck retrying");
             match act(&self.reader) {
                 Err(Stop::NeedPages(faults)) => {
-                    check_known(&faults);
+                    assert_generations_known(&faults);
                     self.page_ins += 1;
                     self.space.load_pages(&faults)?;
                 }
                 outcome => return outcome,
             }
         }
-        unreachable!("attempts are bounded")
+        unreachable!("the retry loop must return or panic")
     }
 
     pub fn insert(&mut self, key: &[u8], value: &super::Value) -> Outcome<()> {
@@ -201,11 +201,11 @@ impl Rig {
     }
 
     /// Writes the dirty pages that are unlikely to change again.
-    pub fn write_in_advance(&mut self) {
+    pub fn write_back(&mut self) {
         let plan = self.plan();
         let mut job = self
             .store
-            .begin_advance(plan)
+            .begin_write_back(plan)
             .expect("the write-out should start");
         blocking::run_job(&mut self.disk, &mut job);
         self.store.finish_write_out(job).unwrap();
@@ -214,7 +214,7 @@ impl Rig {
     /// Flips a bit in the file's mapping, as if the operating system had evicted the page and reread it from a disk with bit rot.
     #[allow(unsafe_code)]
     pub fn flip_mapped_bit(&mut self, offset: usize) {
-        assert!((offset as u64) < RANGE_BYTES);
+        assert!((offset as u64) < MAX_FILE_BYTES);
         // SAFETY: the offset is within the source's range, which lives as long as the store, and no view is alive.
         unsafe { *self.memory.as_ptr().add(offset) ^= 1 }
     }

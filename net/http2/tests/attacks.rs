@@ -216,7 +216,10 @@ fn control_frame_floods() {
         client.connection.respond_unary(ended, &[]).unwrap();
         client.output();
         let (rounds, error) = until_closed(&mut client, 10_000, flood);
-        assert!(rounds <= limits::CONTROL_FRAMES.burst, "{name}: {rounds}");
+        assert!(
+            rounds <= limits::CONTROL_FRAMES.burst,
+            "{name}: {rounds} rounds exceed the burst limit"
+        );
         assert_eq!(error.reason, "too_many_control_frames", "{name}");
     }
 }
@@ -306,7 +309,7 @@ fn hpack_bomb() {
     bomb.extend([0xbe; 10_000]);
     let flags = END_HEADERS | END_STREAM;
     assert_eq!(
-        client.resets(&frame(HEADERS, flags, 5, &bomb)),
+        client.expect_reset(&frame(HEADERS, flags, 5, &bomb)),
         ErrorCode::FRAME_SIZE_ERROR
     );
     let attack = |round| frame(HEADERS, flags, 2 * round + 7, &bomb);
@@ -326,7 +329,7 @@ fn too_many_fields() {
     let allowed = limits::MAX_HEADER_FIELDS - CALL.len();
     assert_eq!(Client::new().ok(&many(allowed)).len(), 1);
     assert_eq!(
-        Client::new().resets(&many(allowed + 1)),
+        Client::new().expect_reset(&many(allowed + 1)),
         ErrorCode::FRAME_SIZE_ERROR
     );
 }
@@ -371,7 +374,7 @@ fn too_many_streams_are_refused() {
     client.call(3, false);
     client.call(5, false);
     let fourth = frame(HEADERS, END_HEADERS, 7, &block(&CALL));
-    assert_eq!(client.resets(&fourth), ErrorCode::REFUSED_STREAM);
+    assert_eq!(client.expect_reset(&fourth), ErrorCode::REFUSED_STREAM);
     assert!(
         client.ok(&frame(DATA, END_STREAM, 7, &[0; 9])).is_empty(),
         "DATA on a refused stream must be ignored"
@@ -433,7 +436,10 @@ fn unread_ping_acks_end_the_connection() {
     }
     assert_eq!(close_reason, Some("responses_not_read"));
     let held = client.connection.output().len();
-    assert!(held <= limits::OUTPUT_LIMIT_BYTES + 20_000, "{held}");
+    assert!(
+        held <= limits::OUTPUT_LIMIT_BYTES + 20_000,
+        "too many bytes buffered: {held}"
+    );
 }
 
 #[test]

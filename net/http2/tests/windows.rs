@@ -84,7 +84,7 @@ fn initial_window_overflow_is_a_connection_error() {
     let mut client = Client::new();
     client.call(1, true);
     client.ok(&window_update(1, (1 << 31) - 1 - 65_535));
-    let code = client.dies(&frame(SETTINGS, 0, 0, &setting(4, 65_536)));
+    let code = client.expect_close(&frame(SETTINGS, 0, 0, &setting(4, 65_536)));
     assert_eq!(code, ErrorCode::FLOW_CONTROL_ERROR);
 }
 
@@ -188,7 +188,10 @@ fn many_huge_responses_share_equally() {
         .map(|((_, data), before)| before - data.len());
     let sent: Vec<_> = sent.collect();
     let (least, most) = (sent.iter().min().unwrap(), sent.iter().max().unwrap());
-    assert!(most - least <= 64 * 1024 && *least > 500_000, "{sent:?}");
+    assert!(
+        most - least <= 64 * 1024 && *least > 500_000,
+        "unfair or low byte counts: {sent:?}"
+    );
 }
 
 #[test]
@@ -262,7 +265,7 @@ fn output_is_bounded_and_resumes() {
     client.ok(&window_update(0, 1 << 30));
     let mut cursors = [begin(&mut client, 1, 8 << 20)];
     let held = client.connection.output().len();
-    assert!((0..1_000).contains(&(held - limits::OUTPUT_ROOM_BYTES)));
+    assert!((0..1_000).contains(&(held - limits::OUTPUT_HIGH_WATER_BYTES)));
     assert!(!client.connection.wants_input());
     assert!(client.turn().is_empty());
     let mut total = client.output_bytes(100_000).len();
@@ -363,7 +366,7 @@ fn receive_windows_are_enforced() {
         client.ok(&frame(DATA, 0, 1, &[0; 16_384]));
     }
     assert_eq!(
-        client.resets(&frame(DATA, 0, 1, &[0])),
+        client.expect_reset(&frame(DATA, 0, 1, &[0])),
         ErrorCode::FLOW_CONTROL_ERROR
     );
 
@@ -372,14 +375,14 @@ fn receive_windows_are_enforced() {
         ..Config::default()
     };
     let mut client = Client::with(config, &[]);
-    client.connection.hold_receiving(true);
+    client.connection.pause_window_updates(true);
     client.call(1, false);
     client.call(3, false);
     for stream in [1, 3, 1] {
         client.ok(&frame(DATA, 0, stream, &[0; 16_384]));
     }
     assert_eq!(
-        client.dies(&frame(DATA, 0, 3, &[0; 16_384])),
+        client.expect_close(&frame(DATA, 0, 3, &[0; 16_384])),
         ErrorCode::FLOW_CONTROL_ERROR
     );
 }
@@ -415,7 +418,7 @@ fn the_connection_window_is_replenished_in_batches() {
 #[test]
 fn hold_receiving_withholds_the_connection_window() {
     let mut client = Client::new();
-    client.connection.hold_receiving(true);
+    client.connection.pause_window_updates(true);
     for stream in 0..12 {
         client.call(2 * stream + 1, false);
         for _ in 0..4 {
@@ -423,7 +426,7 @@ fn hold_receiving_withholds_the_connection_window() {
         }
     }
     assert!(client.output().is_empty());
-    client.connection.hold_receiving(false);
+    client.connection.pause_window_updates(false);
     let frames = client.output();
     assert_eq!((frames.len(), frames[0].number()), (1, 12 * 64_000));
 }

@@ -4,7 +4,7 @@
 //! only then are the batch's results returned. One entry, such as a delete of millions of keys, may take many turns (calls of
 //! `Node::turn`); no root is published until that entry is complete.
 
-use crate::measured::{AppliedCommands, Measured, count_applied};
+use crate::measured::{AppliedCommands, Measurements, count_applied};
 use crate::recent_digests::RecentDigests;
 use crate::{NodeError, NodeOptions, prefetch};
 use bytes::Bytes;
@@ -31,7 +31,7 @@ pub struct CommandResult {
     pub took_ms: u64,
 }
 
-/// An entry that took more than one turn to apply.
+/// An entry that took more than one event loop iteration to apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LongEntry {
     /// The entry's command.
@@ -40,7 +40,7 @@ pub struct LongEntry {
     pub took_ms: u64,
 }
 
-/// Limits on how much one turn applies.
+/// Limits on how much one event loop iteration applies.
 #[derive(Debug)]
 pub(crate) struct Limits {
     /// Records that may be read or modified.
@@ -107,7 +107,7 @@ pub(crate) struct Pipeline {
     /// The latest entry ran out of budget before it finished. Its results are published before the next entry starts. Otherwise a
     /// series of such entries could end every turn in the middle of an entry, and unpublished results would pile up.
     has_yielded: bool,
-    /// Entries that took more than one turn and were not yet reported.
+    /// Entries that took more than one event loop iteration and were not yet reported.
     long_entries: Vec<LongEntry>,
     /// Counts of applied commands that were not yet reported.
     applied: Vec<AppliedCommands>,
@@ -123,7 +123,7 @@ pub(crate) struct Pipeline {
     dirty: bool,
     /// The last unpublished entry is a lease expiry that finished without a pause.
     follows_short_expiry: bool,
-    /// The member part of this process's request IDs.
+    /// The `RequestId::member` value of this process.
     nonce: u64,
     /// The limit on the bytes of key-values in the response to a write.
     pub(crate) response_limit: u64,
@@ -132,7 +132,7 @@ pub(crate) struct Pipeline {
     /// The highest command format that this member supports.
     format: u64,
     /// Planted bug: skip the entries whose index modulo 16 equals this value.
-    lost: Option<u64>,
+    skip_residue: Option<u64>,
     /// Planted bug: apply the first entry twice.
     repeats_first: bool,
 }
@@ -149,11 +149,11 @@ impl Pipeline {
     ) -> Result<Self, NodeError> {
         let (nonce, format) = (options.request_nonce, options.format);
         check_format(&members, format)?;
-        let loses = options.planted.loses_entries();
+        let skips_entries = options.planted.loses_entries();
         Ok(Pipeline {
             members,
             format,
-            lost: loses.then_some(options.member_id % 16),
+            skip_residue: skips_entries.then_some(options.member_id % 16),
             recent: RecentDigests::new(&applier.state()),
             repeats_first: options.planted.applies_twice(),
             entries: VecDeque::new(),
@@ -201,7 +201,7 @@ impl Pipeline {
         std::mem::take(&mut self.ended_alarms)
     }
 
-    /// Takes the entries that needed more than one turn since the last call.
+    /// Takes the entries that needed more than one event loop iteration since the last call.
     pub(crate) fn take_long_entries(&mut self) -> std::vec::Drain<'_, LongEntry> {
         self.long_entries.drain(..)
     }
@@ -212,7 +212,11 @@ impl Pipeline {
     }
 
     /// Moves the counters into `measured`, or discards them if the host does not measure.
-    pub(crate) fn report_counts(&mut self, started_at: Option<Instant>, measured: &mut Measured) {
+    pub(crate) fn report_counts(
+        &mut self,
+        started_at: Option<Instant>,
+        measured: &mut Measurements,
+    ) {
         let put_bytes = self.applier.take_put_bytes();
         match started_at {
             Some(started_at) => measured.note_applied(started_at, &mut self.applied, put_bytes),
@@ -268,8 +272,8 @@ impl Pipeline {
         loop {
             if self.current.is_none() {
                 let has_yielded = std::mem::take(&mut self.has_yielded);
-                let is_spent = has_yielded || limits.entries == 0 || limits.budget.left() == 0;
-                if is_spent && !self.entries.is_empty() {
+                let must_yield = has_yielded || limits.entries == 0 || limits.budget.left() == 0;
+                if must_yield && !self.entries.is_empty() {
                     // Publish the finished entries and respond before the next one starts.
                     return Ok(Pause::Budget);
                 }
@@ -281,14 +285,16 @@ impl Pipeline {
                     return Ok(Pause::Idle);
                 };
                 match entry.kind {
-                    EntryKind::Command if self.lost == Some(entry.index % 16) => self.skip(&entry),
+                    EntryKind::Command if self.skip_residue == Some(entry.index % 16) => {
+                        self.skip(&entry);
+                    }
                     EntryKind::Command => {
                         let task = self.task(&entry)?;
                         // No client waits for a lease expiry, so consecutive expiries are published together.
                         let is_expiry =
-                            task.may_be_long() && task.request() == RequestId::default();
+                            task.may_change_many_keys() && task.request() == RequestId::default();
                         let joins_expiry_batch = is_expiry && self.follows_short_expiry;
-                        if self.dirty && task.may_be_long() && !joins_expiry_batch {
+                        if self.dirty && task.may_change_many_keys() && !joins_expiry_batch {
                             self.entries.push_front(entry);
                             return Ok(Pause::Budget);
                         }
@@ -324,8 +330,8 @@ impl Pipeline {
         if force_next || free >= limits.ample_pages {
             return None;
         }
-        let wanted = SpaceEstimate::free_before(store, &next.data);
-        (free < wanted).then_some(wanted)
+        let needed = SpaceEstimate::free_before(store, &next.data);
+        (free < needed).then_some(needed)
     }
 
     /// The next entry to apply, unless one is in progress.
@@ -351,7 +357,7 @@ impl Pipeline {
         // Only the process that proposed the command needs the response. Skip it if that was another member, or this member before
         // a restart.
         if task.request().member != self.nonce {
-            task.leave_unanswered();
+            task.discard_response();
         }
         Ok(task)
     }
@@ -370,7 +376,7 @@ impl Pipeline {
         events: &mut Events,
     ) -> Result<Option<Pause>, NodeError> {
         let Some(task) = &mut self.current else {
-            unreachable!("the caller has seen a task");
+            unreachable!("an entry must be in progress");
         };
         let outcome = match task.step(&mut self.applier, store, &mut limits.budget, events) {
             Ok(Step::Yield) => {

@@ -33,9 +33,11 @@ mod writes;
 pub use apply::{CommandResult, LongEntry};
 pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
-pub use deprecated::{Answered, LeaseAnswer, LeaseQuestion, Parcel, ParcelError, TooManyQuestions};
+pub use deprecated::{
+    Answered, LeaseAnswer, LeaseQuestion, Measured, Parcel, ParcelError, TooManyQuestions,
+};
 pub use error::NodeError;
-pub use measured::{AppliedCommands, Measured, Transfer, TransferStep};
+pub use measured::{AppliedCommands, Measurements, Transfer, TransferStep};
 pub use membership::{MemberAction, MemberChange, MembersChanged, last_known_others};
 pub use node::{
     AutoCompaction, CLUSTER_VERSION, CheckpointOptions, LeaseRequest, LeaseResponse, Node,
@@ -78,7 +80,7 @@ pub struct NodeOptions {
     pub apply_bytes: u64,
     /// Bytes at the end of the WAL that are loaded at startup. The rest is read back during the replay.
     pub recovered_bytes: u64,
-    /// The member part of this process's request IDs: the member ID mixed with a random number drawn at startup.
+    /// The `RequestId::member` value of this process: the member ID mixed with a random number drawn at startup.
     pub request_nonce: u64,
     /// Seed of the election timeouts.
     pub seed: u64,

@@ -252,12 +252,12 @@ fn refusals_round_trip_and_name_the_mismatch() {
         (
             &other_cluster,
             DialerStatus::Member,
-            "cluster ID mismatch: the dialling member is of cluster abc",
+            "cluster ID mismatch: the dialling member is in cluster abc",
         ),
         (
             &later,
             DialerStatus::Member,
-            "the newest of the dialling member is 9",
+            "the dialling member supports up to 9",
         ),
         (&own_id, DialerStatus::Member, "the same member runs twice"),
         (
@@ -309,7 +309,11 @@ fn peer_urls_are_sent_up_to_the_size_limit() {
     hello.push(&mut output);
     let frames = read(&output.to_vec()[MAGIC.len()..], &[]);
     let content = &frames[0].content;
-    assert!(content.len() <= HANDSHAKE_BYTES, "{}", content.len());
+    assert!(
+        content.len() <= HANDSHAKE_BYTES,
+        "handshake too large: {} bytes",
+        content.len()
+    );
     let received = Hello::read(content).unwrap().peer_urls;
     assert!(
         received.len() > 10 && urls.starts_with(&received),

@@ -29,7 +29,7 @@ impl Request {
     fn serve(&self) {
         let load = || self.space.load_pages(&self.faults);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(load));
-        self.reply.give(match outcome {
+        self.reply.send(match outcome {
             Ok(outcome) => outcome.map_err(PagerError::from),
             Err(_) => Err(PagerError::Panicked),
         });
@@ -113,7 +113,7 @@ impl Pager {
             crate::reactor::sleep(host.thread_delay()).await;
             return Ok(self.space.load_pages(&faults)?);
         }
-        if is_small(&faults) && self.space.bring_in_cached(&faults)? {
+        if is_small(&faults) && self.space.load_cached_pages(&faults)? {
             return Ok(());
         }
         let reply = Arc::new(ThreadReply::default());

@@ -6,7 +6,7 @@
 use super::cluster::Cluster;
 use super::{maintenance, readings};
 use crate::config::{Config, Url, is_unset};
-use crate::console::{Survey, Surveyed};
+use crate::console::{Survey, SurveyFuture};
 use crate::grpc::Status;
 use crate::peer::http::{CLUSTER_ID, PeerClient, REPORT};
 use crate::thread_reply::ThreadReply;
@@ -88,7 +88,7 @@ impl Surveyor {
     /// This member's report, as JSON.
     pub(super) async fn report(&self) -> Result<String, Status> {
         let handle = self.cluster.handle();
-        let readings = readings::take(handle).await;
+        let readings = readings::collect(handle).await;
         let status = maintenance::own_status(handle).await?;
         let files = self.certificate_files.clone();
         let encode = move || {
@@ -131,19 +131,19 @@ impl Surveyor {
         let reply = Arc::new(ThreadReply::default());
         let sender = Arc::clone(&reply);
         let thread = std::thread::Builder::new().name("survey".to_owned());
-        let spawned = thread.spawn(move || sender.give(query_all()));
+        let spawned = thread.spawn(move || sender.send(query_all()));
         spawned.map_err(|error| Status::unavailable(format!("cannot start a thread: {error}")))?;
-        let mut picture = ClusterState {
+        let mut cluster_state = ClusterState {
             members: reply.wait().await,
             ..ClusterState::default()
         };
-        picture.alarms = picture.alarms_in_statuses();
-        Ok(picture)
+        cluster_state.alarms = cluster_state.alarms_in_statuses();
+        Ok(cluster_state)
     }
 }
 
 impl Survey for Surveyor {
-    fn picture(self: Rc<Self>) -> Surveyed {
+    fn cluster_state(self: Rc<Self>) -> SurveyFuture {
         Box::pin(async move {
             let is_stale = match &*self.state.borrow() {
                 State::Idle => true,
@@ -155,14 +155,16 @@ impl Survey for Surveyor {
                 // The task is detached, because other requests wait for its result even if this request is canceled.
                 let surveyor = Rc::clone(&self);
                 let task = async move {
-                    let picture = surveyor.survey().await.map_err(ApiError::from);
-                    surveyor.state.replace(State::Done(Instant::now(), picture));
+                    let cluster_state = surveyor.survey().await.map_err(ApiError::from);
+                    surveyor
+                        .state
+                        .replace(State::Done(Instant::now(), cluster_state));
                 };
                 reactor::spawn(task).detach();
             }
             loop {
-                if let State::Done(_, picture) = &*self.state.borrow() {
-                    return picture.clone();
+                if let State::Done(_, cluster_state) = &*self.state.borrow() {
+                    return cluster_state.clone();
                 }
                 reactor::sleep(POLL_INTERVAL).await;
             }

@@ -167,7 +167,7 @@ fn votes_of_a_majority_make_a_leader() {
             assert_eq!(
                 lab.role(1) == Role::Leader,
                 voter > needed,
-                "{voter} of {voters}"
+                "wrong role after voter {voter} of {voters}"
             );
             lab.inject(voter, 1, 1, Body::VoteResponse { granted: true });
         }
@@ -227,7 +227,7 @@ fn a_leader_sends_an_append_at_once_and_then_heartbeats() {
     let first = lab.sent(1, 2);
     assert!(
         matches!(first[..], [Body::Append { .. }]),
-        "an append announces the leader: {first:?}"
+        "a new leader must send an append: {first:?}"
     );
     lab.tick(1, 1);
     assert_eq!(lab.sent(1, 2), []);

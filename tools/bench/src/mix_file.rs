@@ -42,7 +42,7 @@ pub struct OperationEntry {
     pub key_size: Option<String>,
     /// Size of a value.
     pub val_size: Option<String>,
-    /// sequential, uniform, zipfian or latest.
+    /// Key distribution: sequential, uniform, zipfian or latest.
     pub key_order: Option<String>,
     /// `l` (linearizable) or `s` (serializable).
     pub consistency: Option<String>,
@@ -107,9 +107,7 @@ impl MixFile {
         let file: Self = toml::from_str(text)
             .map_err(|error| BenchError::Options(format!("mix {name}: {error}")))?;
         if file.operation.is_empty() {
-            return Err(BenchError::Options(format!(
-                "mix {name}: it has no operation"
-            )));
+            return Err(BenchError::Options(format!("mix {name} has no operations")));
         }
         Ok(file)
     }
@@ -312,7 +310,7 @@ fn action(from: &OperationEntry, keys: &KeySpace) -> BenchResult<Action> {
         },
         other => {
             return Err(BenchError::Options(format!(
-                "{other:?} is not an operation of a mix"
+                "unknown mix operation {other:?}"
             )));
         }
     })

@@ -66,7 +66,7 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
         (Some(_), false) => "follower",
         (None, _) => "unreachable",
     };
-    let behind = status.and_then(|status| cluster_state.behind(status));
+    let behind = status.and_then(|status| cluster_state.apply_lag(status));
     let fsync = member
         .wal_fsync_latency()
         .map(|latency| format!("{:.0} ms", latency.p99 * 1000.0));
@@ -119,8 +119,8 @@ fn report(cluster_state: &ClusterState, findings: &[Finding], paint: Paint) -> T
         .iter()
         .all(|finding| finding.severity == Severity::Note);
     if is_healthy {
-        let well = paint.paint(Colour::Green, "No problems found.");
-        text.line(well);
+        let all_clear = paint.paint(Colour::Green, "No problems found.");
+        text.line(all_clear);
     }
     text
 }

@@ -35,8 +35,8 @@ mod tests {
     fn warm_up_and_fluctuation_are_not_growth() {
         let fills: Vec<u64> = (0..100).map(|at| at.min(20) * 50 * MB).collect();
         assert_eq!(find(&fills), None);
-        let saw: Vec<u64> = (0..100).map(|at| (100 + at % 10 * 30) * MB).collect();
-        assert_eq!(find(&saw), None);
+        let sawtooth: Vec<u64> = (0..100).map(|at| (100 + at % 10 * 30) * MB).collect();
+        assert_eq!(find(&sawtooth), None);
         assert_eq!(find(&[]), None);
         assert_eq!(find(&[1, 900 * MB]), None);
     }
@@ -58,6 +58,6 @@ mod tests {
     fn a_leak_is_found() {
         let leak: Vec<u64> = (0..100).map(|at| (100 + 3 * at + at % 7) * MB).collect();
         let (before, after) = find(&leak).unwrap();
-        assert!(after > before, "{after}, {before}");
+        assert!(after > before, "no growth from {before} to {after}");
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     limits::RateLimits,
     output::Output,
     settings::PeerSettings,
-    streams::{Ended, StreamHandle, Streams},
+    streams::{ClosedStreams, StreamHandle, Streams},
 };
 use data::IncomingData;
 use headers::PendingBlock;
@@ -170,7 +170,7 @@ pub struct Connection {
     held_head_bytes: usize,
 
     streams: Streams,
-    ended: Ended,
+    ended: ClosedStreams,
     /// The highest stream ID seen.
     last_stream: u32,
 
@@ -219,7 +219,7 @@ impl Connection {
             heads: HeadReader::new(),
             held_head_bytes: 0,
             streams: Streams::default(),
-            ended: Ended::default(),
+            ended: ClosedStreams::default(),
             last_stream: 0,
             receive_window: 65_535,
             pending_window_update: config.connection_window - 65_535,
@@ -262,6 +262,6 @@ impl Connection {
 
     /// Whether the application should read more input. False while too much output waits for the client.
     pub fn wants_input(&self) -> bool {
-        self.error.is_none() && self.output.len() < crate::limits::OUTPUT_ROOM_BYTES
+        self.error.is_none() && self.output.len() < crate::limits::OUTPUT_HIGH_WATER_BYTES
     }
 }

@@ -2,7 +2,7 @@
 
 use super::leases::LeaseResponse;
 use crate::apply::{CommandResult, LongEntry};
-use crate::measured::Measured;
+use crate::measured::Measurements;
 use crate::membership::MembersChanged;
 use crate::node_message::NodeMessage;
 use reeve_engine::auth::TokenChange;
@@ -48,7 +48,7 @@ pub struct Turn {
     pub notices: Vec<String>,
     /// Informational messages to log.
     pub reports: Vec<String>,
-    /// Entries that took more than one turn to be applied.
+    /// Entries that took more than one event loop iteration to be applied.
     pub long_entries: Vec<LongEntry>,
     /// Raft messages to other members. They may be sent immediately, and losing one is safe.
     pub messages: Vec<Message>,
@@ -76,5 +76,5 @@ pub struct Turn {
     /// counter too.
     pub leases_expired: u64,
     /// Further counters and timings, which the host drains.
-    pub measured: Measured,
+    pub measured: Measurements,
 }

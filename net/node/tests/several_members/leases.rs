@@ -63,7 +63,7 @@ fn a_pending_request_is_answered_by_the_next_leader() {
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.propose(leader, &Body::LeaseGrant(LeaseGrant { id: 9, ttl: 50 }));
     cluster.settle();
-    cluster.cut.insert(leader);
+    cluster.partitioned.insert(leader);
     // The old leader does not know yet that it was deposed, and must not report the lease as alive.
     for id in [leader, follower] {
         assert_eq!(
@@ -76,7 +76,7 @@ fn a_pending_request_is_answered_by_the_next_leader() {
     };
     cluster.wait_until(|cluster| alive(cluster, follower));
     assert!(cluster.lease_answers(leader).is_empty());
-    cluster.cut.clear();
+    cluster.partitioned.clear();
     cluster.wait_until(|cluster| alive(cluster, leader));
 }
 
@@ -128,7 +128,11 @@ fn leases_that_expire_together_are_revoked_at_once_and_published_in_batches() {
         let mut members = cluster.members.values();
         members.all(|member| member.node.lessor().is_empty())
     });
-    assert!(cluster.now_ms <= deadline_ms + 1_000, "{}", cluster.now_ms);
+    assert!(
+        cluster.now_ms <= deadline_ms + 1_000,
+        "deadline missed: now {} ms",
+        cluster.now_ms
+    );
     let roots = cluster.members[&leader].turn.published.len() - roots_before;
     assert!(roots < 500, "{roots} roots were published");
     assert_eq!(cluster.value(leader, &LEASES.to_be_bytes()), None);

@@ -1,6 +1,6 @@
 //! Watches through `reeve grpc-proxy`: identical watches are coalesced, and no event is lost.
 
-use super::support::{Client, Etcd, grpc_proxy, page, run};
+use super::support::{Client, Etcd, fetch_page, grpc_proxy, run};
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
@@ -49,9 +49,9 @@ impl WatchStream {
     async fn next(&mut self) -> WatchResponse {
         let message = timeout(Duration::from_secs(60), self.responses.message()).await;
         let message = message
-            .expect("a response")
+            .expect("timed out waiting for a watch response")
             .unwrap()
-            .expect("the stream is open");
+            .expect("the watch stream must stay open");
         WatchResponse::decode(message).unwrap()
     }
 
@@ -94,14 +94,14 @@ async fn put(client: &Client, key: &str, length: usize) -> i64 {
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
     while !holds() {
-        assert!(Instant::now() < end, "{what}");
+        assert!(Instant::now() < end, "timed out: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Reads the value of a metric.
-fn metric(address: &str, page_of: &str, name: &str) -> u64 {
-    let (_, body) = page(address, page_of);
+fn metric(address: &str, metrics_path: &str, name: &str) -> u64 {
+    let (_, body) = fetch_page(address, metrics_path);
     let line = body
         .lines()
         .find_map(|line| line.strip_prefix(&format!("{name} ")));
@@ -145,13 +145,6 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
             ..all()
         };
         watchers.push((WatchStream::begin(&client, past).await.0, 5));
-        for _ in 0..30 {
-            last = put(&direct, "k2", 1).await;
-        }
-        for (watching, first) in &mut watchers {
-            let expected: Vec<i64> = (*first..=last).collect();
-            assert_eq!(watching.revisions(expected.len()).await, expected);
-        }
         let shared = || {
             metric(
                 &address,
@@ -159,6 +152,14 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
                 "etcd_grpc_proxy_watchers_coalescing_total",
             )
         };
+        until("the current watchers must share a watch", || shared() >= 49).await;
+        for _ in 0..30 {
+            last = put(&direct, "k2", 1).await;
+        }
+        for (watching, first) in &mut watchers {
+            let expected: Vec<i64> = (*first..=last).collect();
+            assert_eq!(watching.revisions(expected.len()).await, expected);
+        }
         until("watchers that share a watch", || shared() == 50).await;
         assert!(
             metric(
@@ -192,7 +193,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
 }
 
 #[test]
-#[allow(clippy::too_many_lines, reason = "one story")]
+#[allow(clippy::too_many_lines, reason = "one scenario")]
 fn rejections_cancellations_and_progress_match_the_server() {
     let directory = tempfile::tempdir().unwrap();
     let Some(etcd) = Etcd::start(directory.path(), &[]) else {

@@ -47,7 +47,7 @@ fn nested_transactions(depth: usize) -> Bytes {
     Bytes::from(inner)
 }
 
-#[allow(clippy::too_many_lines, reason = "a row for each mistake")]
+#[allow(clippy::too_many_lines, reason = "a row for each invalid request")]
 fn invalid_requests() -> Vec<InvalidRequest> {
     let call = |name, path, request, text| InvalidRequest {
         name,
@@ -65,9 +65,9 @@ fn invalid_requests() -> Vec<InvalidRequest> {
             true,
         ),
         call("no method", "/etcdserverpb.KV", raw(b""), true),
-        call("empty parts", "//", raw(b""), true),
+        call("empty service and method", "//", raw(b""), true),
         call("empty put", kv_methods::PUT, raw(b""), true),
-        call("cut short", kv_methods::PUT, raw(b"\x0a\x05abc"), false),
+        call("truncated", kv_methods::PUT, raw(b"\x0a\x05abc"), false),
         call(
             "wrong wire type",
             kv_methods::PUT,
@@ -75,9 +75,14 @@ fn invalid_requests() -> Vec<InvalidRequest> {
             true,
         ),
         call("field zero", kv_methods::PUT, raw(b"\x02\x01a"), false),
-        call("endless varint", kv_methods::RANGE, raw(&[0xff; 40]), false),
         call(
-            "end of no group",
+            "unterminated varint",
+            kv_methods::RANGE,
+            raw(&[0xff; 40]),
+            false,
+        ),
+        call(
+            "unmatched end group",
             kv_methods::PUT,
             raw(b"\x0a\x01a\x7c"),
             false,
@@ -89,34 +94,34 @@ fn invalid_requests() -> Vec<InvalidRequest> {
             true,
         ),
         call(
-            "deep groups",
+            "deeply nested groups",
             kv_methods::PUT,
             nested_groups(100_000),
             false,
         ),
         call(
-            "deep transactions",
+            "deeply nested transactions",
             kv_methods::TXN,
             nested_transactions(20_000),
             false,
         ),
         call(
-            "key of a wrong field",
+            "bytes in a numeric field",
             kv_methods::RANGE,
             raw(b"\x1a\x01a"),
             true,
         ),
         call("largest value", kv_methods::PUT, put(1_572_864 - 20), true),
-        call("too large a value", kv_methods::PUT, put(1_572_864), true),
+        call("value too large", kv_methods::PUT, put(1_572_864), true),
         call(
             "largest message",
             kv_methods::PUT,
             put(2_097_152 - 12),
             true,
         ),
-        call("too large a message", kv_methods::PUT, put(2_097_152), true),
+        call("message too large", kv_methods::PUT, put(2_097_152), true),
         call(
-            "far too large a message",
+            "message far too large",
             kv_methods::PUT,
             put(64 << 20),
             true,
@@ -148,7 +153,9 @@ fn invalid_requests_get_etcds_errors() {
                     ));
                 }
             }
-            own.get(b"key").await.expect("the connection still serves");
+            own.get(b"key")
+                .await
+                .expect("the connection must stay usable");
         }
         wrong
     });
@@ -180,7 +187,7 @@ fn an_invalid_sort_option_is_rejected() {
         let refused = client
             .call::<reeve_api::etcdserverpb::RangeResponse>(kv_methods::RANGE, &request)
             .await
-            .expect_err("an invalid sort option");
+            .expect_err("an invalid sort option must fail");
         assert_eq!(refused.code(), tonic::Code::InvalidArgument);
         assert_eq!(refused.message(), "etcdserver: invalid sort option");
     });

@@ -220,7 +220,7 @@ fn watch_events_reach_every_watcher() {
     assert_eq!(
         result.operations[1].count,
         50 * 6,
-        "each put reaches each watcher"
+        "each put must reach each watcher"
     );
 }
 
@@ -250,7 +250,7 @@ fn a_server_that_dies_leaves_a_partial_result() {
     assert!(result.ended_early.unwrap().contains("down for 5 s"));
     assert!(
         (400..=500).contains(&result.operations[0].count),
-        "{}",
+        "unexpected request count: {}",
         result.operations[0].count
     );
     assert!(
