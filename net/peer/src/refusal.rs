@@ -24,7 +24,7 @@ mod field {
 pub enum Refusal {
     /// The dialer and the acceptor belong to different clusters.
     #[error(
-        "cluster ID mismatch: the dialling member is in cluster {dialling:x}, the answering one in cluster {answering:x}; \
+        "cluster ID mismatch: the dialling member is of cluster {dialling:x}, the answering one of cluster {answering:x}; \
          check --initial-cluster-token, --initial-cluster and --data-dir of both. A member that was meant to join but was started without \
          --initial-cluster-state=existing has created its own cluster: remove its data directory and start it with that flag"
     )]
@@ -69,7 +69,7 @@ pub enum Refusal {
     },
     /// The two members have no protocol version in common.
     #[error(
-        "no common version of the peer protocol: the dialling member supports up to {dialling}, the answering one up to \
+        "no common version of the peer protocol: the newest of the dialling member is {dialling}, of the answering one \
          {answering}; upgrade member by member, one minor release at a time"
     )]
     Version {

@@ -252,12 +252,12 @@ fn refusals_round_trip_and_name_the_mismatch() {
         (
             &other_cluster,
             DialerStatus::Member,
-            "cluster ID mismatch: the dialling member is in cluster abc",
+            "cluster ID mismatch: the dialling member is of cluster abc",
         ),
         (
             &later,
             DialerStatus::Member,
-            "the dialling member supports up to 9",
+            "the newest of the dialling member is 9",
         ),
         (&own_id, DialerStatus::Member, "the same member runs twice"),
         (

@@ -336,7 +336,7 @@ fn invalid_hellos_are_rejected_with_a_reason() {
         for (hello, text) in [
             (
                 other_cluster,
-                "cluster ID mismatch: the dialling member is in cluster bad",
+                "cluster ID mismatch: the dialling member is of cluster bad",
             ),
             (
                 elsewhere,
