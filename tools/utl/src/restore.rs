@@ -24,7 +24,8 @@ pub(crate) enum PostImport<'a> {
 
 pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     if (options.bump_revision > 0) != options.mark_compacted {
-        let what = "--mark-compacted required if --bump-revision > 0, and only then";
+        let what =
+            "--mark-compacted required if --bump-revision > 0; the two flags must be used together";
         return Err(Failure::Arguments(what.to_owned()));
     }
     let bump = i64::try_from(options.bump_revision);

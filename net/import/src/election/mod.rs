@@ -41,7 +41,7 @@ pub enum Stage {
     Ready,
     /// etcd cannot start on the member's data directory. The fence can still be removed, unless the member is a candidate.
     Fenced,
-    /// The member supports the candidate with this ID and, transitively, any candidate that this candidate follows.
+    /// The member has voted for the candidate with this ID. If the candidate votes for another, the vote is transferred.
     Follows(u64),
     /// The member won the election: the Reeve cluster starts from its data.
     Seed,

@@ -51,7 +51,7 @@ impl Switch {
                 source: None,
             });
         }
-        // If this member completes the majority, writes are paused at this point.
+        // This must be fast: if stopping this member cost etcd its quorum, writes are paused while it runs.
         let source = EtcdMember::read(&layout, &layout.database(), Extent::Recent)?;
         let own = source.identity.member_id;
         if !source.membership.members.contains_key(&own) {
@@ -206,7 +206,7 @@ impl Switch {
         files::replace(&path, &text)
     }
 
-    /// A follower has given its vote, and a candidate may have received votes.
+    /// Unfencing is unsafe once the member has voted, or has become a candidate that others may have voted for.
     fn may_unfence(&self) -> bool {
         self.report().stage == Stage::Fenced && self.report().imported != Imported::Complete
     }
