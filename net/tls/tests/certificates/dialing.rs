@@ -60,7 +60,7 @@ fn check_client<'a>(
         if let (Vendor::Reeve, false, Some(cause)) =
             (program.vendor, accepted, case.as_server.cause())
         {
-            client.wait_for(Process::exit);
+            client.wait_for(Process::try_exit_success);
             if !client.output().contains(cause) {
                 failures.push(format!(
                     "{}: no {cause:?} in: {}",

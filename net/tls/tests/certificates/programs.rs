@@ -94,7 +94,10 @@ impl Program {
     /// Runs the program to its end; returns whether it succeeded, and its output.
     pub(crate) fn run(&self, arguments: &str) -> (bool, String) {
         let mut process = self.spawn(arguments);
-        (process.wait_for(Process::exit), process.output())
+        (
+            process.wait_for(Process::try_exit_success),
+            process.output(),
+        )
     }
 }
 
