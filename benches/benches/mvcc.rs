@@ -10,7 +10,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Reader, Store, StoreOptions};
 use reeve_engine::command::{Body, Command, Encoder, Header, Put, RangeRequest};
-use reeve_engine::mvcc::{Answer, Budget, Events, RangeSummary, RangeTask, Step};
+use reeve_engine::mvcc::{Budget, Events, RangeSummary, RangeTask, ResponseMode, Step};
 use std::hint::black_box;
 
 const VALUE: [u8; 256] = [b'v'; 256];
@@ -86,7 +86,7 @@ impl Loaded {
 
     fn apply(&mut self, command: &Bytes) {
         self.index += 1;
-        let mut task = ApplyTask::new(self.index, 1, command, Answer::Wanted).unwrap();
+        let mut task = ApplyTask::new(self.index, 1, command, ResponseMode::Wanted).unwrap();
         let budget = &mut Budget::unlimited();
         let step = task.step(&mut self.applier, &mut self.store, budget, &mut self.events);
         assert!(matches!(step.unwrap(), Step::Done(_)));

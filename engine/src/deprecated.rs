@@ -74,6 +74,10 @@ pub(crate) mod disk {
 pub(crate) mod pages {
     use crate::pages::{Corruption, CorruptionKind, PageFault, PageSpace, TreeId};
 
+    /// Former name of [`PageAccessError`](crate::pages::PageAccessError).
+    #[deprecated(note = "renamed to `PageAccessError`")]
+    pub type Stop = crate::pages::PageAccessError;
+
     /// Former name of [`Corruption`].
     #[deprecated(note = "renamed to `Corruption`")]
     pub type Damage = Corruption;
@@ -242,7 +246,7 @@ pub(crate) mod btree {
 /// Re-exported by [`crate::mvcc`].
 pub(crate) mod mvcc {
     use crate::btree::View;
-    use crate::mvcc::{CompactTask, Demand};
+    use crate::mvcc::{CompactTask, Demand, Events};
     use crate::pages::Outcome;
 
     /// The former name of [`SpaceEstimate`](crate::mvcc::SpaceEstimate).
@@ -268,6 +272,29 @@ pub(crate) mod mvcc {
     /// The former name of [`crate::mvcc::MAX_RESPONSE_BYTES`].
     #[deprecated(note = "use `MAX_RESPONSE_BYTES`")]
     pub const ANSWER_BYTES: u64 = crate::mvcc::MAX_RESPONSE_BYTES;
+
+    /// The former name of [`ResponseMode`](crate::mvcc::ResponseMode).
+    #[deprecated(note = "use `ResponseMode`")]
+    pub type Answer = crate::mvcc::ResponseMode;
+
+    /// The former name of [`SweepMode`](crate::mvcc::SweepMode).
+    #[deprecated(note = "use `SweepMode`")]
+    pub type Thoroughness = crate::mvcc::SweepMode;
+
+    impl Events {
+        /// The former name of [`Events::set_enabled`].
+        #[deprecated(note = "use `set_enabled`")]
+        pub fn want(&mut self, is_enabled: bool) {
+            self.set_enabled(is_enabled);
+        }
+
+        /// The former name of [`Events::omitted_revisions`].
+        #[deprecated(note = "use `omitted_revisions`")]
+        #[must_use]
+        pub fn oversized(&self) -> &[i64] {
+            self.omitted_revisions()
+        }
+    }
 
     impl CompactTask {
         /// The former name of [`CompactTask::has_dead_rows`].

@@ -19,9 +19,9 @@ use reeve_engine::command::{
 use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::lease::LeaseKeysTask;
 use reeve_engine::mvcc::{
-    Answer, Budget, Events, HashKvTask, HashTask, RangeTask, Step, WatchScan,
+    Budget, Events, HashKvTask, HashTask, RangeTask, ResponseMode, Step, WatchScan,
 };
-use reeve_engine::pages::{OpenError, Outcome, PAGE_BYTES, PageSpace, Stop};
+use reeve_engine::pages::{OpenError, Outcome, PAGE_BYTES, PageAccessError, PageSpace};
 
 /// The maximum number of entries per scan. A limit is needed because corrupt pages may refer to each other many times.
 const ENTRIES: usize = 2000;
@@ -47,7 +47,7 @@ fn sample(puts: u8) -> Vec<u8> {
         index += 1;
         let command = encoder.encode_as(&Header::default(), body, ENCODINGS[index as usize % 3]);
         let command = command.unwrap();
-        let mut task = ApplyTask::new(index, 1, &command, Answer::Unwanted).unwrap();
+        let mut task = ApplyTask::new(index, 1, &command, ResponseMode::Unwanted).unwrap();
         let budget = &mut Budget::unlimited();
         rig.write(|store| task.step(&mut applier, store, budget, &mut events))
             .unwrap();
@@ -124,14 +124,14 @@ fn try_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>) -> (u64,
     for _ in 0..10_000 {
         match read() {
             Ok(found) => return (0, Some(found)),
-            Err(Stop::NeedPages(faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 if space.load_pages(&faults).is_err() {
                     return (1, None);
                 }
             }
-            Err(Stop::Damage(_)) => return (1, None),
-            Err(Stop::BadRecord(_)) => return (2, None),
-            Err(stop) => panic!("{stop}"),
+            Err(PageAccessError::Damage(_)) => return (1, None),
+            Err(PageAccessError::BadRecord(_)) => return (2, None),
+            Err(error) => panic!("{error}"),
         }
     }
     panic!("the read makes no progress")

@@ -10,7 +10,7 @@
 use crate::btree_support::rig::{Rig, path};
 use reeve_engine::btree::{DefragmentTask, Reader, Scrub, TreeId, View};
 use reeve_engine::disk::Operation;
-use reeve_engine::pages::{PAGE_BYTES, Stop, blocking};
+use reeve_engine::pages::{PAGE_BYTES, PageAccessError, blocking};
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// The initial value of every record.
@@ -77,7 +77,7 @@ fn release_old_pages(rig: &mut Rig) {
 }
 
 /// Moves pages away from the end of the file. Returns the number of moves.
-fn defragment(rig: &mut Rig) -> Result<u64, Stop> {
+fn defragment(rig: &mut Rig) -> Result<u64, PageAccessError> {
     let mut task = DefragmentTask::new(&rig.store);
     loop {
         let moved = rig.write(|store| task.step(store, 16))?;
@@ -97,7 +97,7 @@ fn offset_of(rig: &Rig, bytes: &[u8]) -> usize {
     offset
 }
 
-fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
+fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, PageAccessError> {
     rig.read_with_retry(|reader: &Reader| {
         let view = reader.view();
         let found = view.get(TreeId::Keys, &key(number))?;
@@ -105,9 +105,9 @@ fn value(rig: &mut Rig, number: u32) -> Result<Option<Vec<u8>>, Stop> {
     })
 }
 
-fn corrupt_page(stop: &Stop) -> usize {
-    let Stop::Damage(corruption) = stop else {
-        panic!("{stop}")
+fn corrupt_page(error: &PageAccessError) -> usize {
+    let PageAccessError::Damage(corruption) = error else {
+        panic!("{error}")
     };
     corruption.page.0 as usize
 }
@@ -230,7 +230,7 @@ fn a_page_truncated_after_its_fault_is_not_corruption() {
         rig.space.load_pages(&[]).unwrap();
     }
     rig.space.set_cache_bytes(CACHE_BYTES);
-    let Err(Stop::NeedPages(faults)) = view.get(TreeId::Keys, &key(1000)) else {
+    let Err(PageAccessError::NeedPages(faults)) = view.get(TreeId::Keys, &key(1000)) else {
         panic!("the page is still in memory")
     };
     drop(view);

@@ -7,7 +7,7 @@
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
 use reeve_engine::disk::{FileDisk, Operation};
 use reeve_engine::pages::{
-    CorruptionKind, MappedSource, PageNumber, PageSource, Stop, WritePlan, blocking,
+    CorruptionKind, MappedSource, PageAccessError, PageNumber, PageSource, WritePlan, blocking,
     create_page_file,
 };
 use std::collections::BTreeSet;
@@ -95,16 +95,16 @@ fn a_scan_batches_faults_for_evicted_pages_without_an_earlier_miss() {
         while cursor.next()?.is_some() {
             rows += 1;
         }
-        Ok::<u32, Stop>(rows)
+        Ok::<u32, PageAccessError>(rows)
     };
     assert_eq!(walk().unwrap(), KEYS);
 
     dropped.lock().unwrap().extend(0..8192);
     store.space().expire_verifications();
     let mut batch_sizes = Vec::new();
-    while let Err(stop) = walk() {
-        let Stop::NeedPages(faults) = stop else {
-            panic!("{stop}")
+    while let Err(error) = walk() {
+        let PageAccessError::NeedPages(faults) = error else {
+            panic!("{error}")
         };
         batch_sizes.push(faults.len());
         store.space().load_pages(&faults).unwrap();

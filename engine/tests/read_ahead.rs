@@ -8,9 +8,9 @@ use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Body, Encoder, Header, Interval, Put, RangeRequest, ValueEncoding};
 use reeve_engine::disk::SimulatedDevice;
 use reeve_engine::mvcc::{
-    Answer, Budget, EtcdRecordsTask, Events, HashKvTask, HashTask, RangeTask, Step, WatchScan,
+    Budget, EtcdRecordsTask, Events, HashKvTask, HashTask, RangeTask, ResponseMode, Step, WatchScan,
 };
-use reeve_engine::pages::{Outcome, PAGE_BYTES, Stop};
+use reeve_engine::pages::{Outcome, PAGE_BYTES, PageAccessError};
 use reeve_engine::snapshot::SnapshotReader;
 use reeve_random::SplitMix64;
 
@@ -24,7 +24,7 @@ fn device_with_values(value_bytes: usize) -> SimulatedDevice {
     let mut rig = Rig::new(u64::MAX);
     let mut applier = Applier::open(&rig.store).unwrap();
     let (mut encoder, mut events) = (Encoder::new(), Events::new());
-    events.want(false);
+    events.set_enabled(false);
     let mut random = SplitMix64::new(1);
     let value: Vec<u8> = (0..value_bytes).map(|_| random.draw() as u8).collect();
     let keys = (STORE_BYTES / value_bytes) as u64;
@@ -35,7 +35,7 @@ fn device_with_values(value_bytes: usize) -> SimulatedDevice {
             ..Put::default()
         });
         let command = encoder.encode_as(&Header::default(), &put, ValueEncoding::Packed);
-        let mut task = ApplyTask::new(index, 1, &command.unwrap(), Answer::Unwanted).unwrap();
+        let mut task = ApplyTask::new(index, 1, &command.unwrap(), ResponseMode::Unwanted).unwrap();
         let budget = &mut Budget::unlimited();
         let applied = rig.write(|store| task.step(&mut applier, store, budget, &mut events));
         assert!(matches!(applied, Ok(Step::Done(_))));
@@ -77,7 +77,7 @@ fn loads_by_scan(device: &SimulatedDevice) -> [(&'static str, u64); 6] {
         let mut part = Vec::new();
         match snapshot.step(view, 64 << 10, &mut part) {
             // Like the node, send an incomplete part first, and let the next step report the missing pages again.
-            Err(Stop::NeedPages(_)) if !part.is_empty() => Ok(false),
+            Err(PageAccessError::NeedPages(_)) if !part.is_empty() => Ok(false),
             outcome => outcome,
         }
     };

@@ -7,7 +7,7 @@ use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::command::{Body, Compact, Encoder, Header, Put};
 use reeve_engine::mvcc::{
-    Answer, Budget, CompactTask, Events, LayoutMigrationTask, Step, Thoroughness,
+    Budget, CompactTask, Events, LayoutMigrationTask, ResponseMode, Step, SweepMode,
 };
 use reeve_engine::pages::PAGE_BYTES;
 
@@ -40,7 +40,7 @@ impl Member {
     fn apply(&mut self, body: &Body<'_>) {
         self.index += 1;
         let command = self.encoder.encode(&Header::default(), body).unwrap();
-        let mut task = ApplyTask::new(self.index, 1, &command, Answer::Unwanted).unwrap();
+        let mut task = ApplyTask::new(self.index, 1, &command, ResponseMode::Unwanted).unwrap();
         let (applier, events) = (&mut self.applier, &mut self.events);
         events.clear();
         let budget = &mut Budget::unlimited();
@@ -87,7 +87,7 @@ impl Member {
 
     /// Compacts at the current revision. Returns whether dead rows (compacted revisions that are still stored) remain, and the
     /// number of pages that the compaction made dirty.
-    fn compact(&mut self, thoroughness: Thoroughness) -> (bool, u64) {
+    fn compact(&mut self, sweep_mode: SweepMode) -> (bool, u64) {
         let revision = self.applier.state().revision;
         if self.applier.state().compacted < revision {
             self.apply(&Body::Compact(Compact {
@@ -99,7 +99,7 @@ impl Member {
         let mut task = CompactTask::new();
         let done = self.rig.write(|store| {
             let budget = &mut Budget::unlimited();
-            task.step(store, revision, thoroughness, budget)
+            task.step(store, revision, sweep_mode, budget)
         });
         let Ok(Step::Done(has_dead_rows)) = done else {
             panic!("{done:?}");
@@ -129,7 +129,7 @@ fn compaction_dirties_few_pages_until_many_rows_are_dead() {
     // Write every key twice. After the compaction, the history then consists only of updates to existing keys.
     member.put(1, 0..KEYS);
     member.put(1, 0..KEYS);
-    let (has_dead_rows, _) = member.compact(Thoroughness::Worthwhile);
+    let (has_dead_rows, _) = member.compact(SweepMode::Worthwhile);
     assert!(!has_dead_rows, "the first round should be fully removed");
     assert_eq!(member.history(), KEYS);
     let loaded = member.rig.store.used_bytes();
@@ -138,14 +138,14 @@ fn compaction_dirties_few_pages_until_many_rows_are_dead() {
     // Overwrite a tenth of the keys, which leaves a dead row on almost every page.
     let tenth = KEYS / 10;
     member.put(7919, 0..tenth);
-    let (has_dead_rows, pages) = member.compact(Thoroughness::Worthwhile);
+    let (has_dead_rows, pages) = member.compact(SweepMode::Worthwhile);
     assert!(has_dead_rows);
     assert!(pages < tenth / 50, "{pages} pages for {tenth} changes");
     assert_eq!(member.history(), KEYS + tenth);
 
     // Once half of the rows are dead, compaction removes them, and copies each page at most once.
     member.put(7919, tenth..KEYS * 7 / 10);
-    let (_, pages) = member.compact(Thoroughness::Worthwhile);
+    let (_, pages) = member.compact(SweepMode::Worthwhile);
     let rows = member.history();
     assert!(rows < KEYS * 13 / 10, "{rows} rows are left");
     assert!(
@@ -155,8 +155,8 @@ fn compaction_dirties_few_pages_until_many_rows_are_dead() {
     let used = member.rig.store.used_bytes();
     assert!(used < loaded * 5 / 4, "{used} bytes instead of {loaded}");
 
-    // The remaining dead rows are removed by a thorough compaction, which a member runs when it is idle.
-    let (has_dead_rows, _) = member.compact(Thoroughness::Everything);
+    // The remaining dead rows are removed by a full sweep, which a member runs when it is idle.
+    let (has_dead_rows, _) = member.compact(SweepMode::Everything);
     assert!(!has_dead_rows);
     assert_eq!(member.history(), KEYS);
     let used = member.rig.store.used_bytes();

@@ -114,3 +114,11 @@ pub type ReceptionPart = ReactorListeners;
 /// The former name of [`ListenerTasks`].
 #[deprecated(note = "renamed to `ListenerTasks`")]
 pub type Receiving = ListenerTasks;
+
+/// The former name of [`reeve_log::DisplayValue`]. A type alias would not provide the constructor.
+#[deprecated(note = "renamed to `DisplayValue`")]
+pub use reeve_log::DisplayValue as Shown;
+
+/// The former name of [`reeve_log::TimeValue`]. A type alias would not provide the constructor.
+#[deprecated(note = "renamed to `TimeValue`")]
+pub use reeve_log::TimeValue as Moment;

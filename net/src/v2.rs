@@ -102,11 +102,11 @@ fn to_http(response: reeve_v2::Response, memory: Option<Reservation>) -> Respons
     }
     match (response.body, memory) {
         (Body::Full(body), Some(memory)) if body.len() > PIECE_BYTES => {
-            http.pieces = Some(Box::pin(in_pieces(body, memory)));
+            http.body_stream = Some(Box::pin(in_pieces(body, memory)));
         }
         (Body::Full(body), _) => http.body = body,
         (Body::Events(events), _) => {
-            http.pieces = Some(Box::pin(events.map(Ok)));
+            http.body_stream = Some(Box::pin(events.map(Ok)));
             http.is_endless = true;
         }
     }

@@ -30,7 +30,7 @@ pub struct Config {
     /// and so may the entries recovered at startup.
     pub apply_bytes: u64,
     /// Bytes of entries that stay in memory for peers after they are durable and committed. A leader also keeps the entries that it
-    /// has not yet handed to the application. Older entries are read back through [`LogRead`](crate::LogRead).
+    /// has not yet delivered to the application. Older entries are read back through [`LogRead`](crate::LogRead).
     pub memory_bytes: u64,
     /// Maximum number of reads that wait for a leader or a heartbeat round.
     pub max_waiting_reads: usize,

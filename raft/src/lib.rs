@@ -17,7 +17,7 @@
 //!    that holds that term and vote, and an acknowledgement of entries waits until they are durable. A leader replicates entries in
 //!    parallel with its own write, and its disk counts towards the quorum like any other.
 //! 4. **Applying.** [`Output::committed`] returns each committed entry once and in order, possibly before it is durable on this
-//!    member (a quorum has it). [`Raft::applied`] reports progress. At most [`Config::apply_bytes`] are handed over unapplied,
+//!    member (a quorum has it). [`Raft::applied`] reports progress. At most [`Config::apply_bytes`] are delivered unapplied,
 //!    except for the entries recovered at startup. The state machine's durable state (a checkpoint) must never be ahead of
 //!    [`Raft::durable_index`].
 //! 5. **Configuration entries** are resolved with [`Raft::apply_configuration`], each once, before [`Raft::applied`] includes it.
@@ -29,7 +29,7 @@
 //!    up on it.
 //! 7. **Receiving snapshots.** The application passes a [`Body::Snapshot`] message to [`Raft::step`] only when the data is complete
 //!    and durable. If the core accepts it, [`Output::install`] is part of the write. When that is durable and the state machine was
-//!    replaced, the application calls [`Raft::applied`] with the snapshot's index. No entries are handed over in between, and on
+//!    replaced, the application calls [`Raft::applied`] with the snapshot's index. No entries are delivered in between, and on
 //!    seeing `install` the application drops those that it has not applied yet.
 //! 8. **Reading back.** [`Output::log_reads`] requests entries that are no longer in memory. The application responds, at any later
 //!    time, with [`Raft::entries_read`] or [`Raft::entries_unavailable`].

@@ -22,7 +22,7 @@ pub(crate) struct Log {
     memory: VecDeque<Slot>,
     /// Index of the first slot; one past the last entry if there is none.
     first_in_memory: u64,
-    /// The first index that was not yet handed to the application for writing.
+    /// The first index that was not yet delivered to the application for writing.
     unwritten: u64,
 }
 
@@ -145,11 +145,11 @@ impl Log {
         let Some(term) = self.term(index) else { return };
         self.start = LogPoint { index, term };
         while let Some(run) = self.runs.front().copied() {
-            let run_ends = self
+            let run_end = self
                 .runs
                 .get(1)
                 .map_or(self.last_index(), |next| next.index - 1);
-            if run_ends <= index {
+            if run_end <= index {
                 self.runs.pop_front();
                 continue;
             }
@@ -237,7 +237,7 @@ impl Log {
         into.extend(self.entries(first, last).cloned());
     }
 
-    /// Copies the entries that the application has yet to write, and marks them as handed over.
+    /// Copies the entries that the application has yet to write, and marks them as delivered.
     pub(crate) fn take_unwritten(&mut self, into: &mut Vec<Entry>) {
         let (first, last) = (self.unwritten, self.last_index());
         if first <= last {

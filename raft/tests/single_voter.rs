@@ -115,14 +115,14 @@ fn rejects_proposals_while_the_application_applies_nothing() {
     };
     let configuration = ConfigurationState::new([1], []).unwrap();
     let mut raft = Raft::new(config, Recovered::fresh(configuration)).unwrap();
-    let mut handed = 0;
+    let mut delivered = 0;
     let mut turn = |raft: &mut Raft| {
         let output = drain(raft);
-        handed += output.committed.len();
+        delivered += output.committed.len();
         if let Some(number) = output.write {
             raft.persisted(number);
         }
-        handed
+        delivered
     };
     for _ in 0..3 {
         turn(&mut raft);
@@ -138,8 +138,8 @@ fn rejects_proposals_while_the_application_applies_nothing() {
     }
     // The application resumes applying.
     for _ in 0..100 {
-        let handed = turn(&mut raft) as u64;
-        raft.applied(handed);
+        let delivered = turn(&mut raft) as u64;
+        raft.applied(delivered);
     }
     raft.propose(Bytes::from(vec![7; 1000])).unwrap();
 }

@@ -13,7 +13,7 @@
 use interleaved_engine::btree::{Reader, Scrub, Store, StoreOptions, TreeId, View};
 use interleaved_engine::disk::{Operation, SimulatedDevice, SimulatedDisk};
 use interleaved_engine::pages::{
-    Outcome, SimulatedSource, Stop, WritePlan, blocking, create_page_file,
+    Outcome, PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file,
 };
 use interleaved_engine::{PlantedBug, plant};
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
@@ -73,11 +73,11 @@ impl Writer {
         loop {
             match act(&mut self.store) {
                 Ok(done) => return done,
-                Err(Stop::NeedPages(faults)) => {
+                Err(PageAccessError::NeedPages(faults)) => {
                     self.store.unpin();
                     self.store.space().load_pages(&faults).unwrap();
                 }
-                Err(stop) => panic!("{stop}"),
+                Err(error) => panic!("{error}"),
             }
         }
     }

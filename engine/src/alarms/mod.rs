@@ -76,7 +76,7 @@ impl AlarmTable {
     /// Reads the table.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let mut table = Self::default();
         let mut cursor = view.cursor(TreeId::Meta);
@@ -147,7 +147,8 @@ impl AlarmTable {
     /// Raises an alarm. If a client and a corruption check have both raised it, the client is recorded as its cause.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     pub(crate) fn raise(
         &mut self,
         store: &mut impl Writer,
@@ -167,7 +168,8 @@ impl AlarmTable {
     /// Clears an alarm. Returns false if it is not active, or if a corruption check tries to clear an alarm that a client raised.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     pub(crate) fn end(
         &mut self,
         store: &mut impl Writer,

@@ -32,12 +32,16 @@ impl<W: Writer> Context<'_, W> {
 
     /// Raises or clears an alarm.
     pub(super) fn set_alarm(&mut self, change: AlarmChange) -> Outcome<Step<Applied>> {
-        let AlarmChange { alarm, cause, ends } = change;
+        let AlarmChange {
+            alarm,
+            cause,
+            ends: disarm,
+        } = change;
         let alarms = &mut self.applier.alarms;
-        if !ends && !alarms.can_raise(alarm) {
+        if !disarm && !alarms.can_raise(alarm) {
             return Ok(Step::Refused(Refusal::NoSpace));
         }
-        Ok(Step::Done(if ends {
+        Ok(Step::Done(if disarm {
             let has_ended = alarms.end(self.store, alarm, cause)?;
             Applied::AlarmEnded(has_ended.then_some(alarm))
         } else {

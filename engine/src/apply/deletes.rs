@@ -23,7 +23,7 @@ const BATCH_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Deletes {
     keys: Vec<u8>,
-    ends: Vec<usize>,
+    key_end_offsets: Vec<usize>,
     next: usize,
     /// Where the next batch starts, or `None` before the first batch.
     resume: Option<Vec<u8>>,
@@ -82,13 +82,13 @@ impl Deletes {
         context: &mut Context<'_, W>,
         mut previous: Option<&mut KeyValues>,
     ) -> Outcome<bool> {
-        while let Some(&end) = self.ends.get(self.next) {
+        while let Some(&end) = self.key_end_offsets.get(self.next) {
             if !context.budget.take() {
                 return Ok(false);
             }
             let start = match self.next {
                 0 => 0,
-                next => self.ends.get(next - 1).copied().unwrap_or(end),
+                next => self.key_end_offsets.get(next - 1).copied().unwrap_or(end),
             };
             let key = self.keys.get(start..end).unwrap_or_default();
             self.deleted += i64::from(context.delete(key, previous.as_deref_mut())?);
@@ -153,7 +153,7 @@ impl Deletes {
         batch: Batch,
         resume: Option<Vec<u8>>,
     ) -> Outcome<()> {
-        if outcome.is_err() && batch.ends.is_empty() {
+        if outcome.is_err() && batch.key_end_offsets.is_empty() {
             self.resume = resume;
             return outcome;
         }
@@ -161,7 +161,7 @@ impl Deletes {
         self.resume = batch.successor();
         self.exhausted = batch.exhausted;
         self.keys = batch.keys;
-        self.ends = batch.ends;
+        self.key_end_offsets = batch.key_end_offsets;
         self.next = 0;
         Ok(())
     }
@@ -181,27 +181,27 @@ fn live_key<'v>(
 #[derive(Debug, Default)]
 struct Batch {
     keys: Vec<u8>,
-    ends: Vec<usize>,
+    key_end_offsets: Vec<usize>,
     exhausted: bool,
 }
 
 impl Batch {
     /// Adds a key. Returns false without adding it if the batch is full.
     fn push(&mut self, key: &[u8]) -> bool {
-        if self.ends.len() == BATCH_KEYS || self.keys.len() >= BATCH_BYTES {
+        if self.key_end_offsets.len() == BATCH_KEYS || self.keys.len() >= BATCH_BYTES {
             return false;
         }
         self.keys.extend_from_slice(key);
-        self.ends.push(self.keys.len());
+        self.key_end_offsets.push(self.keys.len());
         true
     }
 
     /// The smallest key after the last one in the batch.
     fn successor(&self) -> Option<Vec<u8>> {
-        let end = *self.ends.last()?;
-        let start = match self.ends.len() {
+        let end = *self.key_end_offsets.last()?;
+        let start = match self.key_end_offsets.len() {
             1 => 0,
-            count => *self.ends.get(count - 2)?,
+            count => *self.key_end_offsets.get(count - 2)?,
         };
         let mut successor = self.keys.get(start..end)?.to_vec();
         successor.push(0);

@@ -22,7 +22,7 @@ use crate::command::{
 };
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
-    Answer, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget, Revision,
+    Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget, ResponseMode, Revision,
     Scratch, State, validate_put,
 };
 use crate::pages::Outcome;
@@ -52,7 +52,7 @@ impl Applier {
     /// Loads the state from the store.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn open(view: &impl View) -> Outcome<Self> {
         Ok(Self {
             state: State::load(view)?,
@@ -109,8 +109,8 @@ impl Applier {
     /// Writes the state into the store. Call it after the last command of a batch, before the changes are published to readers.
     ///
     /// # Errors
-    /// Returns [`Stop`](crate::pages::Stop) without changing the store. If it asks for pages or space, provide them and call
-    /// `save` again.
+    /// Returns [`PageAccessError`](crate::pages::PageAccessError) without changing the store. If it asks for pages or space,
+    /// provide them and call `save` again.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         self.state.save(store)
     }
@@ -266,7 +266,7 @@ impl ApplyTask {
         index: u64,
         term: u64,
         command: &Bytes,
-        response: Answer,
+        response: ResponseMode,
     ) -> Result<Self, CommandError> {
         let parsed = Command::parse(command)?;
         let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
@@ -331,7 +331,7 @@ impl ApplyTask {
 
     /// Stops collecting a response, because no client waits for one on this member.
     pub fn discard_response(&mut self) {
-        self.response = ResponseBudget::new(Answer::Unwanted);
+        self.response = ResponseBudget::new(ResponseMode::Unwanted);
     }
 
     /// Whether the command may change an unbounded number of keys. If so, the changes of earlier commands should be published
@@ -349,8 +349,8 @@ impl ApplyTask {
     /// applied.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). If it asks for pages or space, provide them and call this again. Any other error is permanent.
-    /// In both cases the command is partly applied, so the store's root must not be published.
+    /// [`PageAccessError`](crate::pages::PageAccessError). If it asks for pages or space, provide them and call this again. Any
+    /// other error is permanent. In both cases the command is partly applied, so the store's root must not be published.
     pub fn step<W: Writer>(
         &mut self,
         applier: &mut Applier,

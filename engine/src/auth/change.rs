@@ -66,7 +66,7 @@ impl AuthChange {
     /// Runs one slice: as much of the work as `budget` allows.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). The call can be retried.
+    /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
     pub(crate) fn step<W: Writer>(
         &mut self,
         store: &mut W,

@@ -130,7 +130,7 @@ impl PermissionCheck {
     /// Runs one slice: as much of the work as `budget` allows. All slices must get the same `needs`, but may use newer views.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step(
         &mut self,
         view: &impl View,

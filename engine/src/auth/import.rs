@@ -9,7 +9,8 @@ use crate::rows::Writer;
 /// Writes a user.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub fn import_user(store: &mut impl Writer, name: &[u8], user: &UserRecord) -> Outcome<()> {
     let (key, row) = (row_key(USER, name), user.to_bytes());
     store.insert(TreeId::Auth, &key, &[], Some(&row), true)
@@ -18,7 +19,8 @@ pub fn import_user(store: &mut impl Writer, name: &[u8], user: &UserRecord) -> O
 /// Writes a role.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub fn import_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -> Outcome<()> {
     let (key, row) = (row_key(ROLE, name), role.to_bytes());
     store.insert(TreeId::Auth, &key, &[], Some(&row), true)
@@ -27,7 +29,8 @@ pub fn import_role(store: &mut impl Writer, name: &[u8], role: &RoleRecord) -> O
 /// Writes the auth state.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub fn import_state(store: &mut impl Writer, state: AuthState) -> Outcome<()> {
     state.save(store)
 }

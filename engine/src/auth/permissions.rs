@@ -95,7 +95,7 @@ impl PermissionCache {
     /// Returns a user's permissions, or `None` if there is no such user. `state` must be the auth state of `view`.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn of(
         &mut self,
         view: &impl View,

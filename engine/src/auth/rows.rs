@@ -35,7 +35,7 @@ impl AuthState {
     /// Reads the state of a view.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let Some(record) = view.get(TreeId::Auth, STATE)? else {
             return Ok(Self::default());
@@ -77,7 +77,7 @@ pub(super) fn row_key(prefix: &[u8], name: &[u8]) -> Vec<u8> {
 /// Reads a user, if there is one of this name.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn load_user(view: &impl View, name: &[u8]) -> Outcome<Option<UserRecord>> {
     let key = row_key(USER, name);
     match view.get(TreeId::Auth, &key)? {
@@ -100,7 +100,7 @@ pub(super) fn user_of(key: &[u8], record: &Record<'_>) -> Outcome<UserRecord> {
 /// Reads a role, if there is one of this name.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn load_role(view: &impl View, name: &[u8]) -> Outcome<Option<RoleRecord>> {
     let key = row_key(ROLE, name);
     let Some(record) = view.get(TreeId::Auth, &key)? else {
@@ -119,7 +119,7 @@ pub fn load_role(view: &impl View, name: &[u8]) -> Outcome<Option<RoleRecord>> {
 /// Appends user names in order, as many as `budget` allows. The next call resumes after the last entry of `names`.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop). The names appended so far are kept.
+/// [`PageAccessError`](crate::pages::PageAccessError). The names appended so far are kept.
 pub fn user_names(
     view: &impl View,
     names: &mut Vec<Vec<u8>>,
@@ -131,7 +131,7 @@ pub fn user_names(
 /// Appends role names in order, as many as `budget` allows. The next call resumes after the last entry of `names`.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop). The names appended so far are kept.
+/// [`PageAccessError`](crate::pages::PageAccessError). The names appended so far are kept.
 pub fn role_names(
     view: &impl View,
     names: &mut Vec<Vec<u8>>,

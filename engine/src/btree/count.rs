@@ -6,7 +6,7 @@
 use super::descent::{child, open};
 use super::root::TreeRoot;
 use super::search::{child_index, find, malformed};
-use crate::pages::{Outcome, Pages, Reference, Stop};
+use crate::pages::{Outcome, PageAccessError, Pages, Reference};
 
 /// The maximum number of missing pages to request at once when counting leaves.
 const MAX_FAULTS: usize = 64;
@@ -96,8 +96,8 @@ fn leaves_below(
         let below = (&child(&node, index)?, level - 1);
         match leaves_below(pages, below, tree, bounds, limit) {
             Ok(leaves) => sum += leaves,
-            Err(Stop::NeedPages(faults)) => missing.extend(faults),
-            Err(stop) => return Err(stop),
+            Err(PageAccessError::NeedPages(faults)) => missing.extend(faults),
+            Err(error) => return Err(error),
         }
         if sum + missing.len() as u64 * ASSUMED_LEAVES_PER_PAGE >= limit
             || missing.len() >= MAX_FAULTS
@@ -108,6 +108,6 @@ fn leaves_below(
     if missing.is_empty() {
         Ok(sum)
     } else {
-        Err(Stop::NeedPages(missing))
+        Err(PageAccessError::NeedPages(missing))
     }
 }

@@ -9,7 +9,7 @@ use super::record::Entry;
 use super::root::TreeRoot;
 use super::search::{child_index, find, malformed};
 use crate::pages::node::{Node, Slot};
-use crate::pages::{Outcome, Pages, Stop};
+use crate::pages::{Outcome, PageAccessError, Pages};
 
 /// The number of leaves to request together when a cursor hits one that is not in memory.
 const READ_AHEAD: usize = 8;
@@ -77,7 +77,7 @@ impl<'v> Cursor<'v> {
     /// Moves to the first entry at or after `key`.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption, as for all cursor movements.
+    /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption, as for all cursor movements.
     pub fn seek(&mut self, key: &[u8]) -> Outcome<Option<Entry<'v>>> {
         let Some((levels, _)) = self.descend(key)? else {
             return Ok(None);
@@ -303,9 +303,9 @@ impl<'v> Cursor<'v> {
         let reference = child(&above.node, above.index)?;
         let opened = open(&self.pages, &reference, self.tree, level as u8);
         match opened {
-            Err(Stop::NeedPages(mut faults)) => {
+            Err(PageAccessError::NeedPages(mut faults)) => {
                 self.read_ahead(above, &mut faults);
-                Err(Stop::NeedPages(faults))
+                Err(PageAccessError::NeedPages(faults))
             }
             opened => opened,
         }

@@ -13,7 +13,9 @@ use super::record::Entry;
 use super::search::malformed;
 use super::store::Store;
 use crate::pages::cell::{REFERENCE_BYTES, RunShape, encode_reference};
-use crate::pages::{Outcome, PageNumber, Reference, RunSearchCache, Stop, TreeId, run_references};
+use crate::pages::{
+    Outcome, PageAccessError, PageNumber, Reference, RunSearchCache, TreeId, run_references,
+};
 
 /// One defragmentation pass over all trees. It runs in slices (bounded steps).
 #[derive(Clone, Debug)]
@@ -99,7 +101,7 @@ impl DefragmentTask {
     /// number of moves. The store must be published before the first slice and after each one.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). The task can be resumed.
+    /// [`PageAccessError`](crate::pages::PageAccessError). The task can be resumed.
     pub fn step(&mut self, store: &mut Store, pages: u32) -> Outcome<Option<u64>> {
         let (mut left, mut search_cache) = (pages, RunSearchCache::default());
         while left > 0 {
@@ -209,14 +211,14 @@ impl Editor<'_> {
                     bytes,
                 }),
                 // Collect the faults, so that the pages are loaded together.
-                Err(Stop::NeedPages(faults)) => missing.extend(faults),
-                Err(stop) => return Err(stop),
+                Err(PageAccessError::NeedPages(faults)) => missing.extend(faults),
+                Err(error) => return Err(error),
             }
         }
         if missing.is_empty() {
             Ok(copies)
         } else {
-            Err(Stop::NeedPages(missing))
+            Err(PageAccessError::NeedPages(missing))
         }
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{Reader, Store, StoreOptions, TreeId};
 use crate::disk::{SimulatedDevice, SimulatedDisk};
-use crate::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
+use crate::pages::{PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file};
 
 /// Whether memory that is retired now would be reclaimed, which requires that no thread stays in the current epoch.
 fn is_reclaimed(store: &Store) -> bool {
@@ -42,9 +42,9 @@ fn an_idle_writer_does_not_block_reclamation() {
             let key = (key * round).to_be_bytes();
             let insert =
                 |store: &mut Store| store.insert(TreeId::Keys, &key, &[7; 100], None, true);
-            while let Err(stop) = insert(&mut store) {
-                let Stop::NeedPages(faults) = stop else {
-                    panic!("{stop}")
+            while let Err(error) = insert(&mut store) {
+                let PageAccessError::NeedPages(faults) = error else {
+                    panic!("{error}")
                 };
                 store.unpin();
                 store.space().load_pages(&faults).unwrap();

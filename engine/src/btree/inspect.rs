@@ -7,7 +7,8 @@ use super::store::Store;
 use super::view::sealed::Rooted;
 use crate::pages::node::Node;
 use crate::pages::{
-    Corruption, Outcome, PageNumber, PageSpace, Reference, Stop, TreeId, header, validate_tree_page,
+    Corruption, Outcome, PageAccessError, PageNumber, PageSpace, Reference, TreeId, header,
+    validate_tree_page,
 };
 
 /// Information about one inspected page.
@@ -105,7 +106,7 @@ impl TreeInspector {
 pub fn blocking_read<T>(space: &PageSpace, read: impl Fn() -> Outcome<T>) -> Result<T, Corruption> {
     match space.with_pages(read) {
         Ok(found) => Ok(found),
-        Err(Stop::Damage(damage)) => Err(*damage),
+        Err(PageAccessError::Damage(damage)) => Err(*damage),
         Err(stop) => unreachable!("unexpected error from a page read: {stop}"),
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! A single [`Store`] writes. A *root* is one immutable state of all trees, which the store publishes after each batch of changes.
 //! [`Reader`]s on any thread see the last published root, or pin a root to keep reading it. Every operation either completes, or
-//! fails with [`Stop`](crate::pages::Stop) and changes nothing.
+//! fails with [`PageAccessError`](crate::pages::PageAccessError) and changes nothing.
 
 mod count;
 mod cursor;

@@ -51,7 +51,7 @@ impl<'a> Record<'a> {
     /// The blob, if there is one. Reading a large blob may require loading its overflow pages.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
+    /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     pub fn blob(&self) -> Outcome<Option<&'a [u8]>> {
         match &self.cell.blob {
             CellBlob::None => Ok(None),
@@ -81,7 +81,7 @@ impl<'a> Entry<'a> {
     /// The key. Only a key longer than [`KEY_INLINE_LIMIT`](super::KEY_INLINE_LIMIT) may require loading further pages.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
+    /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     pub fn key(&self) -> Outcome<Cow<'a, [u8]>> {
         let key = &self.record.cell.key;
         Ok(match &key.run {

@@ -6,7 +6,7 @@ use super::search::malformed;
 use super::view::sealed::Rooted;
 use crate::pages::cell::{CellBlob, RunShape};
 use crate::pages::node::Node;
-use crate::pages::{Corruption, Outcome, Pages, Reference, Stop, TreeId};
+use crate::pages::{Corruption, Outcome, PageAccessError, Pages, Reference, TreeId};
 
 /// Skipping this many references to uncached pages takes about as long as verifying one page. Skipped references count against the
 /// budget, because a file may have a million uncached pages.
@@ -63,8 +63,10 @@ impl Scrub {
         loop {
             match self.walk(left) {
                 Ok(is_round) => return Ok(is_round),
-                Err(Stop::NeedPages(faults)) => self.reader.space().find_corruption(&faults)?,
-                Err(Stop::Damage(corruption)) => return Err(*corruption),
+                Err(PageAccessError::NeedPages(faults)) => {
+                    self.reader.space().find_corruption(&faults)?
+                }
+                Err(PageAccessError::Damage(corruption)) => return Err(*corruption),
                 Err(stop) => unreachable!("unexpected error from a page read: {stop}"),
             }
         }

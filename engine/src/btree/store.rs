@@ -182,7 +182,8 @@ impl Store {
     /// run of overflow pages.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     ///
     /// # Panics
     /// If `inline` is longer than [`RECORD_INLINE_LIMIT`](super::RECORD_INLINE_LIMIT), or the key or blob is longer than 256 MiB.
@@ -205,7 +206,8 @@ impl Store {
     /// Removes the record under `key`. Returns false if there is none.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     pub fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {
         self.editor(tree).remove(key)
     }
@@ -214,7 +216,8 @@ impl Store {
     /// shortens all records of a tree in key order.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     pub fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()> {
         self.editor(tree).pack(key)
     }

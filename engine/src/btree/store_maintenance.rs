@@ -108,8 +108,8 @@ impl Store {
     }
 
     /// The space to allocate in the file now, if free space is low. Call this after each batch, and whenever an operation fails
-    /// with [`Stop::NoSpace`](crate::pages::Stop::NoSpace). That error is final only if this returns `None` or the allocation
-    /// fails.
+    /// with [`PageAccessError::NoSpace`](crate::pages::PageAccessError::NoSpace). That error is final only if this returns `None`
+    /// or the allocation fails.
     #[must_use]
     pub fn space_wanted(&self) -> Option<SpaceRequest> {
         self.workspace.space_wanted()

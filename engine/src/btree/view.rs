@@ -36,7 +36,7 @@ pub trait View: sealed::Rooted {
     /// The record under `key`.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
+    /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     fn get(&self, tree: TreeId, key: &[u8]) -> Outcome<Option<Record<'_>>> {
         let pages = self.pages();
         let Some(leaf) = leaf(&pages, &self.tree_root(tree), tree as u8, key)? else {
@@ -60,7 +60,7 @@ pub trait View: sealed::Rooted {
     /// leaf.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
+    /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     fn count_live(&self, tree: TreeId, from: &[u8], to: Option<&[u8]>) -> Outcome<u64> {
         count::count_live(&self.pages(), &self.tree_root(tree), tree as u8, from, to)
     }
@@ -69,7 +69,7 @@ pub trait View: sealed::Rooted {
     /// after `limit`.
     ///
     /// # Errors
-    /// [`Stop::NeedPages`](crate::pages::Stop::NeedPages) or corruption.
+    /// [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages) or corruption.
     fn count_leaves(
         &self,
         tree: TreeId,

@@ -380,8 +380,8 @@ impl Encoder {
     }
 
     fn write_alarm(&mut self, body: &AlarmChange) -> Table {
-        let flags =
-            flag(body.ends, alarm::ENDS) | flag(body.cause == AlarmCause::Comparison, alarm::FOUND);
+        let flags = flag(body.ends, alarm::DISARM)
+            | flag(body.cause == AlarmCause::Comparison, alarm::FOUND);
         let builder = &mut self.builder;
         let start = builder.start_table();
         builder.push_slot(alarm::KIND, body.alarm.kind, 0);

@@ -152,7 +152,7 @@ fn read_body(root: Node<'_>) -> Result<Body<'_>, CommandError> {
 }
 
 fn read_alarm(node: Node<'_>) -> Result<AlarmChange, CommandError> {
-    let known = alarm::ENDS | alarm::FOUND;
+    let known = alarm::DISARM | alarm::FOUND;
     let flags = known_flags("Alarm.flags", node.byte(alarm::FLAGS), known)?;
     Ok(AlarmChange {
         alarm: Alarm {
@@ -163,7 +163,7 @@ fn read_alarm(node: Node<'_>) -> Result<AlarmChange, CommandError> {
             0 => AlarmCause::Request,
             _ => AlarmCause::Comparison,
         },
-        ends: flags & alarm::ENDS != 0,
+        ends: flags & alarm::DISARM != 0,
     })
 }
 

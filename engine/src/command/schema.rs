@@ -147,7 +147,7 @@ pub(super) mod alarm {
     pub(in super::super) const KIND: VOffsetT = slot(0);
     pub(in super::super) const MEMBER: VOffsetT = slot(1);
     pub(in super::super) const FLAGS: VOffsetT = slot(2);
-    pub(in super::super) const ENDS: u8 = 1;
+    pub(in super::super) const DISARM: u8 = 1;
     pub(in super::super) const FOUND: u8 = 2;
 }
 

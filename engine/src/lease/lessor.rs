@@ -265,7 +265,7 @@ impl LessorLoad {
     /// Runs one slice: as much of the work as `budget` allows. The task is done when all leases are in the lessor.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step(
         &mut self,
         view: &impl View,

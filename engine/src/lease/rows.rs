@@ -38,7 +38,7 @@ pub fn lease_key(id: i64, key: &[u8], into: &mut Vec<u8>) {
 /// Reads a lease, if it exists.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn load_lease(view: &impl View, id: i64) -> Outcome<Option<LeaseRow>> {
     let key = lease_row_key(id);
     match view.get(TreeId::Leases, &key)? {
@@ -50,7 +50,8 @@ pub fn load_lease(view: &impl View, id: i64) -> Outcome<Option<LeaseRow>> {
 /// Writes a lease.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub fn save_lease(store: &mut impl Writer, id: i64, lease: LeaseRow) -> Outcome<()> {
     let mut row = [0; 16];
     let (ttl, remaining) = row.split_at_mut(8);
@@ -89,7 +90,7 @@ impl LeaseKeysTask {
     /// views, but the list is then not a consistent snapshot.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,

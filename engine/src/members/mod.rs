@@ -29,7 +29,8 @@ use crate::rows::{Refusal, Writer};
 /// Applies a member's published attributes. If the member does not exist, changes nothing and returns [`Refusal::MemberNotFound`].
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub(crate) fn set_attributes(
     store: &mut impl Writer,
     attributes: &MemberAttributes<'_>,
@@ -52,7 +53,8 @@ pub(crate) fn set_attributes(
 /// Sets the cluster version, unless that would lower the command format. Returns the resulting version.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub(crate) fn set_version(
     store: &mut impl Writer,
     version: &ClusterVersion<'_>,
@@ -73,7 +75,8 @@ pub(crate) fn set_version(
 /// Starts or ends a downgrade, and returns its target version, if any.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub(crate) fn set_downgrade(
     store: &mut impl Writer,
     downgrade: &Downgrade<'_>,
@@ -86,7 +89,7 @@ pub(crate) fn set_downgrade(
 /// The target version of the downgrade in progress, if any.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn load_downgrade(view: &impl View) -> Outcome<Option<String>> {
     table::load_downgrade(view)
 }
@@ -94,7 +97,7 @@ pub fn load_downgrade(view: &impl View) -> Outcome<Option<String>> {
 /// The committed cluster version, if one has been set.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn load_version(view: &impl View) -> Outcome<Option<AgreedVersion>> {
     table::load_version(view)
 }

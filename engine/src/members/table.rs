@@ -26,7 +26,7 @@ impl MemberTable {
     /// Reads the table.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let mut table = Self {
             version: load_version(view)?,
@@ -54,7 +54,8 @@ impl MemberTable {
 /// Writes the record of a member.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub fn save_member(store: &mut impl Writer, record: &MemberRecord) -> Outcome<()> {
     let (key, row) = (key(MEMBER, record.id), record.to_bytes());
     store.insert(TreeId::Members, &key, &[], Some(&row), true)
@@ -63,7 +64,7 @@ pub fn save_member(store: &mut impl Writer, record: &MemberRecord) -> Outcome<()
 /// Deletes a member's record and marks its ID as removed. Idempotent.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop). The call can be retried.
+/// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
 pub fn remove_member(store: &mut impl Writer, id: u64) -> Outcome<()> {
     store.insert(TreeId::Members, &key(REMOVED, id), &[], None, true)?;
     store.remove(TreeId::Members, &key(MEMBER, id))?;
@@ -73,7 +74,8 @@ pub fn remove_member(store: &mut impl Writer, id: u64) -> Outcome<()> {
 /// Writes the cluster version.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The store is
+/// unchanged.
 pub fn save_version(store: &mut impl Writer, version: &AgreedVersion) -> Outcome<()> {
     let row = version.to_bytes();
     store.insert(TreeId::Members, VERSION, &[], Some(&row), true)

@@ -52,7 +52,7 @@ impl EtcdRecordsTask {
     /// slice.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -87,8 +87,8 @@ impl EtcdRecordsTask {
                 if let Some(version) = &version {
                     pair = version.key_value(key);
                     if self.reads_values {
-                        value = version.value(view).map_err(|stop| {
-                            with_blobs_ahead(cursor.clone(), stop, &mut |_| true)
+                        value = version.value(view).map_err(|error| {
+                            with_blobs_ahead(cursor.clone(), error, &mut |_| true)
                         })?;
                         pair.value = &value;
                     }

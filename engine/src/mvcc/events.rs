@@ -98,7 +98,7 @@ pub fn append_previous(into: &mut Vec<u8>, pair: &KeyValue<'_>) {
 /// did not exist then, or if that revision is compacted. `view` must contain the event.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn with_previous_pair<V: View, T>(
     view: &V,
     state: &State,
@@ -119,7 +119,7 @@ pub fn with_previous_pair<V: View, T>(
 /// Appends the event's field `prev_kv`, if it has one (see [`with_previous_pair`]).
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop), having appended nothing.
+/// [`PageAccessError`](crate::pages::PageAccessError), having appended nothing.
 pub fn append_previous_pair(
     view: &impl View,
     state: &State,
@@ -132,7 +132,7 @@ pub fn append_previous_pair(
 /// As [`with_previous_pair`], but a decompressed value stays in memory for as long as the view.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 #[deprecated(note = "use `with_previous_pair`, which frees a decompressed value at once")]
 pub fn previous_pair<'v, V: View>(
     view: &'v V,
@@ -198,7 +198,7 @@ struct Decompressed {
     /// Positions of each event's key and message in `bytes`, or `None` if its value is corrupt.
     messages: Vec<Option<[Range<usize>; 2]>>,
     /// The oversized revisions and those with a corrupt value.
-    not_kept: Vec<i64>,
+    omitted: Vec<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -239,8 +239,8 @@ impl Events {
     }
 
     /// Turns recording on or off. While it is off, events cost nothing and leave a gap.
-    pub fn want(&mut self, is_wanted: bool) {
-        self.is_disabled = !is_wanted;
+    pub fn set_enabled(&mut self, is_enabled: bool) {
+        self.is_disabled = !is_enabled;
     }
 
     /// Whether an event was skipped while recording was off, which makes the batch incomplete.
@@ -264,9 +264,9 @@ impl Events {
     /// Main revisions whose events are incomplete here, because they are too large or a value does not decompress. Watchers must
     /// read those from the store, so check this before [`Events::iter`].
     #[must_use]
-    pub fn oversized(&self) -> &[i64] {
+    pub fn omitted_revisions(&self) -> &[i64] {
         self.decompressed()
-            .map_or(&self.oversized, |decompressed| &decompressed.not_kept)
+            .map_or(&self.oversized, |decompressed| &decompressed.omitted)
     }
 
     /// Total size of the messages with all values decompressed.
@@ -311,7 +311,7 @@ impl Events {
         let mut all = Decompressed {
             bytes: Vec::with_capacity(self.deferred_bytes),
             messages: Vec::new(),
-            not_kept: self.oversized.clone(),
+            omitted: self.oversized.clone(),
         };
         for location in self
             .locations
@@ -322,7 +322,7 @@ impl Events {
             let Some(value) = PackedValue::parse(stored.value).and_then(|packed| packed.unpack())
             else {
                 all.messages.push(None);
-                all.not_kept.push(location.revision.main);
+                all.omitted.push(location.revision.main);
                 continue;
             };
             let pair = KeyValue {
@@ -422,10 +422,10 @@ mod tests {
             (events.len(), events.has_gap())
         };
         assert_eq!(delete(&mut events, 2), (1, false));
-        events.want(false);
+        events.set_enabled(false);
         assert_eq!(delete(&mut events, 3), (1, true));
         // A watch starts in the middle of a batch.
-        events.want(true);
+        events.set_enabled(true);
         assert_eq!(delete(&mut events, 4), (2, true));
         events.clear();
         assert_eq!(delete(&mut events, 5), (1, false));

@@ -84,7 +84,7 @@ impl HashKvTask {
     /// Runs one slice: as much of the work as `budget` allows.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<KvHash>> {
         let state = State::load(view)?;
         let at = match self.requested {
@@ -170,7 +170,7 @@ impl HashKvTask {
                     && !self.dead.contains(view, key)?);
             if is_included {
                 let written = self.write(view, revision, current_entry.record(), &change);
-                written.map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
+                written.map_err(|error| with_blobs_ahead(cursor.clone(), error, &mut |_| true))?;
                 budget.take_bytes(self.message.len() as u64);
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
@@ -277,7 +277,7 @@ impl HashTask {
     /// Runs one slice: as much of the work as `budget` allows. When done, returns the hash and the current revision.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(u32, i64)>> {
         let state = State::load(view)?;
         let is_fully_compacted = CompactionProgress::load(view)?.finished >= state.compacted;
@@ -329,7 +329,7 @@ impl HashTask {
                     || row_survives_compaction(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)
-                    .map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
+                    .map_err(|error| with_blobs_ahead(cursor.clone(), error, &mut |_| true))?;
                 budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
                     self.crc = crc32c_append(self.crc, &(part.len() as u64).to_le_bytes());

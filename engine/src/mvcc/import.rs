@@ -19,7 +19,7 @@ const BUMP_KEY: &[u8] = b"bump";
 /// record, but etcd never compacts it and includes it in `HashKV`.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+/// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
 pub fn load_bump(view: &impl View) -> Outcome<Option<Revision>> {
     let row = view.get(TreeId::Meta, BUMP_KEY)?;
     Ok(row.and_then(|row| Revision::from_key(row.inline())))
@@ -28,7 +28,7 @@ pub fn load_bump(view: &impl View) -> Outcome<Option<Revision>> {
 /// Saves the revision that [`load_bump`] returns.
 ///
 /// # Errors
-/// [`Stop`](crate::pages::Stop). The call can be retried.
+/// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
 pub fn save_bump(store: &mut impl Writer, revision: Revision) -> Outcome<()> {
     store.insert(TreeId::Meta, BUMP_KEY, &revision.key(), None, true)
 }
@@ -74,11 +74,11 @@ impl HistoryImport {
     /// Imports one change.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), after which the call can be retried. A change that is out of order is reported as a bad
-    /// record.
+    /// [`PageAccessError`](crate::pages::PageAccessError), after which the call can be retried. A change that is out of order is
+    /// reported as a bad record.
     pub fn add(&mut self, store: &mut impl Writer, record: &EtcdRecord<'_>) -> Outcome<()> {
         let mut events = Events::new();
-        events.want(false);
+        events.set_enabled(false);
         let mut change = Change {
             store,
             scratch: &mut self.scratch,
@@ -96,7 +96,7 @@ impl HistoryImport {
     /// added. [`CompactTask`](super::CompactTask) reclaims the space.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). The call can be retried.
+    /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
     pub fn advance(
         &mut self,
         store: &mut impl Writer,
@@ -121,7 +121,7 @@ impl HistoryImport {
     /// Writes the final state. Members that imported different data end up with different digests.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). The call can be retried.
+    /// [`PageAccessError`](crate::pages::PageAccessError). The call can be retried.
     pub fn finish(&mut self, store: &mut impl Writer, other: &ImportedState) -> Outcome<()> {
         if self.compacted != NEVER_COMPACTED {
             CompactionProgress {

@@ -92,7 +92,7 @@ impl LayoutMigrationTask {
     /// Whether a migration is unfinished, or should start because the store has at least `min_keys` keys.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn is_due(view: &impl View, min_keys: u64) -> Outcome<bool> {
         match Progress::load(view)? {
             Some(progress) => Ok(progress.next > 0),
@@ -109,7 +109,7 @@ impl LayoutMigrationTask {
     /// after the store's next publication.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt.
     pub fn step<W: Writer>(&mut self, store: &mut W, budget: &mut Budget) -> Outcome<Step<()>> {
         let mut progress = match self.progress.take() {
             Some(progress) => progress,

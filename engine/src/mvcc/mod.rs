@@ -48,7 +48,7 @@ mod pieces_test;
 mod row_test;
 
 pub use crate::rows::{Budget, Refusal, Step, Writer};
-pub use compact::{CompactTask, Thoroughness};
+pub use compact::{CompactTask, SweepMode};
 pub use describe::{Field, describe_row};
 pub use digest::Digest;
 pub use etcd_records::{EtcdRecord, EtcdRecordsTask};
@@ -61,7 +61,7 @@ pub use key_value::{KeyValue, KeyValues};
 pub use layout_migration::LayoutMigrationTask;
 pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys};
 pub use range::{RangeSummary, RangeTask, Values};
-pub use response::{Answer, MAX_RESPONSE_BYTES};
+pub use response::{MAX_RESPONSE_BYTES, ResponseMode};
 pub use revision::Revision;
 pub use revision_row::ChangeKind;
 pub use space_estimate::{Demand, SpaceEstimate, SpacePurpose};
@@ -71,7 +71,7 @@ pub use watch::{Observer, ScanSummary, WatchScan};
 
 #[allow(deprecated)]
 pub use crate::deprecated::mvcc::{
-    ANSWER_BYTES, Room, RoomFor, SeparateTask, TakeOver, TakenOverState,
+    ANSWER_BYTES, Answer, Room, RoomFor, SeparateTask, TakeOver, TakenOverState, Thoroughness,
 };
 
 pub(crate) use compact::DeadRowLookup;

@@ -5,7 +5,7 @@ use super::*;
 use crate::apply::{Applier, ApplyTask};
 use crate::btree::{Store, StoreOptions, TreeId};
 use crate::command::{Body, Compact, Encoder, Header, Put, RangeRequest, ValueEncoding};
-use crate::pages::{Outcome, Stop};
+use crate::pages::{Outcome, PageAccessError};
 use bytes::Bytes;
 use reeve_random::SplitMix64;
 
@@ -29,7 +29,7 @@ impl Member {
 
     fn apply(&mut self, command: &Bytes) {
         let index = self.applier.state().applied_index + 1;
-        let mut task = ApplyTask::new(index, 1, command, Answer::Unwanted).unwrap();
+        let mut task = ApplyTask::new(index, 1, command, ResponseMode::Unwanted).unwrap();
         let budget = &mut Budget::unlimited();
         let step = task.step(&mut self.applier, &mut self.store, budget, &mut self.events);
         assert!(matches!(step, Ok(Step::Done(_))), "{step:?}");
@@ -83,7 +83,7 @@ fn incompressible_values_of_any_size_have_little_space_overhead() {
     let sizes = [1000, 2200, 2800, 4200, 6000, 8100, 8300, 10_000, 17_000];
     for length in sizes.into_iter().chain([70_000, 1 << 20]) {
         let (mut member, value) = (Member::new(), random(length));
-        member.events.want(false);
+        member.events.set_enabled(false);
         let mut logical = 0;
         for number in 0..(4 << 20) / length as u32 {
             let key = format!("/registry/pods/default/{:08x}", number.reverse_bits());
@@ -109,7 +109,7 @@ fn compaction_frees_all_pieces() {
     let (revision, physical) = (member.applier.state().revision, true);
     let compact = Body::Compact(Compact { revision, physical });
     member.apply(&encode(&compact, ValueEncoding::Plain));
-    let (all, budget) = (Thoroughness::Everything, &mut Budget::unlimited());
+    let (all, budget) = (SweepMode::Everything, &mut Budget::unlimited());
     let step = CompactTask::new().step(&mut member.store, revision, all, budget);
     assert_eq!(step.unwrap(), Step::Done(false));
     assert_eq!(
@@ -147,9 +147,12 @@ fn a_value_that_does_not_decompress_is_corruption_for_readers_and_watchers() {
     let mut member = Member::new();
     member.apply(&put(b"good", &value, ValueEncoding::Compressed));
     member.apply(&command.into());
-    assert_eq!(member.events.oversized(), [3]);
+    assert_eq!(member.events.omitted_revisions(), [3]);
     assert_eq!(member.get(b"good").unwrap(), value);
-    assert!(matches!(member.get(b"key"), Err(Stop::BadRecord(_))));
+    assert!(matches!(
+        member.get(b"key"),
+        Err(PageAccessError::BadRecord(_))
+    ));
 }
 
 #[test]
@@ -158,7 +161,10 @@ fn a_missing_piece_is_corruption() {
     member.apply(&put(b"key", &random(10_000), ValueEncoding::Packed));
     let piece = [&Revision::new(2, 0).key()[..], &[1]].concat();
     assert!(member.store.remove(TreeId::Revisions, &piece).unwrap());
-    assert!(matches!(member.get(b"key"), Err(Stop::BadRecord(_))));
+    assert!(matches!(
+        member.get(b"key"),
+        Err(PageAccessError::BadRecord(_))
+    ));
 }
 
 #[test]
@@ -168,7 +174,10 @@ fn highly_compressed_puts_cannot_inflate_a_batch_of_events() {
     let mut member = Member::new();
     (0..100).for_each(|_| member.apply(&command));
     assert!(member.events.encoded_bytes() <= 17 << 20);
-    assert_eq!(member.events.len() + member.events.oversized().len(), 100);
+    assert_eq!(
+        member.events.len() + member.events.omitted_revisions().len(),
+        100
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::key_metadata;
 use crate::btree::{Cursor, Entry, TreeId, View};
 use crate::command::{Body, Command, CommandError, LeaseGrant, LeaseRevoke, Operation, Put, Txn};
 use crate::lease;
-use crate::pages::{Outcome, PageFault, Stop};
+use crate::pages::{Outcome, PageAccessError, PageFault};
 
 /// After a page fault, a scan checks this many of the following rows for further missing pages.
 pub(crate) const ROWS_AHEAD: u32 = 64;
@@ -59,14 +59,17 @@ pub fn missing_pages_of_key(view: &impl View, key: &[u8], faults: &mut Vec<PageF
     }
 }
 
-/// If `stop` is a page fault, adds the pages that will be needed next, so that all are loaded together.
-pub(crate) fn also_missing(stop: Stop, lookup: impl FnOnce(&mut Vec<PageFault>)) -> Stop {
-    match stop {
-        Stop::NeedPages(mut faults) => {
+/// If `error` is a page fault, adds the pages that will be needed next, so that all are loaded together.
+pub(crate) fn also_missing(
+    error: PageAccessError,
+    lookup: impl FnOnce(&mut Vec<PageFault>),
+) -> PageAccessError {
+    match error {
+        PageAccessError::NeedPages(mut faults) => {
             lookup(&mut faults);
-            Stop::NeedPages(faults)
+            PageAccessError::NeedPages(faults)
         }
-        stop => stop,
+        error => error,
     }
 }
 
@@ -82,7 +85,7 @@ pub(crate) fn collect_faults(
 
 /// Appends the pages that a lookup was missing. Corruption is ignored here and reported by the read that needs the page.
 pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFault>) {
-    let Err(Stop::NeedPages(missing)) = lookup else {
+    let Err(PageAccessError::NeedPages(missing)) = lookup else {
         return;
     };
     for fault in missing {
@@ -92,14 +95,14 @@ pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFaul
     }
 }
 
-/// Looks ahead of the cursor and adds missing pages to `stop`: leaves, and the overflow pages of records that pass `is_wanted`. A
+/// Looks ahead of the cursor and adds missing pages to `error`: leaves, and the overflow pages of records that pass `is_wanted`. A
 /// scan often first needs a leaf for the last piece of a value, and that lookup has no read-ahead of its own.
 pub(crate) fn with_blobs_ahead<'v>(
     mut cursor: Cursor<'v>,
-    stop: Stop,
+    error: PageAccessError,
     is_wanted: &mut dyn FnMut(&Entry<'v>) -> bool,
-) -> Stop {
-    also_missing(stop, |faults| {
+) -> PageAccessError {
+    also_missing(error, |faults| {
         let mut bytes = 0;
         for _ in 0..ROWS_AHEAD {
             let next = cursor.next();

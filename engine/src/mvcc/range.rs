@@ -9,7 +9,7 @@ use super::state::State;
 use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::{TreeId, View};
 use crate::command::{Interval, RangeRequest, SortOrder, SortTarget};
-use crate::pages::{Outcome, Stop};
+use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Budget, Refusal, Step, bad_record};
 
 /// The fields of a range response other than its key-values.
@@ -80,7 +80,7 @@ impl<'r> RangeTask<'r> {
     /// once.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -364,26 +364,26 @@ fn emit<V: View>(
     if !walk.reads_values {
         return step;
     }
-    step.map_err(|stop| {
+    step.map_err(|error| {
         let left = match request.limit {
             0 => ROWS_AHEAD,
             limit => {
                 u32::try_from(limit - found.matched).map_or(ROWS_AHEAD, |left| left.min(ROWS_AHEAD))
             }
         };
-        with_values_ahead(view, spec, walk, left, stop)
+        with_values_ahead(view, spec, walk, left, error)
     })
 }
 
-/// Adds the missing pages of the next values to `stop`, so that all are loaded together.
+/// Adds the missing pages of the next values to `error`, so that all are loaded together.
 fn with_values_ahead<V: View>(
     view: &V,
     spec: &WalkSpec<'_>,
     walk: &Walk,
     values: u32,
-    stop: Stop,
-) -> Stop {
-    also_missing(stop, |faults| {
+    error: PageAccessError,
+) -> PageAccessError {
+    also_missing(error, |faults| {
         let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
         ahead.reads_values = false;
         // The lookahead ends if the walk itself hits a missing page.

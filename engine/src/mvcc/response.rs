@@ -6,7 +6,7 @@ pub const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 /// Whether a client on this member waits for the command's response. If none does, applying the command skips the work that only
 /// the response needs: previous key-values, and ranges in transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ResponseMode {
     /// A client waits for the response.
     Wanted,
     /// No client waits here, for example because another member proposed the command.
@@ -17,13 +17,13 @@ pub enum Answer {
 /// because the other members build no response and must reach the same result.
 #[derive(Debug)]
 pub(crate) struct ResponseBudget {
-    response: Answer,
+    response: ResponseMode,
     /// `None` once the response has exceeded its limit, which is at most [`MAX_RESPONSE_BYTES`].
     left: Option<u64>,
 }
 
 impl ResponseBudget {
-    pub(crate) fn new(response: Answer) -> Self {
+    pub(crate) fn new(response: ResponseMode) -> Self {
         Self {
             response,
             left: Some(MAX_RESPONSE_BYTES),
@@ -36,7 +36,7 @@ impl ResponseBudget {
 
     /// Whether key-values are still being collected.
     pub(crate) fn is_wanted(&self) -> bool {
-        self.response == Answer::Wanted && self.left.is_some()
+        self.response == ResponseMode::Wanted && self.left.is_some()
     }
 
     /// Charges `bytes` to the allowance. Returns false if the response has become too large.
@@ -47,6 +47,6 @@ impl ResponseBudget {
 
     /// Whether a client waits for a response that has become too large.
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.response == Answer::Wanted && self.left.is_none()
+        self.response == ResponseMode::Wanted && self.left.is_none()
     }
 }

@@ -19,7 +19,7 @@ use crate::command::{
     AuthCommand, Body, Command, DeleteRange, Interval, Operation, Put, Txn, visit_lengths,
 };
 use crate::lease::lease_row_key;
-use crate::pages::{Outcome, PAGE_BYTES, Stop};
+use crate::pages::{Outcome, PAGE_BYTES, PageAccessError};
 
 /// Length of a key of `revisions`.
 const REVISION_KEY_BYTES: usize = 16;
@@ -193,7 +193,7 @@ impl SpaceEstimate {
     /// Estimates the space for applying these commands, given the state before the first one.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn of<'a>(
         view: &impl View,
         commands: impl IntoIterator<Item = &'a [u8]>,
@@ -405,7 +405,7 @@ fn grows_store(change: &AuthCommand<'_>) -> bool {
 fn is_many_leaves(leaves: Outcome<u64>) -> bool {
     match leaves {
         Ok(leaves) => leaves > FEW_LEAVES,
-        Err(stop) => matches!(stop, Stop::NeedPages(_)),
+        Err(error) => matches!(error, PageAccessError::NeedPages(_)),
     }
 }
 
@@ -434,7 +434,7 @@ mod tests {
     use crate::apply::{Applier, ApplyTask};
     use crate::btree::{Store, StoreOptions};
     use crate::command::{Encoder, Header, LeaseGrant, LeaseRevoke};
-    use crate::mvcc::{Answer, Budget, Events, LayoutMigrationTask, Step};
+    use crate::mvcc::{Budget, Events, LayoutMigrationTask, ResponseMode, Step};
 
     struct Member {
         store: Store,
@@ -463,7 +463,7 @@ mod tests {
                 assert!(seen.adjacent >= exact.adjacent);
             }
             self.index += 1;
-            let mut task = ApplyTask::new(self.index, 1, &command, Answer::Unwanted).unwrap();
+            let mut task = ApplyTask::new(self.index, 1, &command, ResponseMode::Unwanted).unwrap();
             let free = self.store.free_pages();
             let step = task.step(
                 &mut self.applier,

@@ -55,7 +55,7 @@ impl State {
     /// Reads the state from a view. If none was ever written, returns the state of an empty store.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn load(view: &impl View) -> Outcome<Self> {
         let Some(record) = view.get(TreeId::Meta, STATE_KEY)? else {
             return Ok(Self::default());
@@ -90,7 +90,8 @@ impl State {
     /// Writes the state.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     pub fn save(&self, store: &mut impl Writer) -> Outcome<()> {
         let row = [
             self.revision,

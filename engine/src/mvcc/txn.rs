@@ -9,7 +9,7 @@ use super::compare::Compares;
 use super::history::ReadPoint;
 use super::key_value::KeyValues;
 use super::range::{RangeProgress, Values};
-use super::response::{Answer, ResponseBudget};
+use super::response::{ResponseBudget, ResponseMode};
 use super::state::State;
 use super::write::validate_put;
 use crate::btree::View;
@@ -305,7 +305,7 @@ impl<'r> ReadTxnTask<'r> {
         Self {
             txn,
             progress: TxnProgress::default(),
-            response: ResponseBudget::new(Answer::Wanted),
+            response: ResponseBudget::new(ResponseMode::Wanted),
         }
     }
 
@@ -313,7 +313,7 @@ impl<'r> ReadTxnTask<'r> {
     /// itself. Returns the header's revision and whether the compares held.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn decide<V: View>(&mut self, view: &V, budget: &mut Budget) -> Outcome<Step<(i64, bool)>> {
         let state = State::load(view)?;
         let point = ReadPoint {
@@ -334,7 +334,7 @@ impl<'r> ReadTxnTask<'r> {
     /// Runs one slice: as much of the work as `budget` allows. When done, returns the header's revision and the result.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,

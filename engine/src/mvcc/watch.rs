@@ -96,7 +96,7 @@ impl<'r> WatchScan<'r> {
     /// scan is refused if its next revision has been compacted. For `prev_kv`, call [`super::with_previous_pair`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn step<V: View>(
         &mut self,
         view: &V,
@@ -109,7 +109,7 @@ impl<'r> WatchScan<'r> {
     /// Like [`step`](Self::step), but for an observer that can skip changes and end the scan early.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop), from the store or the observer. The scan can then be resumed.
+    /// [`PageAccessError`](crate::pages::PageAccessError), from the store or the observer. The scan can then be resumed.
     pub fn step_for<V: View>(
         &mut self,
         view: &V,
@@ -144,8 +144,10 @@ impl<'r> WatchScan<'r> {
                 return Ok(Step::Yield);
             }
             let visited = self.visit(view, revision, current_entry.record(), observer);
-            visited.map_err(|stop| {
-                with_blobs_ahead(cursor.clone(), stop, &mut |next| self.wants(next, observer))
+            visited.map_err(|error| {
+                with_blobs_ahead(cursor.clone(), error, &mut |next| {
+                    self.wants(next, observer)
+                })
             })?;
             self.next = Revision::new(revision.main, revision.sub + 1);
             entry = next_change(&mut cursor)?;

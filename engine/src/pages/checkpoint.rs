@@ -7,7 +7,7 @@
 //! The same job type also performs plain *write-outs*, which write dirty pages without a meta page. An *image* is the in-memory
 //! buffer of a dirty page.
 //!
-//! The job performs no I/O itself. It submits operations to a [`Disk`] and is handed their completions, on any thread. The caller
+//! The job performs no I/O itself. It submits operations to a [`Disk`] and receives their completions, on any thread. The caller
 //! paces it by limiting the bytes written per step.
 
 use super::fill::fill_references;

@@ -5,11 +5,11 @@ use super::identity::{Generation, PageNumber};
 use thiserror::Error;
 
 /// The result of a tree operation.
-pub type Outcome<T> = Result<T, Stop>;
+pub type Outcome<T> = Result<T, PageAccessError>;
 
 /// Why an operation did not complete. It has changed nothing and can be retried.
 #[derive(Debug, Error)]
-pub enum Stop {
+pub enum PageAccessError {
     /// Pages are not in memory. Load them, then retry.
     ///
     /// The first one is required; the others are likely to be needed next.
@@ -38,9 +38,9 @@ pub struct BadRecord {
     pub what: &'static str,
 }
 
-impl From<BadRecord> for Stop {
+impl From<BadRecord> for PageAccessError {
     fn from(record: BadRecord) -> Self {
-        Stop::BadRecord(Box::new(record))
+        PageAccessError::BadRecord(Box::new(record))
     }
 }
 
@@ -128,9 +128,9 @@ impl Corruption {
     }
 }
 
-impl From<Corruption> for Stop {
+impl From<Corruption> for PageAccessError {
     fn from(corruption: Corruption) -> Self {
-        Stop::Damage(Box::new(corruption))
+        PageAccessError::Damage(Box::new(corruption))
     }
 }
 
@@ -144,8 +144,8 @@ pub struct NoSpace {
     pub reserve_bytes: u64,
 }
 
-impl From<NoSpace> for Stop {
+impl From<NoSpace> for PageAccessError {
     fn from(no_space: NoSpace) -> Self {
-        Stop::NoSpace(no_space)
+        PageAccessError::NoSpace(no_space)
     }
 }

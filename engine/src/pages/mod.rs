@@ -50,9 +50,11 @@ mod written;
 mod zone;
 
 #[allow(deprecated)]
-pub use crate::deprecated::pages::{Damage, DamageKind, drive};
+pub use crate::deprecated::pages::{Damage, DamageKind, Stop, drive};
 pub use checkpoint::{CheckpointJob, Progress, WritePlan};
-pub use fault::{BadRecord, Corruption, CorruptionKind, NoSpace, Outcome, PageFault, Stop};
+pub use fault::{
+    BadRecord, Corruption, CorruptionKind, NoSpace, Outcome, PageAccessError, PageFault,
+};
 pub use growth::SpaceRequest;
 pub use identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 pub use meta::{CheckpointSummary, FORMAT_VERSION, MetaError};

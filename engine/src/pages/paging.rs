@@ -5,7 +5,7 @@
 
 use super::check::check_page;
 use super::epoch::Participant;
-use super::fault::{Corruption, CorruptionKind, Outcome, PageFault, Stop};
+use super::fault::{Corruption, CorruptionKind, Outcome, PageAccessError, PageFault};
 use super::identity::{Generation, PAGE_BYTES, PageNumber};
 use super::residency::{BLOCK_BYTES, BLOCK_PAGES, Presence};
 use super::space::{PageSpace, lock};
@@ -101,11 +101,11 @@ impl PageSpace {
     /// view after it returns.
     ///
     /// # Errors
-    /// Any [`Stop`] except missing pages.
+    /// Any [`PageAccessError`] except missing pages.
     pub fn with_pages<T>(&self, mut read: impl FnMut() -> Outcome<T>) -> Outcome<T> {
         loop {
             match read() {
-                Err(Stop::NeedPages(faults)) => self.load_pages(&faults)?,
+                Err(PageAccessError::NeedPages(faults)) => self.load_pages(&faults)?,
                 outcome => return outcome,
             }
         }

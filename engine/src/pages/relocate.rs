@@ -79,7 +79,7 @@ impl Workspace {
     /// [`Workspace::copy_run`].
     ///
     /// # Errors
-    /// [`Stop::NoSpace`](super::fault::Stop::NoSpace). Nothing has changed in that case.
+    /// [`PageAccessError::NoSpace`](super::fault::PageAccessError::NoSpace). Nothing has changed in that case.
     pub(crate) fn move_run(&mut self, reference: &Reference, bytes: &[u8]) -> Outcome<Reference> {
         let count = (bytes.len() / PAGE_BYTES) as u16;
         self.check_space_with_runs(0, [u32::from(count), 0, 0], false)?;

@@ -7,7 +7,7 @@
 
 use super::check::Recheck;
 use super::epoch::{Epochs, Participant};
-use super::fault::{Corruption, Outcome, PageFault, Stop};
+use super::fault::{Corruption, Outcome, PageAccessError, PageFault};
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
 use super::paging::Paging;
 use super::residency::{Presence, Residency};
@@ -228,7 +228,7 @@ impl<'a> Pages<'a> {
             match self.space.verify_again(&fault) {
                 Recheck::Same => {}
                 Recheck::Dropped => return Ok(None),
-                Recheck::Changed => return Err(Stop::NeedPages(vec![fault])),
+                Recheck::Changed => return Err(PageAccessError::NeedPages(vec![fault])),
             }
         }
         Ok(self.space.mapped(page, count as usize))
@@ -274,7 +274,7 @@ impl<'a> Pages<'a> {
     }
 
     #[cold]
-    pub(super) fn fault(&self, reference: &Reference, count: u32) -> Stop {
+    pub(super) fn fault(&self, reference: &Reference, count: u32) -> PageAccessError {
         let page = reference.page;
         let range = self
             .space
@@ -284,6 +284,6 @@ impl<'a> Pages<'a> {
         if page == PageNumber::NONE || u64::from(page.0) + u64::from(count) > u64::from(range) {
             return Corruption::malformed(page, "reference to an invalid page number").into();
         }
-        Stop::NeedPages(vec![self.fault_for(reference, count)])
+        PageAccessError::NeedPages(vec![self.fault_for(reference, count)])
     }
 }

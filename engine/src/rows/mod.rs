@@ -20,7 +20,8 @@ pub trait Writer: View {
     /// As [`Store::insert`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     fn insert(
         &mut self,
         tree: TreeId,
@@ -33,13 +34,15 @@ pub trait Writer: View {
     /// As [`Store::remove`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool>;
 
     /// As [`Store::pack`].
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt. The store is unchanged.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
+    /// store is unchanged.
     fn pack(&mut self, tree: TreeId, key: &[u8]) -> Outcome<()>;
 
     /// Sets the page file's feature flag for packed values (see [`crate::value`]), so that earlier releases refuse the file.

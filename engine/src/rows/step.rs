@@ -5,8 +5,8 @@ use crate::pages::{Outcome, PageSpace};
 
 /// The result of one slice of a task.
 ///
-/// A slice may also fail with [`Stop::NeedPages`](crate::pages::Stop::NeedPages). The caller then loads those pages and steps the
-/// same task again, which resumes the work.
+/// A slice may also fail with [`PageAccessError::NeedPages`](crate::pages::PageAccessError::NeedPages). The caller then loads
+/// those pages and steps the same task again, which resumes the work.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<T> {
     /// The task has finished and must not be stepped again.
@@ -20,7 +20,7 @@ pub enum Step<T> {
 /// Steps a task until it is done or refused. Blocks while missing pages are loaded.
 ///
 /// # Errors
-/// Any [`Stop`](crate::pages::Stop) other than missing pages.
+/// Any [`PageAccessError`](crate::pages::PageAccessError) other than missing pages.
 pub fn run_to_end<T>(
     space: &PageSpace,
     mut step: impl FnMut() -> Outcome<Step<T>>,

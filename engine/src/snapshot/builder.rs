@@ -7,7 +7,9 @@ use crate::disk::{
     AlignedBuffer, Completion, Disk, DiskError, FileHandle, OpenOptions, Operation, Outcome,
 };
 use crate::mvcc::{State, append_whole};
-use crate::pages::{CheckpointJob, EmptyFile, PageSource, Progress, SpaceRequest, Stop, WritePlan};
+use crate::pages::{
+    CheckpointJob, EmptyFile, PageAccessError, PageSource, Progress, SpaceRequest, WritePlan,
+};
 use bytes::{Buf, BytesMut};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -56,7 +58,7 @@ pub enum BuildError {
         /// The path of the file.
         path: PathBuf,
         /// The store's error.
-        stop: Stop,
+        stop: PageAccessError,
     },
     /// The stream is malformed.
     #[error("the snapshot is malformed at byte {at}: {what}")]
@@ -503,14 +505,14 @@ impl SnapshotBuilder {
 
 /// Loads the pages or waits for the space that an operation on the new store needs, and returns any other error. Blocking is
 /// acceptable, because any missing page was written moments ago.
-fn resolve(store: &mut Store, stop: Stop) -> Result<(), Stop> {
-    match stop {
-        Stop::NeedPages(faults) => {
+fn resolve(store: &mut Store, error: PageAccessError) -> Result<(), PageAccessError> {
+    match error {
+        PageAccessError::NeedPages(faults) => {
             store.unpin();
             let space = Arc::clone(store.space());
             Ok(space.load_pages(&faults)?)
         }
-        Stop::NoSpace(_) if store.space_wanted().is_some() => Ok(()),
-        stop => Err(stop),
+        PageAccessError::NoSpace(_) if store.space_wanted().is_some() => Ok(()),
+        error => Err(error),
     }
 }

@@ -32,7 +32,7 @@ impl SnapshotReader {
     /// the stream is complete.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop). The records appended before the error remain part of the stream.
+    /// [`PageAccessError`](crate::pages::PageAccessError). The records appended before the error remain part of the stream.
     pub fn step(&mut self, view: &impl View, limit: usize, into: &mut Vec<u8>) -> Outcome<bool> {
         while let Some(&tree) = TreeId::ALL[..TreeId::SNAPSHOT_COUNT].get(self.tree) {
             let mut cursor = view.cursor(tree).for_full_scan();
@@ -59,8 +59,8 @@ impl SnapshotReader {
                         TreeId::Revisions => whole_blob(view, key, record),
                         _ => record.blob().map(|blob| blob.map(Into::into)),
                     };
-                    let blob =
-                        blob.map_err(|stop| with_blobs_ahead(cursor.clone(), stop, &mut |_| true))?;
+                    let blob = blob
+                        .map_err(|error| with_blobs_ahead(cursor.clone(), error, &mut |_| true))?;
                     let record = StreamRecord {
                         tree,
                         live: record.live(),

@@ -4,7 +4,7 @@ use super::*;
 use crate::btree::{Reader, Store, StoreOptions, View};
 use crate::disk::{Disk, DiskError, SimulatedDevice, SimulatedDisk};
 use crate::mvcc::{Digest, State};
-use crate::pages::{PAGE_BYTES, PageSource, SimulatedSource, Stop};
+use crate::pages::{PAGE_BYTES, PageAccessError, PageSource, SimulatedSource};
 use std::path::{Path, PathBuf};
 
 const TOKEN: u64 = 5;
@@ -153,8 +153,8 @@ fn rows(view: &impl View, space: &crate::pages::PageSpace) -> Vec<Row> {
                     resume.push(0);
                     rows.push(row);
                 }
-                Err(Stop::NeedPages(faults)) => space.load_pages(&faults).unwrap(),
-                Err(stop) => panic!("{stop}"),
+                Err(PageAccessError::NeedPages(faults)) => space.load_pages(&faults).unwrap(),
+                Err(error) => panic!("{error}"),
             }
         }
     }

@@ -114,7 +114,7 @@ impl Reads {
     ) -> Option<Result<Vec<Entry>, ReadError>> {
         let mut task = self.tasks.remove(&ticket)?;
         let token = completion.token;
-        let next = task.take(&completion, access);
+        let next = task.handle_completion(&completion, access);
         if let Some(buffer) = completion.buffer {
             access.pool.release(buffer);
         }
@@ -146,7 +146,11 @@ impl Task {
         access.disk.submit(token, operation);
     }
 
-    fn take(&mut self, completion: &Completion, access: &Access<'_>) -> Result<Next, ReadError> {
+    fn handle_completion(
+        &mut self,
+        completion: &Completion,
+        access: &Access<'_>,
+    ) -> Result<Next, ReadError> {
         let Access {
             log,
             segments,

@@ -20,7 +20,7 @@ use reeve_engine::auth::{
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{AuthCommand, Body, Encoder, Header, Interval, LeaseGrant, Refusal};
 use reeve_engine::lease::LeaseKeysTask;
-use reeve_engine::mvcc::{Answer, Budget, Events, Step};
+use reeve_engine::mvcc::{Budget, Events, ResponseMode, Step};
 
 /// A store and its applier.
 pub(crate) struct Server {
@@ -53,7 +53,7 @@ impl Server {
         };
         let command = self.encoder.encode(&header, body).unwrap();
         self.index += 1;
-        let mut task = ApplyTask::new(self.index, 1, &command, Answer::Unwanted).unwrap();
+        let mut task = ApplyTask::new(self.index, 1, &command, ResponseMode::Unwanted).unwrap();
         let mut events = Events::new();
         loop {
             // A tiny budget makes the task yield often, which must not affect the result.
@@ -62,7 +62,7 @@ impl Server {
                 Ok(Step::Done(applied)) => return Ok(applied),
                 Ok(Step::Refused(refusal)) => return Err(refusal),
                 Ok(Step::Yield) => {}
-                Err(stop) => panic!("{stop:?}"),
+                Err(error) => panic!("{error:?}"),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Value, value_of};
 use reeve_engine::btree::{Store, TreeId, View};
-use reeve_engine::pages::{Corruption, Outcome, PageSpace, Stop};
+use reeve_engine::pages::{Corruption, Outcome, PageAccessError, PageSpace};
 use std::collections::BTreeMap;
 
 /// The records of all trees.
@@ -16,12 +16,12 @@ pub fn try_blocking_read<T>(
     loop {
         match read() {
             Ok(found) => return Ok(found),
-            Err(Stop::NeedPages(faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 super::rig::assert_generations_known(&faults);
                 space.load_pages(&faults[..1])?;
             }
-            Err(Stop::Damage(corruption)) => return Err(*corruption),
-            Err(stop) => panic!("{stop}"),
+            Err(PageAccessError::Damage(corruption)) => return Err(*corruption),
+            Err(error) => panic!("{error}"),
         }
     }
 }

@@ -12,7 +12,7 @@ pub mod rig;
 pub mod script;
 
 use reeve_engine::btree::{Entry, Record, TreeId, View};
-use reeve_engine::pages::{Outcome, PageSpace, Stop};
+use reeve_engine::pages::{Outcome, PageAccessError, PageSpace};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -197,7 +197,7 @@ pub fn check_walk(view: &impl View, model: &Model, from: &[u8], steps: usize) ->
 pub fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outcome<T>) -> T {
     loop {
         match read() {
-            Err(Stop::NeedPages(faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 rig::assert_generations_known(&faults);
                 space.load_pages(&faults).unwrap();
             }

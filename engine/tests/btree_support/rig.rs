@@ -3,8 +3,8 @@
 use reeve_engine::btree::{Reader, Store, StoreOptions, TreeId};
 use reeve_engine::disk::{FileHandle, Operation, SimulatedDevice, SimulatedDisk};
 use reeve_engine::pages::{
-    CheckpointJob, CheckpointSummary, Generation, OpenError, Outcome, PageFault, PageSource,
-    PageSpace, SimulatedSource, Stop, WritePlan, blocking, create_page_file,
+    CheckpointJob, CheckpointSummary, Generation, OpenError, Outcome, PageAccessError, PageFault,
+    PageSource, PageSpace, SimulatedSource, WritePlan, blocking, create_page_file,
 };
 use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
@@ -114,13 +114,13 @@ impl Rig {
         for attempt in 0.. {
             assert!(attempt < ATTEMPTS, "the write is stuck retrying");
             match act(&mut self.store) {
-                Err(Stop::NeedPages(faults)) => {
+                Err(PageAccessError::NeedPages(faults)) => {
                     assert_generations_known(&faults);
                     self.store.unpin();
                     self.page_ins += 1;
                     self.space.load_pages(&faults)?;
                 }
-                Err(Stop::NoSpace(no_space)) => {
+                Err(PageAccessError::NoSpace(no_space)) => {
                     if !self.allocate() {
                         return Err(no_space.into());
                     }
@@ -154,7 +154,7 @@ impl Rig {
         for attempt in 0.. {
             assert!(attempt < ATTEMPTS, "the read is stuck retrying");
             match act(&self.reader) {
-                Err(Stop::NeedPages(faults)) => {
+                Err(PageAccessError::NeedPages(faults)) => {
                     assert_generations_known(&faults);
                     self.page_ins += 1;
                     self.space.load_pages(&faults)?;

@@ -7,7 +7,8 @@ use super::{Model, Random, Shape, key, value};
 use reeve_engine::btree::TreeId;
 use reeve_engine::disk::{Disk, Operation, SimulatedDevice};
 use reeve_engine::pages::{
-    CheckpointJob, Corruption, OpenError, Outcome, Progress, Stop, WriteOutSummary, WritePlan,
+    CheckpointJob, Corruption, OpenError, Outcome, PageAccessError, Progress, WriteOutSummary,
+    WritePlan,
 };
 use std::collections::BTreeMap;
 
@@ -120,13 +121,13 @@ impl Script {
         loop {
             match act(&mut self.rig) {
                 Ok(done) => return Ok(done),
-                Err(Stop::NeedPages(faults)) => {
+                Err(PageAccessError::NeedPages(faults)) => {
                     self.rig.store.unpin();
                     self.rig.space.load_pages(&faults).map_err(End::Damage)?;
                 }
-                Err(Stop::NoSpace(_)) => self.allocate()?,
-                Err(Stop::Damage(corruption)) => return Err(End::Damage(*corruption)),
-                Err(stop) => panic!("{stop}"),
+                Err(PageAccessError::NoSpace(_)) => self.allocate()?,
+                Err(PageAccessError::Damage(corruption)) => return Err(End::Damage(*corruption)),
+                Err(error) => panic!("{error}"),
             }
         }
     }

@@ -7,9 +7,13 @@ use reeve_engine::command::{
     AlarmChange, Body, Compact, DeleteRange, LeaseGrant, LeaseRevoke, Put, Refusal, Txn,
 };
 
-fn change(kind: i64, member: u64, cause: AlarmCause, ends: bool) -> Body<'static> {
+fn change(kind: i64, member: u64, cause: AlarmCause, disarm: bool) -> Body<'static> {
     let alarm = Alarm { kind, member };
-    Body::Alarm(AlarmChange { alarm, cause, ends })
+    Body::Alarm(AlarmChange {
+        alarm,
+        cause,
+        ends: disarm,
+    })
 }
 
 fn raise(kind: i64, member: u64) -> Body<'static> {
@@ -84,7 +88,7 @@ fn a_corrupt_alarm_from_a_client_blocks_all_writes() {
 #[test]
 fn a_member_identified_by_a_corruption_check_does_not_block_writes() {
     let mut server = Server::new();
-    let found = |member, ends| change(CORRUPT, member, AlarmCause::Comparison, ends);
+    let found = |member, disarm| change(CORRUPT, member, AlarmCause::Comparison, disarm);
     server.apply(&found(5, false)).unwrap();
     server.apply(&put()).unwrap();
     server.apply(&found(0, false)).unwrap();

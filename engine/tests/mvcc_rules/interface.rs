@@ -5,7 +5,7 @@ use reeve_engine::apply::{Applied, ApplyTask};
 use reeve_engine::command::{
     Body, CompareTarget, DeleteRange, Encoder, Header, Put, RangeRequest, Relation, Txn,
 };
-use reeve_engine::mvcc::{Answer, Budget, RangeTask, Step, prefetch_keys};
+use reeve_engine::mvcc::{Budget, RangeTask, ResponseMode, Step, prefetch_keys};
 
 #[test]
 fn prefetch_lists_the_rows_that_a_command_reads_first() {
@@ -50,7 +50,7 @@ fn deleting_all_keys_takes_several_steps_but_one_revision() {
         prev_kv: false,
     });
     let command = server.encoder.encode(&Header::default(), &delete).unwrap();
-    let mut task = ApplyTask::new(1001, 1, &command, Answer::Wanted).unwrap();
+    let mut task = ApplyTask::new(1001, 1, &command, ResponseMode::Wanted).unwrap();
     let mut slices = 0;
     let applied = loop {
         let budget = &mut Budget::new(100);

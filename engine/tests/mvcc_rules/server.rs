@@ -8,8 +8,8 @@ use reeve_engine::command::{
 };
 use reeve_engine::lease::LeaseKeysTask;
 use reeve_engine::mvcc::{
-    Answer, Budget, CompactTask, Events, HashKvTask, KeyValues, OperationResult, RangeSummary,
-    RangeTask, Step, Thoroughness, TxnResult,
+    Budget, CompactTask, Events, HashKvTask, KeyValues, OperationResult, RangeSummary, RangeTask,
+    ResponseMode, Step, SweepMode, TxnResult,
 };
 use reeve_engine::pages::Outcome;
 
@@ -47,7 +47,7 @@ impl Server {
     pub(crate) fn apply_in_term(&mut self, body: &Body<'_>, term: u64) -> Response<Applied> {
         let command = self.encoder.encode(&Header::default(), body).unwrap();
         self.index += 1;
-        let mut task = ApplyTask::new(self.index, term, &command, Answer::Wanted).unwrap();
+        let mut task = ApplyTask::new(self.index, term, &command, ResponseMode::Wanted).unwrap();
         self.events.clear();
         let budget = &mut Budget::unlimited();
         let step = task.step(&mut self.applier, &mut self.store, budget, &mut self.events);
@@ -125,7 +125,7 @@ impl Server {
         let state = self.applier.state();
         let mut task = CompactTask::new();
         let budget = &mut Budget::unlimited();
-        let all = Thoroughness::Everything;
+        let all = SweepMode::Everything;
         response(task.step(&mut self.store, state.compacted, all, budget)).unwrap();
         Ok(compacted)
     }

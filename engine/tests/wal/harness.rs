@@ -243,10 +243,10 @@ impl Rig {
         self.wal.pump(&mut self.disk)?;
         let mut completions = Vec::new();
         self.disk.reap(&mut completions);
-        self.take(completions)
+        self.handle_completions(completions)
     }
 
-    fn take(&mut self, completions: Vec<Completion>) -> Result<(), WalError> {
+    fn handle_completions(&mut self, completions: Vec<Completion>) -> Result<(), WalError> {
         for completion in completions {
             assert!(self.wal.owns(completion.token));
             let event = self.wal.on_completion(&mut self.disk, completion)?;
@@ -262,7 +262,7 @@ impl Rig {
         while self.disk.outstanding() > 0 {
             let mut completions = Vec::new();
             self.disk.wait(&mut completions);
-            self.take(completions)?;
+            self.handle_completions(completions)?;
         }
         Ok(())
     }
@@ -345,7 +345,7 @@ impl Rig {
         loop {
             let mut completions = Vec::new();
             self.disk.wait(&mut completions);
-            self.take(completions).unwrap();
+            self.handle_completions(completions).unwrap();
             let ended = self.events.iter().find_map(|event| match event {
                 Event::Read {
                     ticket: ended,

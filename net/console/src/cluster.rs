@@ -109,7 +109,7 @@ fn histogram(text: &str, name: &str) -> Value {
 }
 
 fn certificate(certificate: &Certificate) -> Value {
-    json!({ "subject": certificate.subject, "expires": certificate.ends })
+    json!({ "subject": certificate.subject, "expires": certificate.not_after })
 }
 
 fn alarm(alarm: &AlarmMember) -> Value {

@@ -113,7 +113,10 @@ impl Findings {
                 "A cluster of three members tolerates one failure.",
             );
         } else if all.is_multiple_of(2) {
-            let text = format!("{all} voters tolerate no more failures than {}", all - 1);
+            let text = format!(
+                "{all} voters have the same fault tolerance as a cluster of {}",
+                all - 1
+            );
             self.add(Severity::Note, text, "Use an odd number of voters.");
         }
     }
@@ -144,8 +147,8 @@ impl Findings {
         let (text, advice) = match AlarmType::try_from(alarm.alarm) {
             Ok(AlarmType::Nospace) => (
                 format!("{member} has a NOSPACE alarm: writes are refused"),
-                "Delete keys (`reevectl du` shows usage by prefix), compact, and on etcd defragment; \
-                 then `reevectl alarm disarm`.",
+                "Delete keys (`reevectl du` shows usage by prefix) and compact (on etcd, also defragment), \
+                 then run `reevectl alarm disarm`.",
             ),
             Ok(AlarmType::Corrupt) => (
                 format!("{member} has a CORRUPT alarm: its data differs from the other members'"),
@@ -193,7 +196,11 @@ impl Findings {
         self.check_space(member, status);
         self.check_disk(member);
         self.check_elections(member);
-        if let Some((_, Err(error))) = member.pages.iter().find(|page| page.0 == "metrics") {
+        if let Some((_, Err(error))) = member
+            .http_responses
+            .iter()
+            .find(|page| page.0 == "metrics")
+        {
             let text = format!("cannot read the metrics of {name}: {error}");
             self.add(
                 Severity::Note,
@@ -279,7 +286,7 @@ impl Findings {
         for certificate in certificates {
             let (subject, days) = (
                 &certificate.subject,
-                (certificate.ends - now).div_euclid(DAY),
+                (certificate.not_after - now).div_euclid(DAY),
             );
             let text = match days {
                 ..0 => format!(
@@ -321,7 +328,10 @@ impl Findings {
     }
 
     fn check_clocks(&mut self, cluster: &ClusterState) {
-        let clocks = cluster.members.iter().filter_map(|member| member.clock);
+        let clocks = cluster
+            .members
+            .iter()
+            .filter_map(|member| member.clock_offset_seconds);
         let (first, last) = clocks.fold((f64::MAX, f64::MIN), |(first, last), clock| {
             (first.min(clock), last.max(clock))
         });
@@ -356,8 +366,8 @@ mod tests {
         };
         Member {
             status: Ok(status),
-            pages: vec![("metrics", Ok("reeve_version 1".to_owned()))],
-            clock: Some(0.2),
+            http_responses: vec![("metrics", Ok("reeve_version 1".to_owned()))],
+            clock_offset_seconds: Some(0.2),
             ..Member::new(id, &format!("m{id}"), false)
         }
     }
@@ -416,25 +426,26 @@ mod tests {
                 .contains("no leader")
         );
         assert!(
-            single_finding(|member| member.clock = Some(-3.0))
+            single_finding(|member| member.clock_offset_seconds = Some(-3.0))
                 .1
                 .contains("3 s apart")
         );
-        let ends = |ends| {
+        let expiring_at = |not_after| {
             vec![Certificate {
                 subject: "CN=x".to_owned(),
                 common_name: None,
-                ends,
+                not_after,
             }]
         };
         assert!(
-            single_finding(|member| member.certificates = ends(0))
+            single_finding(|member| member.certificates = expiring_at(0))
                 .1
                 .contains("days ago: CN=x")
         );
         let slow = "reeve_version 1\netcd_disk_wal_fsync_duration_seconds_bucket{le=\"0.512\"} 500\n\
                     etcd_disk_wal_fsync_duration_seconds_count 500";
-        let slow = single_finding(|member| member.pages = vec![("metrics", Ok(slow.to_owned()))]);
+        let slow =
+            single_finding(|member| member.http_responses = vec![("metrics", Ok(slow.to_owned()))]);
         assert!(slow.1.contains("up to 512 ms"), "{slow:?}");
     }
 

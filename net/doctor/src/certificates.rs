@@ -13,7 +13,7 @@ pub struct Certificate {
     /// The subject's common name, which is the user name under client certificate authentication.
     pub common_name: Option<String>,
     /// Expiry, in seconds since the Unix epoch.
-    pub ends: i64,
+    pub not_after: i64,
 }
 
 /// Parses certificates, skipping invalid ones.
@@ -25,7 +25,7 @@ pub fn read(certificates: &[CertificateDer<'_>]) -> Vec<Certificate> {
         Some(Certificate {
             subject: parsed.subject().to_string(),
             common_name: name.and_then(|name| Some(name.as_str().ok()?.to_owned())),
-            ends: parsed.validity().not_after.timestamp(),
+            not_after: parsed.validity().not_after.timestamp(),
         })
     };
     certificates.iter().filter_map(parse).collect()

@@ -33,9 +33,9 @@ pub struct Member {
     /// The member is up, but its release does not report a status to peers.
     pub lacks_report: bool,
     /// The response bodies of its HTTP endpoints (`metrics`, `health`, `version`), by endpoint name.
-    pub pages: Vec<(&'static str, Result<String, String>)>,
+    pub http_responses: Vec<(&'static str, Result<String, String>)>,
     /// The offset of its clock from the local clock, in seconds, accurate to half a second.
-    pub clock: Option<f64>,
+    pub clock_offset_seconds: Option<f64>,
     /// Its certificates.
     pub certificates: Vec<Certificate>,
 }
@@ -52,8 +52,8 @@ impl Member {
             endpoint: String::new(),
             status: Err("it has never been started".to_owned()),
             lacks_report: false,
-            pages: Vec::new(),
-            clock: None,
+            http_responses: Vec::new(),
+            clock_offset_seconds: None,
             certificates: Vec::new(),
         }
     }
@@ -71,7 +71,10 @@ impl Member {
     /// Its metrics in the Prometheus text format.
     #[must_use]
     pub fn metrics(&self) -> Option<&str> {
-        let page = self.pages.iter().find(|(name, _)| *name == "metrics");
+        let page = self
+            .http_responses
+            .iter()
+            .find(|(name, _)| *name == "metrics");
         page.and_then(|(_, page)| page.as_deref().ok())
     }
 

@@ -143,7 +143,7 @@ impl RequestHead {
     fn assemble(list: &FieldList) -> Result<(RequestHead, usize), Malformed> {
         let mut parts = Parts::default();
         for field in &list.fields {
-            parts.take(field)?;
+            parts.add_field(field)?;
         }
         parts.finish(list)
     }
@@ -181,14 +181,14 @@ struct Parts {
 }
 
 impl Parts {
-    fn take(&mut self, field: &Rc<Field>) -> Result<(), Malformed> {
+    fn add_field(&mut self, field: &Rc<Field>) -> Result<(), Malformed> {
         let pseudo = match field.kind() {
             FieldKind::Malformed => return Err(Malformed),
             FieldKind::Method => &mut self.method,
             FieldKind::Scheme => &mut self.scheme,
             FieldKind::Path => &mut self.path,
             FieldKind::Authority => &mut self.authority,
-            _ => return self.take_regular(field),
+            _ => return self.add_regular_field(field),
         };
         if self.regular_seen || pseudo.is_some() {
             return Err(Malformed);
@@ -197,7 +197,7 @@ impl Parts {
         Ok(())
     }
 
-    fn take_regular(&mut self, field: &Rc<Field>) -> Result<(), Malformed> {
+    fn add_regular_field(&mut self, field: &Rc<Field>) -> Result<(), Malformed> {
         self.regular_seen = true;
         match field.kind() {
             FieldKind::Te => self.te_trailers = true,

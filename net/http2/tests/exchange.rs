@@ -75,7 +75,7 @@ fn input_may_be_split_anywhere() {
     for size in 1..whole.len() {
         let mut client = Client::before_preface(Config::default());
         let mut bodies: [Vec<u8>; 2] = Default::default();
-        let (mut requests, mut ends) = (0, 0);
+        let (mut requests, mut ended_streams) = (0, 0);
         for chunk in whole.chunks(size) {
             for event in client.ok(chunk) {
                 match event {
@@ -86,14 +86,14 @@ fn input_may_be_split_anywhere() {
                         end_stream,
                     } => {
                         bodies[stream.id() as usize / 2].extend(&chunk[piece.range()]);
-                        ends += u32::from(end_stream);
+                        ended_streams += u32::from(end_stream);
                     }
                     other => panic!("{other:?}"),
                 }
             }
         }
         assert_eq!(
-            (requests, ends),
+            (requests, ended_streams),
             (2, 2),
             "input split into {size}-byte chunks"
         );

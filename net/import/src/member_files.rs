@@ -4,7 +4,7 @@ use crate::failure::Failure;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
-use reeve_engine::pages::{CheckpointSummary, MappedSource, Stop};
+use reeve_engine::pages::{CheckpointSummary, MappedSource, PageAccessError};
 use reeve_engine::wal::{AppendError, Identity, Recovered, Wal, WalOptions};
 use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -107,11 +107,11 @@ pub fn state(store: &Store, path: &Path) -> Result<State, Failure> {
     loop {
         match State::load(store) {
             Ok(state) => return Ok(state),
-            Err(Stop::NeedPages(faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 let loaded = store.space().load_pages(&faults);
                 loaded.map_err(|corruption| Failure::at(path, corruption))?;
             }
-            Err(stop) => return Err(Failure::at(path, stop)),
+            Err(error) => return Err(Failure::at(path, error)),
         }
     }
 }

@@ -7,9 +7,9 @@ use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{OpenedStore, Store, TreeId, View as _};
 use reeve_engine::disk::{FileDisk, FileHandle, Operation};
 use reeve_engine::mvcc::{
-    Answer, Budget, CompactTask, Events, HashKvTask, KvHash, Refusal, Step, Thoroughness,
+    Budget, CompactTask, Events, HashKvTask, KvHash, Refusal, ResponseMode, Step, SweepMode,
 };
-use reeve_engine::pages::{Outcome, Stop, WritePlan, blocking, create_page_file};
+use reeve_engine::pages::{Outcome, PageAccessError, WritePlan, blocking, create_page_file};
 use reeve_engine::wal::Identity;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -88,7 +88,7 @@ impl<'a> NewStore<'a> {
         loop {
             match read(&self.store) {
                 Ok(found) => return Ok(found),
-                Err(stop) => self.resolve(stop)?,
+                Err(error) => self.resolve(error)?,
             }
         }
     }
@@ -101,7 +101,7 @@ impl<'a> NewStore<'a> {
         let done = loop {
             match change(&mut self.store) {
                 Ok(done) => break done,
-                Err(stop) => self.resolve(stop)?,
+                Err(error) => self.resolve(error)?,
             }
         };
         if self.store.dirty_bytes() >= DIRTY_BYTES {
@@ -120,7 +120,7 @@ impl<'a> NewStore<'a> {
         (index, term): (u64, u64),
         command: &Bytes,
     ) -> Result<Option<Refusal>, Failure> {
-        let task = ApplyTask::new(index, term, command, Answer::Unwanted);
+        let task = ApplyTask::new(index, term, command, ResponseMode::Unwanted);
         let mut task = task.map_err(|error| self.failed(&error))?;
         let mut events = Events::new();
         loop {
@@ -153,7 +153,7 @@ impl<'a> NewStore<'a> {
         loop {
             let step = self.change(|store| {
                 let budget = &mut Budget::new(COMPACTION_BATCH);
-                task.step(store, compacted, Thoroughness::Worthwhile, budget)
+                task.step(store, compacted, SweepMode::Worthwhile, budget)
             });
             match step? {
                 Step::Yield => self.store.publish(),
@@ -183,16 +183,16 @@ impl<'a> NewStore<'a> {
         self.write_out(Some(INCOMPLETE))
     }
 
-    fn resolve(&mut self, stop: Stop) -> Result<(), Failure> {
+    fn resolve(&mut self, error: PageAccessError) -> Result<(), Failure> {
         self.store.unpin();
-        match stop {
-            Stop::NeedPages(faults) => {
+        match error {
+            PageAccessError::NeedPages(faults) => {
                 let space = Arc::clone(self.store.space());
                 let loaded = space.load_pages(&faults);
                 loaded.map_err(|corruption| self.failed(&corruption))
             }
-            Stop::NoSpace(_) if self.store.space_wanted().is_some() => self.grow_file(),
-            stop => Err(self.failed(&stop)),
+            PageAccessError::NoSpace(_) if self.store.space_wanted().is_some() => self.grow_file(),
+            error => Err(self.failed(&error)),
         }
     }
 

@@ -253,8 +253,8 @@ fn large_field(
 /// Reads a varint; `None` if it is incomplete.
 fn varint(rest: &mut &[u8]) -> Result<Option<u64>, BadMessage> {
     const MAX_VARINT_BYTES: usize = 10;
-    let ends = rest.iter().take(MAX_VARINT_BYTES).any(|byte| *byte < 0x80);
-    if ends {
+    let is_terminated = rest.iter().take(MAX_VARINT_BYTES).any(|byte| *byte < 0x80);
+    if is_terminated {
         decode_varint(rest).map(Some).map_err(|_| BadMessage)
     } else if rest.len() < MAX_VARINT_BYTES {
         Ok(None)

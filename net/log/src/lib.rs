@@ -14,7 +14,7 @@ mod writer;
 
 pub use line::{Format, Level};
 pub use rotated_file::Rotation;
-pub use value::{LogValue, Moment, Shown};
+pub use value::{DisplayValue, LogValue, TimeValue};
 pub use writer::{Options, flush, init, set_synchronous_debug, write};
 
 /// Logs at a [`Level`]: a message, then fields as `"name" => value`.

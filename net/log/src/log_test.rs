@@ -2,7 +2,7 @@
 
 use super::{
     line::{Format, Level, format},
-    value::{LogValue, Shown},
+    value::{DisplayValue, LogValue},
 };
 use std::time::{Duration, SystemTime};
 
@@ -21,7 +21,7 @@ fn line(shape: Format, fields: &[(&str, &dyn LogValue)]) -> String {
 #[test]
 fn json_lines_have_etcds_keys() {
     let fields: [(&str, &dyn LogValue); 5] = [
-        ("error", &Shown("x\n\u{1}")),
+        ("error", &DisplayValue("x\n\u{1}")),
         ("count", &7_u64),
         ("urls", &vec!["http://a:1", "http://b:2"]),
         ("took", &Duration::from_millis(1500)),

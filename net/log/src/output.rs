@@ -12,23 +12,23 @@ use std::path::Path;
 pub(super) struct Batch {
     text: String,
     /// The end offset and level of each line.
-    ends: Vec<(usize, Level)>,
+    line_ends: Vec<(usize, Level)>,
 }
 
 impl Batch {
     pub(super) fn push(&mut self, level: Level, line: &str) {
         self.text.push_str(line);
-        self.ends.push((self.text.len(), level));
+        self.line_ends.push((self.text.len(), level));
     }
 
     pub(super) fn clear(&mut self) {
         self.text.clear();
-        self.ends.clear();
+        self.line_ends.clear();
     }
 
     fn lines(&self) -> impl Iterator<Item = (Level, &str)> {
-        let starts = std::iter::once(0).chain(self.ends.iter().map(|(end, _)| *end));
-        let lines = starts.zip(&self.ends);
+        let starts = std::iter::once(0).chain(self.line_ends.iter().map(|(end, _)| *end));
+        let lines = starts.zip(&self.line_ends);
         lines.filter_map(|(begin, (end, level))| Some((*level, self.text.get(begin..*end)?)))
     }
 }

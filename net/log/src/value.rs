@@ -34,18 +34,18 @@ pub(super) fn push_string(into: &mut String, text: &str) {
 }
 
 /// Logs any `Display` value, such as an error or address, as a string.
-pub struct Shown<T>(pub T);
+pub struct DisplayValue<T>(pub T);
 
-impl<T: fmt::Display> LogValue for Shown<T> {
+impl<T: fmt::Display> LogValue for DisplayValue<T> {
     fn push_json(&self, into: &mut String) {
         push_string(into, &self.0.to_string());
     }
 }
 
 /// Logs a time in the format of the `ts` field.
-pub struct Moment(pub SystemTime);
+pub struct TimeValue(pub SystemTime);
 
-impl LogValue for Moment {
+impl LogValue for TimeValue {
     fn push_json(&self, into: &mut String) {
         into.push('"');
         timestamp::push(into, self.0);

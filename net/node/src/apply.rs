@@ -14,8 +14,8 @@ use reeve_engine::auth::TokenChange;
 use reeve_engine::btree::Store;
 use reeve_engine::command::{Refusal, RequestId};
 use reeve_engine::members::{MemberRecord, MemberTable};
-use reeve_engine::mvcc::{Answer, Budget, Digest, Events, SpaceEstimate, Step};
-use reeve_engine::pages::{PageFault, Stop};
+use reeve_engine::mvcc::{Budget, Digest, Events, ResponseMode, SpaceEstimate, Step};
+use reeve_engine::pages::{PageAccessError, PageFault};
 use reeve_raft::{Entry, EntryKind};
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -65,7 +65,7 @@ pub(crate) enum Pause {
     /// These pages must be loaded first.
     Pages(Vec<PageFault>),
     /// The page file must grow first.
-    Room,
+    NoSpace,
     /// This many pages should be free before the next entry starts.
     FreePages(u64),
     /// The next entry is a membership change, which the node applies itself.
@@ -74,11 +74,11 @@ pub(crate) enum Pause {
 
 impl Pause {
     /// Converts the reason why a store operation stopped into what to wait for.
-    pub(crate) fn from_stop(stop: Stop) -> Result<Self, NodeError> {
-        match stop {
-            Stop::NeedPages(faults) => Ok(Pause::Pages(faults)),
-            Stop::NoSpace(_) => Ok(Pause::Room),
-            stop => Err(NodeError::from_stop(stop)),
+    pub(crate) fn from_page_error(error: PageAccessError) -> Result<Self, NodeError> {
+        match error {
+            PageAccessError::NeedPages(faults) => Ok(Pause::Pages(faults)),
+            PageAccessError::NoSpace(_) => Ok(Pause::NoSpace),
+            error => Err(NodeError::from_page_error(error)),
         }
     }
 }
@@ -116,7 +116,7 @@ pub(crate) struct Pipeline {
     /// Results that wait for the root to be published.
     unpublished: Vec<CommandResult>,
     /// Disarmed alarms that were not yet reported.
-    ended_alarms: Vec<Alarm>,
+    disarmed_alarms: Vec<Alarm>,
     /// Auth token changes that were not yet reported.
     token_changes: Vec<TokenChange>,
     /// Whether the store differs from the published root.
@@ -165,7 +165,7 @@ impl Pipeline {
             applied: Vec::new(),
             applier,
             unpublished: Vec::new(),
-            ended_alarms: Vec::new(),
+            disarmed_alarms: Vec::new(),
             token_changes: Vec::new(),
             dirty: false,
             follows_short_expiry: false,
@@ -197,8 +197,8 @@ impl Pipeline {
     }
 
     /// Takes the alarms that were disarmed since the last call.
-    pub(crate) fn take_ended_alarms(&mut self) -> Vec<Alarm> {
-        std::mem::take(&mut self.ended_alarms)
+    pub(crate) fn take_disarmed_alarms(&mut self) -> Vec<Alarm> {
+        std::mem::take(&mut self.disarmed_alarms)
     }
 
     /// Takes the entries that needed more than one event loop iteration since the last call.
@@ -351,7 +351,7 @@ impl Pipeline {
 
     fn task(&self, entry: &Entry) -> Result<ApplyTask, NodeError> {
         let index = entry.index;
-        let task = ApplyTask::new(index, entry.term, &entry.data, Answer::Wanted);
+        let task = ApplyTask::new(index, entry.term, &entry.data, ResponseMode::Wanted);
         let mut task = task.map_err(|source| NodeError::Entry { index, source })?;
         task.limit_response(self.response_limit);
         // Only the process that proposed the command needs the response. Skip it if that was another member, or this member before
@@ -385,7 +385,7 @@ impl Pipeline {
             }
             Ok(Step::Done(applied)) => Ok(applied),
             Ok(Step::Refused(refusal)) => Err(refusal),
-            Err(Stop::NeedPages(mut faults)) => {
+            Err(PageAccessError::NeedPages(mut faults)) => {
                 let next = self.entries.iter();
                 let next = next.filter(|entry| entry.kind == EntryKind::Command);
                 let commands = [&self.current_command].into_iter();
@@ -393,7 +393,7 @@ impl Pipeline {
                 prefetch::add_upcoming(store, commands, &mut faults);
                 return Ok(Some(Pause::Pages(faults)));
             }
-            Err(stop) => return Pause::from_stop(stop).map(Some),
+            Err(error) => return Pause::from_page_error(error).map(Some),
         };
         let request = task.request();
         // As in etcd, compacting an already compacted revision counts as a success.
@@ -415,7 +415,7 @@ impl Pipeline {
                 self.members.version = Some(version.clone());
                 check_format(&self.members, self.format)?;
             }
-            Ok(Applied::AlarmEnded(Some(alarm))) => self.ended_alarms.push(*alarm),
+            Ok(Applied::AlarmEnded(Some(alarm))) => self.disarmed_alarms.push(*alarm),
             Ok(Applied::Auth {
                 tokens: Some(change),
                 ..
@@ -442,8 +442,8 @@ impl Pipeline {
         if !self.dirty || self.is_inside_entry() {
             return Ok(None);
         }
-        if let Err(stop) = self.applier.save(store) {
-            return Pause::from_stop(stop).map(Some);
+        if let Err(error) = self.applier.save(store) {
+            return Pause::from_page_error(error).map(Some);
         }
         store.publish();
         self.dirty = false;

@@ -8,6 +8,8 @@ use crate::{
 };
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
+use reeve_engine::pages::PageAccessError;
+use reeve_engine::wal::{AppendError, Wal};
 use reeve_raft::MemberId;
 
 /// The former name of [`CommandResult`].
@@ -80,5 +82,25 @@ impl crate::SnapshotOptions {
     #[must_use]
     pub fn for_ticks_of(milliseconds: u64) -> Self {
         Self::for_tick_ms(milliseconds)
+    }
+}
+
+impl crate::RestoredMembers {
+    /// The former name of [`Self::initialize_wal`].
+    ///
+    /// # Errors
+    /// [`AppendError`].
+    #[deprecated(note = "renamed to `initialize_wal`")]
+    pub fn begin_log(&self, wal: &mut Wal) -> Result<(), AppendError> {
+        self.initialize_wal(wal)
+    }
+}
+
+impl crate::NodeError {
+    /// The former name of [`Self::from_page_error`].
+    #[deprecated(note = "renamed to `from_page_error`")]
+    #[must_use]
+    pub fn from_stop(error: PageAccessError) -> Self {
+        Self::from_page_error(error)
     }
 }

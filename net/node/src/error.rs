@@ -2,7 +2,7 @@
 
 use reeve_engine::command::CommandError;
 use reeve_engine::disk::DiskError;
-use reeve_engine::pages::{Corruption, Stop};
+use reeve_engine::pages::{Corruption, PageAccessError};
 use reeve_engine::wal::{AppendError, WalError};
 use reeve_raft::{ConfigurationError, LogReadError, StartError};
 
@@ -112,12 +112,12 @@ pub enum NodeError {
 impl NodeError {
     /// Converts the stop reason of an operation that cannot wait for pages or space.
     #[must_use]
-    pub fn from_stop(stop: Stop) -> Self {
-        match stop {
-            Stop::Damage(corruption) => NodeError::Damage(*corruption),
-            Stop::BadRecord(record) => NodeError::BadRecord(record.to_string()),
-            Stop::NoSpace(_) => NodeError::NoSpace,
-            Stop::NeedPages(_) => NodeError::Stuck,
+    pub fn from_page_error(error: PageAccessError) -> Self {
+        match error {
+            PageAccessError::Damage(corruption) => NodeError::Damage(*corruption),
+            PageAccessError::BadRecord(record) => NodeError::BadRecord(record.to_string()),
+            PageAccessError::NoSpace(_) => NodeError::NoSpace,
+            PageAccessError::NeedPages(_) => NodeError::Stuck,
         }
     }
 }

@@ -86,5 +86,7 @@ pub(crate) fn with_pages<T>(
     space: &PageSpace,
     operation: impl FnMut() -> Outcome<T>,
 ) -> Result<T, NodeError> {
-    space.with_pages(operation).map_err(NodeError::from_stop)
+    space
+        .with_pages(operation)
+        .map_err(NodeError::from_page_error)
 }

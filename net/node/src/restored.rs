@@ -37,7 +37,7 @@ impl RestoredMembers {
     ///
     /// # Errors
     /// [`ConfigurationError`]: there is no voter, or two members have the same ID.
-    pub fn continuing(
+    pub fn with_applied(
         records: Vec<MemberRecord>,
         applied: (u64, u64),
     ) -> Result<Self, ConfigurationError> {
@@ -64,7 +64,7 @@ impl RestoredMembers {
     /// Writes the members to a store.
     ///
     /// # Errors
-    /// [`Stop`](reeve_engine::pages::Stop); resolve it and call this again.
+    /// [`PageAccessError`](reeve_engine::pages::PageAccessError); resolve it and call this again.
     pub fn write(&self, store: &mut Store) -> Outcome<()> {
         for record in &self.records {
             save_member(store, record)?;
@@ -77,7 +77,7 @@ impl RestoredMembers {
     ///
     /// # Errors
     /// [`AppendError`].
-    pub fn begin_log(&self, wal: &mut Wal) -> Result<(), AppendError> {
+    pub fn initialize_wal(&self, wal: &mut Wal) -> Result<(), AppendError> {
         let (index, term) = self.applied();
         wal.append(Record::HardState(HardState {
             term,

@@ -34,7 +34,7 @@ pub(crate) fn hash(reader: &Reader, space: &PageSpace) -> Result<KvHash, String>
     let hash = run_to_end(space, || {
         task.step(&reader.view(), &mut Budget::unlimited())
     });
-    let hash = hash.map_err(|stop| stop.to_string())?;
+    let hash = hash.map_err(|error| error.to_string())?;
     hash.map_err(|refusal| refusal.to_string())
 }
 

@@ -4,7 +4,7 @@
 use super::command_format::command_format;
 use crate::auth::Proposer;
 use crate::config::{Config, Url};
-use crate::log::Shown;
+use crate::log::DisplayValue;
 use crate::reactor::{self, Priority};
 use crate::sequencer::{Failure, SequencerHandle};
 use crate::services::{Cluster, errors};
@@ -61,7 +61,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
             "failed to publish local member to cluster through raft",
             "local-member-id" => own,
             "publish-timeout" => handle.settings.timeout,
-            "error" => Shown(failure),
+            "error" => DisplayValue(failure),
         );
         reactor::sleep(RETRY_INTERVAL).await;
     }

@@ -1,8 +1,8 @@
-//! The gateway's implementation of `Carrier`, which takes the place of an HTTP/2 stream for one call.
+//! The gateway's implementation of `CallTransport`, which takes the place of an HTTP/2 stream for one call.
 
 use super::requests::Requests;
 use crate::budget::budget;
-use crate::grpc::{CallId, Carrier, Disconnected, Status};
+use crate::grpc::{CallId, CallTransport, Disconnected, Status};
 use crate::reactor;
 use bytes::Bytes;
 use reeve_http2::grpc::PREFIX_BYTES;
@@ -12,7 +12,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-/// Each gateway call has its own carrier, so a constant ID is enough.
+/// Each gateway call has its own transport, so a constant ID is enough.
 const CALL_ID: CallId = CallId::of_single_call();
 
 /// The most bytes of a message that are converted to JSON at a time.
@@ -68,13 +68,13 @@ struct State {
 pub(super) struct ResponseReceiver(Rc<GatewayCall>);
 
 impl GatewayCall {
-    pub(super) fn begin(requests: Requests) -> (Rc<dyn Carrier>, CallId, ResponseReceiver) {
+    pub(super) fn begin(requests: Requests) -> (Rc<dyn CallTransport>, CallId, ResponseReceiver) {
         let call = Rc::new(GatewayCall {
             state: RefCell::default(),
             requests: RefCell::new(requests),
         });
         (
-            Rc::clone(&call) as Rc<dyn Carrier>,
+            Rc::clone(&call) as Rc<dyn CallTransport>,
             CALL_ID,
             ResponseReceiver(call),
         )
@@ -177,7 +177,7 @@ impl ResponseReceiver {
     }
 
     /// Aborts the call at `deadline`.
-    pub(super) fn limit(&self, deadline: Instant) {
+    pub(super) fn set_deadline(&self, deadline: Instant) {
         let call: Weak<GatewayCall> = Rc::downgrade(&self.0);
         reactor::spawn(async move {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -198,7 +198,7 @@ impl Drop for ResponseReceiver {
     }
 }
 
-impl Carrier for GatewayCall {
+impl CallTransport for GatewayCall {
     fn finish(&self, _: CallId, outcome: Result<Option<Bytes>, Status>) {
         let mut state = self.state.borrow_mut();
         if state.has_ended {
@@ -305,8 +305,8 @@ mod tests {
             (MAX_UNSTREAMED_BYTES, true),
             (MAX_UNSTREAMED_BYTES + 1, false),
         ] {
-            let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
-            carrier.finish(id, Ok(Some(vec![0; length].into())));
+            let (transport, id, receiver) = GatewayCall::begin(Requests::Buffered(None));
+            transport.finish(id, Ok(Some(vec![0; length].into())));
             let mut cx = Context::from_waker(Waker::noop());
             assert_eq!(
                 receiver.poll_next(&mut cx),

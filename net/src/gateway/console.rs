@@ -53,7 +53,7 @@ impl Caller<'_> {
         let message = poll_fn(|cx| requests.poll_next(cx)).await?;
         let message = message.unwrap_or_default();
         if let Route::Rpc(method) = route {
-            let responses = self.start(method.path, Requests::Known(Some(message)))?;
+            let responses = self.start(method.path, Requests::Buffered(Some(message)))?;
             return Ok(response::unary(responses, method.response).await);
         }
         let json = route.respond(self, message).await?;
@@ -74,7 +74,7 @@ impl Backend for Caller<'_> {
     async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
         // Yield here, because a keyspace scan makes many calls, and each may complete without waiting.
         yield_if_needed().await;
-        let responses = self.start(method, Requests::Known(Some(request)))?;
+        let responses = self.start(method, Requests::Buffered(Some(request)))?;
         let mut message = BytesMut::new();
         loop {
             match poll_fn(|cx| responses.poll_next(cx)).await {

@@ -39,13 +39,13 @@ impl LocalCall {
             counts: router.counts(index),
         };
         let responses = if let Method::Unary(handler) = handler {
-            let (carrier, id, responses) = GatewayCall::begin(Requests::Known(None));
-            let responder = Responder::new(carrier, id, context.counts, request.len());
+            let (transport, id, responses) = GatewayCall::begin(Requests::Buffered(None));
+            let responder = Responder::new(transport, id, context.counts, request.len());
             handler(context, request, responder);
             responses
         } else {
-            let (carrier, id, responses) = GatewayCall::begin(Requests::Known(Some(request)));
-            start_streaming(handler, context, carrier, id);
+            let (transport, id, responses) = GatewayCall::begin(Requests::Buffered(Some(request)));
+            start_streaming(handler, context, transport, id);
             responses
         };
         Ok(LocalCall {

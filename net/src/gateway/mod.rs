@@ -86,7 +86,7 @@ impl Gateway {
         } else {
             // An empty body is an empty message.
             let message = poll_fn(|cx| requests.poll_next(cx)).await?;
-            Requests::Known(Some(message.unwrap_or_default()))
+            Requests::Buffered(Some(message.unwrap_or_default()))
         };
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let connection = Rc::new(ConnectionInfo {
@@ -124,21 +124,21 @@ impl Gateway {
             counts: router.counts(index),
         };
         let receiver = match (handler, requests) {
-            (Method::Unary(handler), Requests::Known(message)) => {
-                let (carrier, id, receiver) = GatewayCall::begin(Requests::Known(None));
+            (Method::Unary(handler), Requests::Buffered(message)) => {
+                let (transport, id, receiver) = GatewayCall::begin(Requests::Buffered(None));
                 let message = message.unwrap_or_default();
-                let responder = Responder::new(carrier, id, context.counts, message.len());
+                let responder = Responder::new(transport, id, context.counts, message.len());
                 handler(context, message, responder);
                 receiver
             }
             (_, requests) => {
-                let (carrier, id, receiver) = GatewayCall::begin(requests);
-                start_streaming(handler, context, carrier, id);
+                let (transport, id, receiver) = GatewayCall::begin(requests);
+                start_streaming(handler, context, transport, id);
                 receiver
             }
         };
         if let Some(deadline) = deadline {
-            receiver.limit(deadline);
+            receiver.set_deadline(deadline);
         }
         Ok(receiver)
     }

@@ -14,7 +14,7 @@ const MAX_JSON_EXPANSION: usize = 4;
 /// The requests of one call.
 pub(super) enum Requests {
     /// A single message that has already been parsed.
-    Known(Option<Bytes>),
+    Buffered(Option<Bytes>),
     /// Messages that are parsed as the handler asks for them.
     Read(JsonRequests),
 }
@@ -25,7 +25,7 @@ impl Requests {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         match self {
-            Requests::Known(message) => Poll::Ready(Ok(message.take())),
+            Requests::Buffered(message) => Poll::Ready(Ok(message.take())),
             Requests::Read(requests) => requests.poll_next(cx),
         }
     }

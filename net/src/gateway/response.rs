@@ -29,8 +29,8 @@ pub(super) async fn unary(receiver: ResponseReceiver, descriptor: &'static Messa
             Err(error) => failure(&Status::internal(error.to_string())),
         };
     }
-    let pieces = Messages::new(receiver, descriptor, length, false);
-    success(Response::stream(200, JSON, Box::pin(pieces)))
+    let body_stream = Messages::new(receiver, descriptor, length, false);
+    success(Response::stream(200, JSON, Box::pin(body_stream)))
 }
 
 /// Adds the gRPC content type header that etcd's gateway sends.
@@ -42,8 +42,8 @@ fn success(response: Response) -> Response {
 pub(super) async fn stream(receiver: ResponseReceiver, descriptor: &'static Message) -> Response {
     match poll_fn(|cx| receiver.poll_next(cx)).await {
         ResponseEvent::Begin(length) => {
-            let pieces = Messages::new(receiver, descriptor, length, true);
-            success(Response::endless(JSON, Box::pin(pieces)))
+            let body_stream = Messages::new(receiver, descriptor, length, true);
+            success(Response::endless(JSON, Box::pin(body_stream)))
         }
         ResponseEvent::End(Err(status)) => {
             Response::new(http_status(status.code), JSON, last_line(&status))
@@ -118,7 +118,7 @@ impl Messages {
             text: Vec::new(),
         };
         // `Begin` cannot fail.
-        let _ = messages.take(ResponseEvent::Begin(length));
+        let _ = messages.handle_event(ResponseEvent::Begin(length));
         messages
     }
 
@@ -129,7 +129,7 @@ impl Messages {
         self.current = Some((JsonWriter::new(self.descriptor), length));
     }
 
-    fn take(&mut self, event: ResponseEvent) -> Result<(), BodyAborted> {
+    fn handle_event(&mut self, event: ResponseEvent) -> Result<(), BodyAborted> {
         match event {
             ResponseEvent::Begin(length) => self.begin(length),
             ResponseEvent::More(piece) => {
@@ -171,7 +171,7 @@ impl Stream for Messages {
                 }
                 break;
             };
-            if let Err(error) = self.take(event) {
+            if let Err(error) = self.handle_event(event) {
                 self.has_ended = true;
                 return Poll::Ready(Some(Err(error)));
             }

@@ -231,8 +231,8 @@ impl Session {
                     self.stage = Stage::Responding(response);
                 }
                 Stage::Responding(response) => {
-                    let piece = match response.pieces_mut() {
-                        Some(pieces) => ready!(pieces.as_mut().poll_next(cx)),
+                    let piece = match response.body_stream_mut() {
+                        Some(body_stream) => ready!(body_stream.as_mut().poll_next(cx)),
                         None => None,
                     };
                     let Some(Ok(piece)) = piece else {

@@ -1,6 +1,6 @@
 //! Sizes the next piece of a large response according to the memory budget.
 
-use super::call::{CallId, Carrier, Disconnected};
+use super::call::{CallId, CallTransport, Disconnected};
 use crate::budget::budget;
 use crate::reactor::yield_to_requests;
 use std::future::poll_fn;
@@ -25,11 +25,11 @@ impl Allowance {
     /// Waits until fewer than `threshold` bytes of the call are unsent, yields to other requests, and returns the size of the next
     /// piece.
     pub(super) async fn wait(
-        carrier: &dyn Carrier,
+        transport: &dyn CallTransport,
         call: CallId,
         threshold: usize,
     ) -> Result<Self, Disconnected> {
-        poll_fn(|cx| carrier.poll_unsent_below(call, threshold, cx)).await?;
+        poll_fn(|cx| transport.poll_unsent_below(call, threshold, cx)).await?;
         yield_to_requests().await;
         if !budget().responses.is_exhausted() {
             return Ok(Allowance {
@@ -37,10 +37,10 @@ impl Allowance {
                 is_strict: false,
             });
         }
-        poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
+        poll_fn(|cx| transport.poll_capacity(call, cx)).await?;
         // Many calls may have been woken together. Yield and check again, because the first ones may use up the capacity.
         yield_to_requests().await;
-        let capacity = poll_fn(|cx| carrier.poll_capacity(call, cx)).await?;
+        let capacity = poll_fn(|cx| transport.poll_capacity(call, cx)).await?;
         Ok(Allowance {
             bytes: capacity.clamp(
                 *LOW_MEMORY_PIECE_BYTES.start(),

@@ -40,7 +40,7 @@ pub(crate) type CallId = reeve_http2::StreamHandle;
 
 /// The transport of a call: an HTTP/2 connection or the JSON gateway. An unknown or finished `call` is not an error; late responses
 /// are dropped.
-pub(crate) trait Carrier {
+pub(crate) trait CallTransport {
     /// Ends the call with an optional last message and the trailers.
     fn finish(&self, call: CallId, outcome: Result<Option<Bytes>, Status>);
     /// Queues bytes of the response body, after a message prefix if one is given.
@@ -88,7 +88,7 @@ pub(crate) trait Carrier {
 ///
 /// Dropping it without responding ends the call with [`Code::Internal`].
 pub struct Responder {
-    carrier: Option<Rc<dyn Carrier>>,
+    transport: Option<Rc<dyn CallTransport>>,
     call: CallId,
     request_bytes: usize,
     timer: Option<Timer>,
@@ -96,12 +96,12 @@ pub struct Responder {
 }
 
 /// Permission to build one response. Dropping it frees the slot.
-pub(crate) struct ResponseSlot(Option<Rc<dyn Carrier>>);
+pub(crate) struct ResponseSlot(Option<Rc<dyn CallTransport>>);
 
 impl Drop for ResponseSlot {
     fn drop(&mut self) {
-        if let Some(carrier) = &self.0 {
-            carrier.release_response_slot();
+        if let Some(transport) = &self.0 {
+            transport.release_response_slot();
         }
     }
 }
@@ -109,14 +109,14 @@ impl Drop for ResponseSlot {
 impl Responder {
     /// Creates the responder of a call whose request is `request_bytes` long.
     pub(crate) fn new(
-        carrier: Rc<dyn Carrier>,
+        transport: Rc<dyn CallTransport>,
         call: CallId,
         counts: MethodCounts,
         request_bytes: usize,
     ) -> Self {
         counts.received(request_bytes);
         Responder {
-            carrier: Some(carrier),
+            transport: Some(transport),
             call,
             request_bytes,
             timer: None,
@@ -155,27 +155,27 @@ impl Responder {
             Ok(message) => CallOutcome::Message(message),
             Err(status) => CallOutcome::Failure(status.code),
         });
-        if let Some(carrier) = self.carrier.take() {
+        if let Some(transport) = self.transport.take() {
             match &outcome {
                 Ok(message) => self.counts.end_with_message(message.len()),
                 Err(status) => self.counts.end(status.code),
             }
-            carrier.release_request(self.request_bytes);
-            finish_message(&*carrier, self.call, outcome);
+            transport.release_request(self.request_bytes);
+            finish_message(&*transport, self.call, outcome);
         }
     }
 
     /// Whether the client has stopped waiting: it reset the call, the deadline passed, or the connection closed.
     pub fn is_closed(&self) -> bool {
-        self.carrier
+        self.transport
             .as_ref()
-            .is_none_or(|carrier| carrier.is_closed(self.call))
+            .is_none_or(|transport| transport.is_closed(self.call))
     }
 
     /// Ready once the client no longer waits.
     pub(crate) fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
-        match &self.carrier {
-            Some(carrier) => carrier.poll_closed(self.call, cx),
+        match &self.transport {
+            Some(transport) => transport.poll_closed(self.call, cx),
             None => Poll::Ready(()),
         }
     }
@@ -183,23 +183,23 @@ impl Responder {
     /// Waits while the client has many unread responses or many are being built for it. Call this before building a response and
     /// hold the slot until the response is queued. That bounds the memory used by a client that sends requests but does not read.
     pub(crate) async fn response_slot(&self) -> ResponseSlot {
-        if let Some(carrier) = &self.carrier {
-            poll_fn(|cx| carrier.poll_response_slot(self.call, cx)).await;
+        if let Some(transport) = &self.transport {
+            poll_fn(|cx| transport.poll_response_slot(self.call, cx)).await;
         }
-        ResponseSlot(self.carrier.clone())
+        ResponseSlot(self.transport.clone())
     }
 
     /// Starts a response of `length` bytes that is produced in pieces under flow control. This is for responses that are too large
     /// to hold in memory at once.
     pub fn begin(mut self, length: u32) -> MessageWriter {
         self.stop_timer(CallOutcome::Pieces(length as usize));
-        if let Some(carrier) = &self.carrier {
+        if let Some(transport) = &self.transport {
             // The error is ignored, because the next write detects a disconnected client.
-            let _ = carrier.send(self.call, Some(message_prefix(length)), Bytes::new());
+            let _ = transport.send(self.call, Some(message_prefix(length)), Bytes::new());
             self.counts.end_with_message(length as usize);
         }
         MessageWriter {
-            carrier: self.carrier.take(),
+            transport: self.transport.take(),
             call: self.call,
             request_bytes: self.request_bytes,
             missing: length as usize,
@@ -210,10 +210,10 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        if let Some(carrier) = self.carrier.take() {
+        if let Some(transport) = self.transport.take() {
             self.counts.end(Code::Internal);
-            carrier.release_request(self.request_bytes);
-            carrier.finish(
+            transport.release_request(self.request_bytes);
+            transport.finish(
                 self.call,
                 Err(Status::internal("the call ended without a response")),
             );
@@ -229,12 +229,12 @@ impl std::fmt::Debug for Responder {
     }
 }
 
-fn finish_message(carrier: &dyn Carrier, call: CallId, outcome: Result<Bytes, Status>) {
+fn finish_message(transport: &dyn CallTransport, call: CallId, outcome: Result<Bytes, Status>) {
     let outcome = match outcome {
         Ok(message) => check_length(message.len()).map(|()| Some(message)),
         Err(status) => Err(status),
     };
-    carrier.finish(call, outcome);
+    transport.finish(call, outcome);
 }
 
 /// Rejects a response that is too large for gRPC.
@@ -251,7 +251,7 @@ pub(crate) fn check_length(length: usize) -> Result<(), Status> {
 ///
 /// Dropping it before the message is complete ends the call with [`Code::Internal`].
 pub struct MessageWriter {
-    carrier: Option<Rc<dyn Carrier>>,
+    transport: Option<Rc<dyn CallTransport>>,
     call: CallId,
     request_bytes: usize,
     missing: usize,
@@ -263,9 +263,9 @@ impl MessageWriter {
     /// Waits until the unsent data is below the high-water mark. Before the first piece, waits until the prefix has been sent. Call
     /// this before producing each piece, so that no memory is held for a client that does not read.
     pub async fn ready(&mut self) -> Result<(), Disconnected> {
-        let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
+        let transport = self.transport.as_deref().ok_or(Disconnected)?;
         let threshold = if self.prefix_sent { SINK_HIGH_WATER } else { 1 };
-        poll_fn(|cx| carrier.poll_unsent_below(self.call, threshold, cx)).await?;
+        poll_fn(|cx| transport.poll_unsent_below(self.call, threshold, cx)).await?;
         self.prefix_sent = true;
         Ok(())
     }
@@ -273,8 +273,8 @@ impl MessageWriter {
     /// Like [`ready`](Self::ready), but also returns the size limit of the next piece.
     pub(crate) async fn allowance(&mut self) -> Result<Allowance, Disconnected> {
         self.ready().await?;
-        let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
-        Allowance::wait(carrier, self.call, SINK_HIGH_WATER).await
+        let transport = self.transport.as_deref().ok_or(Disconnected)?;
+        Allowance::wait(transport, self.call, SINK_HIGH_WATER).await
     }
 
     /// Ends the call with an error.
@@ -283,9 +283,9 @@ impl MessageWriter {
     }
 
     fn end(&mut self, outcome: Result<(), Status>) {
-        if let Some(carrier) = self.carrier.take() {
-            carrier.release_request(self.request_bytes);
-            carrier.finish(self.call, outcome.map(|()| None));
+        if let Some(transport) = self.transport.take() {
+            transport.release_request(self.request_bytes);
+            transport.finish(self.call, outcome.map(|()| None));
         }
     }
 
@@ -295,10 +295,10 @@ impl MessageWriter {
     /// If the pieces exceed the announced length.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), Disconnected> {
         assert!(piece.len() <= self.missing, "more bytes than announced");
-        let carrier = self.carrier.as_deref().ok_or(Disconnected)?;
-        poll_fn(|cx| carrier.poll_unsent_below(self.call, SINK_HIGH_WATER, cx)).await?;
+        let transport = self.transport.as_deref().ok_or(Disconnected)?;
+        poll_fn(|cx| transport.poll_unsent_below(self.call, SINK_HIGH_WATER, cx)).await?;
         self.missing -= piece.len();
-        carrier.send(self.call, None, piece)
+        transport.send(self.call, None, piece)
     }
 
     /// Ends the call successfully.
@@ -321,7 +321,7 @@ impl Drop for MessageWriter {
 ///
 /// The client's flow-control window is replenished only as the handler takes messages.
 pub struct RequestStream {
-    carrier: Rc<dyn Carrier>,
+    transport: Rc<dyn CallTransport>,
     call: CallId,
     counts: MethodCounts,
     /// The cost, in bytes, of the messages received since the last yield point.
@@ -329,9 +329,13 @@ pub struct RequestStream {
 }
 
 impl RequestStream {
-    pub(crate) fn new(carrier: Rc<dyn Carrier>, call: CallId, counts: MethodCounts) -> Self {
+    pub(crate) fn new(
+        transport: Rc<dyn CallTransport>,
+        call: CallId,
+        counts: MethodCounts,
+    ) -> Self {
         RequestStream {
-            carrier,
+            transport,
             call,
             counts,
             bytes_since_yield: 0,
@@ -350,7 +354,7 @@ impl RequestStream {
 
     /// [`next`](Self::next) for hand-written futures.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
-        let message = self.carrier.poll_message(self.call, cx);
+        let message = self.transport.poll_message(self.call, cx);
         if let Poll::Ready(Ok(Some(message))) = &message {
             self.counts.received(message.len());
             self.bytes_since_yield = self
@@ -377,15 +381,19 @@ impl RequestStream {
 /// [`ready`](Self::ready) before it produces a message. For a slow client it should remember where to resume instead of queueing.
 #[derive(Clone)]
 pub struct ResponseSink {
-    carrier: Rc<dyn Carrier>,
+    transport: Rc<dyn CallTransport>,
     call: CallId,
     counts: MethodCounts,
 }
 
 impl ResponseSink {
-    pub(crate) fn new(carrier: Rc<dyn Carrier>, call: CallId, counts: MethodCounts) -> Self {
+    pub(crate) fn new(
+        transport: Rc<dyn CallTransport>,
+        call: CallId,
+        counts: MethodCounts,
+    ) -> Self {
         ResponseSink {
-            carrier,
+            transport,
             call,
             counts,
         }
@@ -402,7 +410,7 @@ impl ResponseSink {
     pub fn push(&self, message: Bytes) -> Result<(), Disconnected> {
         let length = u32::try_from(message.len()).map_err(|_| Disconnected)?;
         self.counts.sent(message.len());
-        self.carrier
+        self.transport
             .send(self.call, Some(message_prefix(length)), message)
     }
 
@@ -412,22 +420,22 @@ impl ResponseSink {
         check_length(length)?;
         self.counts.sent(length);
         let prefix = message_prefix(length as u32);
-        Ok(self.carrier.send(self.call, Some(prefix), first)?)
+        Ok(self.transport.send(self.call, Some(prefix), first)?)
     }
 
     /// Queues a further piece of the message that [`begin`](Self::begin) started, without copying it.
     pub(crate) fn push_piece(&self, piece: Bytes) -> Result<(), Disconnected> {
-        self.carrier.send(self.call, None, piece)
+        self.transport.send(self.call, None, piece)
     }
 
     /// Waits until the next piece of a message may be produced.
     pub(crate) async fn allowance(&self) -> Result<Allowance, Disconnected> {
-        Allowance::wait(&*self.carrier, self.call, SINK_HIGH_WATER).await
+        Allowance::wait(&*self.transport, self.call, SINK_HIGH_WATER).await
     }
 
     /// Waits until less than `threshold` bytes are unsent.
     pub(crate) async fn unsent_below(&self, threshold: usize) -> Result<(), Disconnected> {
-        poll_fn(|cx| self.carrier.poll_unsent_below(self.call, threshold, cx)).await
+        poll_fn(|cx| self.transport.poll_unsent_below(self.call, threshold, cx)).await
     }
 
     /// Waits until less than 64 KiB are unsent.
@@ -437,22 +445,22 @@ impl ResponseSink {
 
     /// [`ready`](Self::ready) for hand-written futures. One task at a time may wait.
     pub fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<Result<(), Disconnected>> {
-        self.carrier
+        self.transport
             .poll_unsent_below(self.call, SINK_HIGH_WATER, cx)
     }
 
-    /// Waits until everything queued has been handed to the connection's socket buffer.
+    /// Waits until everything queued has been passed to the connection's socket buffer.
     pub async fn drained(&self) -> Result<(), Disconnected> {
-        poll_fn(|cx| self.carrier.poll_unsent_below(self.call, 1, cx)).await
+        poll_fn(|cx| self.transport.poll_unsent_below(self.call, 1, cx)).await
     }
 
     /// Bytes that are queued and wait for the client's flow control or for the socket.
     pub fn unsent(&self) -> usize {
-        self.carrier.unsent(self.call)
+        self.transport.unsent(self.call)
     }
 
     /// Whether the call has ended, so that nothing more can be sent.
     pub fn is_closed(&self) -> bool {
-        self.carrier.is_closed(self.call)
+        self.transport.is_closed(self.call)
     }
 }

@@ -1,7 +1,7 @@
 //! Runs handlers: inline if they complete immediately, otherwise as tasks.
 
 use super::{
-    call::{CallId, Carrier, RequestStream, Responder, ResponseSink},
+    call::{CallId, CallTransport, RequestStream, Responder, ResponseSink},
     context::RequestContext,
     router::Method,
     status::{Code, Status},
@@ -46,7 +46,7 @@ async fn finish_unary(mut future: UnaryFuture, responder: Responder) {
 pub(crate) fn start_streaming(
     method: &Method,
     context: RequestContext,
-    carrier: Rc<dyn Carrier>,
+    transport: Rc<dyn CallTransport>,
     call: CallId,
 ) {
     let Method::Streaming(handler) = method else {
@@ -54,13 +54,13 @@ pub(crate) fn start_streaming(
     };
     let counts = context.counts;
     let call_counts = counts.begin();
-    let requests = RequestStream::new(Rc::clone(&carrier), call, counts);
-    let responses = ResponseSink::new(Rc::clone(&carrier), call, counts);
+    let requests = RequestStream::new(Rc::clone(&transport), call, counts);
+    let responses = ResponseSink::new(Rc::clone(&transport), call, counts);
     let mut future = handler(context, requests, responses);
     reactor::spawn(async move {
         let outcome = poll_fn(|cx| match future.as_mut().poll(cx) {
             Poll::Ready(outcome) => Poll::Ready(outcome),
-            Poll::Pending => carrier
+            Poll::Pending => transport
                 .poll_closed(call, cx)
                 .map(|()| Err(Status::canceled())),
         })
@@ -72,7 +72,7 @@ pub(crate) fn start_streaming(
                 .err()
                 .map_or(Code::Ok, |status| status.code),
         );
-        carrier.finish(call, outcome.map(|()| None));
+        transport.finish(call, outcome.map(|()| None));
     })
     .detach();
 }

@@ -2,7 +2,7 @@
 //!
 //! A service registers one handler per method path in a [`Router`]. A handler receives a [`RequestContext`] (metadata, deadline,
 //! peer) and the encoded request, and responds with an encoded message or a [`Status`]. Handlers are `!Send` futures that run on
-//! the connection's reactor. The `Carrier` trait hides the transport from them.
+//! the connection's reactor. The `CallTransport` trait hides the transport from them.
 //!
 //! Wire format: <https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md>.
 
@@ -27,7 +27,7 @@ pub use router::Router;
 pub use status::{Code, Status};
 
 pub(crate) use allowance::Allowance;
-pub(crate) use call::{CallId, Carrier, ResponseSlot, check_length};
+pub(crate) use call::{CallId, CallTransport, ResponseSlot, check_length};
 pub(crate) use compression::{GZIP, compress, decompress};
 pub(crate) use context::ConnectionInfo;
 pub(crate) use decode::{decode, decode_streamed};

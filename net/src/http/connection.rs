@@ -24,7 +24,7 @@ impl Connection {
             is_idle: Cell::new(true),
             is_draining: Cell::new(false),
         };
-        connection.allow(timeout);
+        connection.set_timeout(timeout);
         Rc::new(connection)
     }
 
@@ -34,7 +34,7 @@ impl Connection {
     }
 
     /// Sets the deadline to `time` from now.
-    pub(super) fn allow(&self, time: Duration) {
+    pub(super) fn set_timeout(&self, time: Duration) {
         let now = Instant::now();
         self.deadline.set(now.checked_add(time).unwrap_or(now));
     }

@@ -22,7 +22,7 @@ pub(crate) trait Handler {
     -> HandlerFuture<'a, Response>;
 
     /// Whether [`respond`](Self::respond) is cancelled when the client disconnects.
-    fn ends_with_client(&self) -> bool {
+    fn cancels_on_disconnect(&self) -> bool {
         true
     }
 }

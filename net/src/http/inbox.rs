@@ -170,10 +170,10 @@ impl Inbox {
             Body::Length(0) => BodyState::Complete,
             Body::Length(length) => BodyState::Data(length, false),
             Body::Chunked => BodyState::ChunkLength,
-            Body::Rest => BodyState::Data(u64::MAX, false),
+            Body::UntilClosed => BodyState::Data(u64::MAX, false),
         };
         if state.body_state == BodyState::Complete {
-            self.connection.allow(NO_TIMEOUT);
+            self.connection.set_timeout(NO_TIMEOUT);
         }
         drop(state);
         self.rest_of_body()
@@ -306,7 +306,7 @@ impl Stream for BodyReader {
         let piece = state.next_piece();
         state.wake_filler();
         if state.body_state == BodyState::Complete {
-            self.inbox.connection.allow(NO_TIMEOUT);
+            self.inbox.connection.set_timeout(NO_TIMEOUT);
         }
         match piece {
             Ok(Some(piece)) => Poll::Ready(Some(Ok(piece))),

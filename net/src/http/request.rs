@@ -30,7 +30,7 @@ pub(super) enum Body {
     /// Chunked transfer encoding.
     Chunked,
     /// The rest of the connection, after a protocol upgrade.
-    Rest,
+    UntilClosed,
 }
 
 /// The head of a request: its method, target and headers.
@@ -94,7 +94,7 @@ impl Request {
         let mut hosts = 0;
         for header in parsed.headers {
             hosts += u32::from(header.name.eq_ignore_ascii_case("host"));
-            request.take_header(header.name, header.value)?;
+            request.add_header(header.name, header.value)?;
         }
         // HTTP/1.1 requires exactly one Host header.
         if hosts > 1 || (hosts == 0 && parsed.version == Some(1)) {
@@ -218,7 +218,7 @@ impl Request {
         Some(whole)
     }
 
-    fn take_header(&mut self, name: &str, value: &[u8]) -> Result<(), ParseError> {
+    fn add_header(&mut self, name: &str, value: &[u8]) -> Result<(), ParseError> {
         let kept = (name.to_ascii_lowercase(), value.trim_ascii().to_vec());
         self.headers.push(kept);
         let value = std::str::from_utf8(value).unwrap_or_default().trim();

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::time::SystemTime;
 
 /// A streamed response body. Each piece is produced after the previous one has been sent.
-pub(crate) type PieceStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, BodyAborted>>>>;
+pub(crate) type ResponseBodyStream = Pin<Box<dyn Stream<Item = Result<Vec<u8>, BodyAborted>>>>;
 
 /// A response body cannot be completed. The client must be able to tell that it is truncated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,7 +31,7 @@ pub(crate) struct Response {
     pub(crate) headers: Vec<(&'static str, Cow<'static, str>)>,
     pub(crate) body: Vec<u8>,
     /// A streamed body, which replaces `body`.
-    pub(crate) pieces: Option<PieceStream>,
+    pub(crate) body_stream: Option<ResponseBodyStream>,
     /// The streamed body may never end, like that of a watch.
     pub(crate) is_endless: bool,
 }
@@ -55,15 +55,15 @@ impl Response {
             content_type,
             headers: Vec::new(),
             body: body.into(),
-            pieces: None,
+            body_stream: None,
             is_endless: false,
         }
     }
 
-    /// Switches the connection to another protocol, whose output is `pieces`.
-    pub(crate) fn upgrade(protocol: &'static str, pieces: PieceStream) -> Self {
+    /// Switches the connection to another protocol, whose output is `body_stream`.
+    pub(crate) fn upgrade(protocol: &'static str, body_stream: ResponseBodyStream) -> Self {
         let mut response = Response::empty(101);
-        response.pieces = Some(pieces);
+        response.body_stream = Some(body_stream);
         response.is_endless = true;
         response
             .with("Upgrade", protocol)
@@ -71,20 +71,24 @@ impl Response {
     }
 
     /// The streamed body, if there is one.
-    pub(crate) fn pieces_mut(&mut self) -> Option<&mut PieceStream> {
-        self.pieces.as_mut()
+    pub(crate) fn body_stream_mut(&mut self) -> Option<&mut ResponseBodyStream> {
+        self.body_stream.as_mut()
     }
 
     /// A response with a streamed body.
-    pub(crate) fn stream(status: u16, content_type: &'static str, pieces: PieceStream) -> Self {
+    pub(crate) fn stream(
+        status: u16,
+        content_type: &'static str,
+        body_stream: ResponseBodyStream,
+    ) -> Self {
         let mut response = Response::new(status, content_type, "");
-        response.pieces = Some(pieces);
+        response.body_stream = Some(body_stream);
         response
     }
 
     /// A response with a streamed body that may never end.
-    pub(crate) fn endless(content_type: &'static str, pieces: PieceStream) -> Self {
-        let mut response = Response::stream(200, content_type, pieces);
+    pub(crate) fn endless(content_type: &'static str, body_stream: ResponseBodyStream) -> Self {
+        let mut response = Response::stream(200, content_type, body_stream);
         response.is_endless = true;
         response
     }
@@ -108,7 +112,7 @@ impl Response {
             content_type: None,
             headers: Vec::new(),
             body: Vec::new(),
-            pieces: None,
+            body_stream: None,
             is_endless: false,
         }
     }

@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::handler::Handler;
 use super::inbox::{BodyReader, Inbox, NO_TIMEOUT};
 use super::request::{Body, MAX_BODY_BYTES, MAX_HEADER_BYTES, ParseError, Request};
-use super::response::{Framing, PieceStream, Response};
+use super::response::{Framing, Response, ResponseBodyStream};
 use crate::budget::budget;
 use crate::reactor;
 use crate::transport::Connections;
@@ -64,7 +64,7 @@ impl Session<'_> {
     /// Serves one request. Returns true if the connection can be reused.
     async fn serve_one(&self) -> io::Result<bool> {
         self.connection.is_idle.set(true);
-        self.connection.allow(self.timeout);
+        self.connection.set_timeout(self.timeout);
         let parsed = self.read_header().await;
         self.connection.is_idle.set(false);
         let mut request = match parsed {
@@ -85,13 +85,13 @@ impl Session<'_> {
         };
         request.rewrite_legacy_path();
         if self.handler.switches_protocol(&request) {
-            request.body = Body::Rest;
+            request.body = Body::UntilClosed;
         }
         let body = self.inbox.begin_body(request.body);
         let Some(response) = self.respond(&request, body).await? else {
             return Ok(false);
         };
-        if response.pieces.is_none() && !request.expects_continue {
+        if response.body_stream.is_none() && !request.expects_continue {
             self.finish_body(&request).await;
         }
         let is_reusable = request.keep_alive && self.inbox.is_at_boundary();
@@ -134,7 +134,7 @@ impl Session<'_> {
             self.write(b"HTTP/1.1 100 Continue\r\n\r\n").await?;
         }
         let response = self.handler.respond(request, Box::pin(body));
-        Ok(if self.handler.ends_with_client() {
+        Ok(if self.handler.cancels_on_disconnect() {
             self.unless_closed(response).await
         } else {
             Some(response.await)
@@ -184,11 +184,11 @@ impl Session<'_> {
         let keep = is_reusable && !self.connection.is_draining.get();
         let (head, now) = (request.method == "HEAD", SystemTime::now());
         // Without this header, an HTTP/1.0 client waits for the connection to close.
-        if keep && !request.accepts_chunked && response.pieces.is_none() {
+        if keep && !request.accepts_chunked && response.body_stream.is_none() {
             response = response.with("Connection", "keep-alive");
         }
         let is_endless = response.is_endless;
-        let Some(pieces) = response.pieces.take() else {
+        let Some(body_stream) = response.body_stream.take() else {
             let encoded = response.encode(!keep, head, now);
             drop(response);
             self.write(&encoded).await?;
@@ -207,14 +207,18 @@ impl Session<'_> {
         if is_endless && self.connection.is_draining.get() {
             return Ok(false);
         }
-        let is_whole = self.send_pieces(pieces, framing).await?;
+        let is_whole = self.send_body_stream(body_stream, framing).await?;
         Ok(keep && is_whole)
     }
 
     /// Sends a streamed body. Returns whether it was sent completely.
-    async fn send_pieces(&self, mut pieces: PieceStream, framing: Framing) -> io::Result<bool> {
+    async fn send_body_stream(
+        &self,
+        mut body_stream: ResponseBodyStream,
+        framing: Framing,
+    ) -> io::Result<bool> {
         loop {
-            let next = async { Some(pieces.next().await) };
+            let next = async { Some(body_stream.next().await) };
             let closed = async {
                 self.inbox.closed().await;
                 None
@@ -245,10 +249,10 @@ impl Session<'_> {
         let mut charge = budget().responses.charge();
         charge.set(bytes.len());
         for piece in bytes.chunks(WRITE_BYTES) {
-            self.connection.allow(self.timeout);
+            self.connection.set_timeout(self.timeout);
             self.connection.stream.write_all(piece).await?;
         }
-        self.connection.allow(NO_TIMEOUT);
+        self.connection.set_timeout(NO_TIMEOUT);
         Ok(())
     }
 

@@ -215,7 +215,7 @@ impl Calls {
                 end_stream,
             } => {
                 let body = read_context.input.get(piece.range()).unwrap_or_default();
-                self.take_body(stream, body, end_stream, read_context.ready);
+                self.handle_body(stream, body, end_stream, read_context.ready);
             }
             Event::Reset { stream, .. } => self.remove(stream),
             Event::WindowOpened { stream } => self.continue_sending(stream),
@@ -324,7 +324,7 @@ impl Calls {
     }
 
     /// Feeds body bytes to a call, and completes it if they were the last.
-    fn take_body(&mut self, id: CallId, body: &[u8], complete: bool, ready: &mut Vec<Ready>) {
+    fn handle_body(&mut self, id: CallId, body: &[u8], complete: bool, ready: &mut Vec<Ready>) {
         let Some(call) = self.table.get(id) else {
             return;
         };

@@ -30,21 +30,21 @@ impl Random {
         if self.below(20) == 0 {
             stream = 1 + 2 * self.below(u64::from(*next_stream / 2).max(1)) as u32;
         }
-        let ends = u8::from(self.below(8) == 0) * END_STREAM;
+        let end_flag = u8::from(self.below(8) == 0) * END_STREAM;
         let first = *next_stream == 1;
         let (kind, flags) = match self.below(if first { 8 } else { 40 }) {
             0..8 => {
                 stream = *next_stream;
                 *next_stream += 2;
                 payload = header_block([UNARY, STREAMING][self.below(2) as usize], &[GRPC]);
-                (HEADERS, END_HEADERS | ends)
+                (HEADERS, END_HEADERS | end_flag)
             }
             8..24 => {
                 payload = message(&payload);
                 payload.truncate(16_000);
-                (DATA, ends)
+                (DATA, end_flag)
             }
-            24..26 => (DATA, ends),
+            24..26 => (DATA, end_flag),
             26..28 => (RESET, 0),
             28..38 => (WINDOW_UPDATE, 0),
             _ => (self.below(10) as u8, self.next() as u8),

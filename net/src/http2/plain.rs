@@ -4,7 +4,7 @@ use super::call::{Call, End, Purpose};
 use super::calls::{Calls, Ready};
 use super::serve::Connection;
 use crate::budget::budget;
-use crate::grpc::{CallId, Carrier, Disconnected};
+use crate::grpc::{CallId, CallTransport, Disconnected};
 use crate::http::{Request, Response};
 use crate::reactor;
 use crate::transport::Traffic;
@@ -166,17 +166,17 @@ async fn send(
     mut response: Response,
     is_head: bool,
 ) -> Result<(), Disconnected> {
-    let pieces = response.pieces.take();
+    let body_stream = response.body_stream.take();
     let mut fields = response.fields(SystemTime::now());
-    if pieces.is_none() {
+    if body_stream.is_none() {
         fields.push(("content-length", response.body.len().to_string()));
     }
     let names = fields.iter().map(|(name, _)| name.to_ascii_lowercase());
     let names: Vec<String> = names.collect();
     let values = fields.iter().map(|(_, value)| value.as_bytes());
     let fields: Vec<(&str, &[u8])> = names.iter().map(|name| &**name).zip(values).collect();
-    let has_body = !is_head && (pieces.is_some() || !response.body.is_empty());
-    if pieces.is_none() {
+    let has_body = !is_head && (body_stream.is_some() || !response.body.is_empty());
+    if body_stream.is_none() {
         discard_body(connection, call).await;
     }
     connection.change().begin_plain(
@@ -192,12 +192,12 @@ async fn send(
         return Ok(());
     }
     let responses = &budget().responses;
-    let Some(mut pieces) = pieces else {
+    let Some(mut body_stream) = body_stream else {
         connection.send(call, None, responses.count(response.body))?;
         connection.change().end_plain(call);
         return Ok(());
     };
-    while let Some(piece) = pieces.next().await {
+    while let Some(piece) = body_stream.next().await {
         let piece = piece.map_err(|_| Disconnected)?;
         connection.send(call, None, responses.count(piece))?;
         let threshold = if responses.is_exhausted() {
@@ -207,7 +207,7 @@ async fn send(
         };
         poll_fn(|cx| connection.poll_unsent_below(call, threshold, cx)).await?;
     }
-    drop(pieces);
+    drop(body_stream);
     discard_body(connection, call).await;
     connection.change().end_plain(call);
     Ok(())

@@ -8,7 +8,7 @@ use super::plain;
 use super::waiting::SlotWaiters;
 use crate::budget::budget;
 use crate::grpc::{
-    CallId, Carrier, ConnectionInfo, Disconnected, Method, Responder, Router, Status,
+    CallId, CallTransport, ConnectionInfo, Disconnected, Method, Responder, Router, Status,
     start_streaming,
 };
 use crate::http::Handler;
@@ -448,7 +448,7 @@ impl Connection {
     }
 }
 
-impl Carrier for Connection {
+impl CallTransport for Connection {
     fn finish(&self, call: CallId, outcome: Result<Option<Bytes>, Status>) {
         self.change().finish(call, outcome);
         self.end_reader_if_over();

@@ -6,7 +6,9 @@
 
 mod repeated_lines;
 
+#[allow(deprecated)]
+pub use crate::deprecated::{Moment, Shown};
 pub use reeve_log::{
-    Format, Level, LogValue, Moment, Options, Rotation, Shown, flush, init, write,
+    DisplayValue, Format, Level, LogValue, Options, Rotation, TimeValue, flush, init, write,
 };
 pub(crate) use repeated_lines::RepeatedLines;

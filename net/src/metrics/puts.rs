@@ -25,7 +25,7 @@ pub(crate) enum Mark {
     Durable,
     /// The put is applied, and the sequencer sends its reply.
     Applied,
-    /// The response is handed to the connection.
+    /// The response is passed to the connection.
     Answered,
     /// The response is written to the socket.
     Sent,

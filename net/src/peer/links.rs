@@ -332,13 +332,13 @@ impl Links {
     }
 
     /// Takes up to `budget` items from the inbox. Returns whether there may be more.
-    pub(crate) fn take_events(&self, budget: usize, mut take: impl FnMut(PeerEvent)) -> bool {
+    pub(crate) fn take_events(&self, budget: usize, mut visit: impl FnMut(PeerEvent)) -> bool {
         let mut left = budget;
         while left > 0 {
             let Some(arrived) = self.inbox.take() else {
                 break;
             };
-            take(arrived);
+            visit(arrived);
             left -= 1;
         }
         self.inbox.wake_readers();

@@ -4,7 +4,7 @@ use super::backoff::Backoff;
 use super::dial::{DialError, dial};
 use super::inbox::PeerEvent;
 use super::links::{Links, PeerAddress};
-use crate::log::{RepeatedLines, Shown};
+use crate::log::{DisplayValue, RepeatedLines};
 use crate::metrics::{self, Count, PeerCounts, count};
 use crate::reactor::{self, Requester, Signal};
 use crate::transport::TransportStream;
@@ -333,7 +333,7 @@ impl Outgoing {
             "failed to reach the peer",
             "local-member-id" => format!("{:x}", links.local.member),
             "remote-peer-id" => format!("{:x}", self.peer),
-            "remote-peer-urls" => Shown(&*self.address.borrow()),
+            "remote-peer-urls" => DisplayValue(&*self.address.borrow()),
             "error" => text,
         );
     }

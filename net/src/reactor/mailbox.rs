@@ -121,14 +121,14 @@ pub struct MailboxReceiver<T> {
 
 impl<T: Send> MailboxReceiver<T> {
     /// Removes up to `budget` items, those of [`Priority::System`] first, and returns their number.
-    pub fn drain(&mut self, budget: usize, mut take: impl FnMut(Priority, T)) -> usize {
+    pub fn drain(&mut self, budget: usize, mut visit: impl FnMut(Priority, T)) -> usize {
         let mut taken = 0;
         for priority in [Priority::System, Priority::Client] {
             while taken < budget {
                 let Some(item) = self.shared.queue(priority).pop() else {
                     break;
                 };
-                take(priority, item);
+                visit(priority, item);
                 taken += 1;
             }
         }

@@ -19,7 +19,7 @@ use reeve_engine::btree::Reader;
 use reeve_engine::command::{
     Body, Encoder, Header, PACKED_VALUE_FORMAT, Refusal, RequestId, ValueEncoding, check, size,
 };
-use reeve_engine::pages::{Outcome as PageOutcome, Stop};
+use reeve_engine::pages::{Outcome as PageOutcome, PageAccessError};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
@@ -459,16 +459,16 @@ impl SequencerHandle {
             let store = self.store();
             match operation(store.reader()) {
                 Ok(value) => return Ok(value),
-                Err(stop) => store.resolve(stop).await?,
+                Err(error) => store.resolve(error).await?,
             }
         }
     }
 
-    /// Handles a [`Stop`], for example by loading the missing pages. It must come from an operation on the store that
+    /// Handles a [`PageAccessError`], for example by loading the missing pages. It must come from an operation on the store that
     /// [`SequencerHandle::store`] just returned. Await this immediately: once another task has run, the store may have been
     /// replaced.
-    pub(crate) async fn resolve(&self, stop: Stop) -> Result<(), Failure> {
-        self.store.last().resolve(stop).await
+    pub(crate) async fn resolve(&self, error: PageAccessError) -> Result<(), Failure> {
+        self.store.last().resolve(error).await
     }
 }
 

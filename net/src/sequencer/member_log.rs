@@ -1,6 +1,6 @@
 //! Logs membership changes, with etcd's messages.
 
-use crate::log::Shown;
+use crate::log::DisplayValue;
 use reeve_engine::members::MemberTable;
 use reeve_node::{MemberAction, MemberChange, MembersChanged};
 
@@ -15,7 +15,7 @@ pub(super) fn report(own: u64, changed: &MembersChanged, table: &MemberTable) {
             "Validation on configuration change failed",
             "local-member-id" => own,
             "member-id" => member,
-            "error" => Shown(refusal),
+            "error" => DisplayValue(refusal),
         );
         return;
     }

@@ -7,7 +7,9 @@ use crate::reactor;
 use futures_lite::future::{block_on, poll_once};
 use reeve_engine::btree::{Store, StoreOptions, TreeId, View};
 use reeve_engine::disk::SimulatedDevice;
-use reeve_engine::pages::{SimulatedSource, Stop, WritePlan, blocking, create_page_file};
+use reeve_engine::pages::{
+    PageAccessError, SimulatedSource, WritePlan, blocking, create_page_file,
+};
 use std::cell::Cell;
 use std::path::Path;
 use std::pin::pin;
@@ -37,7 +39,8 @@ fn a_loader_panic_fails_the_request() {
     let mut job = store.begin_checkpoint((1, 1), plan).unwrap();
     blocking::run_job(&mut disk, &mut job);
     store.finish_write_out(job).unwrap();
-    let Err(Stop::NeedPages(faults)) = store.reader().view().get(TreeId::Keys, b"key").map(drop)
+    let Err(PageAccessError::NeedPages(faults)) =
+        store.reader().view().get(TreeId::Keys, b"key").map(drop)
     else {
         panic!("expected a page fault, but the page is in memory");
     };
@@ -69,7 +72,7 @@ fn a_read_of_cached_pages_yields_to_other_tasks() {
         reactor::spawn(async move { other.set(true) }).detach();
         let begin = Instant::now();
         while !is_over.get() {
-            let nothing_is_missing = Stop::NeedPages(Vec::new());
+            let nothing_is_missing = PageAccessError::NeedPages(Vec::new());
             reader_with_pager.resolve(nothing_is_missing).await.unwrap();
             assert!(begin.elapsed() < TIMEOUT, "no other task has run");
         }

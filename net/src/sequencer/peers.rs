@@ -40,7 +40,7 @@ impl PeerWarnings {
 
 impl Sequencer {
     /// Passes received peer messages to the node. Returns whether more are waiting.
-    pub(super) fn take_events(&mut self) -> bool {
+    pub(super) fn handle_peer_events(&mut self) -> bool {
         let Sequencer {
             links,
             node,

@@ -10,7 +10,7 @@ use crate::planted::{Bug, is_planted};
 use crate::reactor::yield_if_needed;
 use reeve_engine::btree::{Pinned, ReadView, Reader};
 use reeve_engine::mvcc::State;
-use reeve_engine::pages::{Outcome, Stop};
+use reeve_engine::pages::{Outcome, PageAccessError};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -67,9 +67,9 @@ impl StoreReader {
     }
 
     /// Loads the pages that an operation needs, or returns the error that stopped it.
-    pub(crate) async fn resolve(&self, stop: Stop) -> Result<(), Failure> {
-        match stop {
-            Stop::NeedPages(faults) => match self.pager.load(faults).await {
+    pub(crate) async fn resolve(&self, error: PageAccessError) -> Result<(), Failure> {
+        match error {
+            PageAccessError::NeedPages(faults) => match self.pager.load(faults).await {
                 Err(PagerError::Corrupt(damage)) => Err(self.corrupt(&*damage)),
                 outcome => {
                     outcome?;
@@ -79,9 +79,9 @@ impl StoreReader {
                     Ok(())
                 }
             },
-            Stop::Damage(damage) => Err(self.corrupt(&*damage)),
-            Stop::BadRecord(record) => Err(self.corrupt(&*record)),
-            Stop::NoSpace(_) => Err(Failure::NoSpace),
+            PageAccessError::Damage(damage) => Err(self.corrupt(&*damage)),
+            PageAccessError::BadRecord(record) => Err(self.corrupt(&*record)),
+            PageAccessError::NoSpace(_) => Err(Failure::NoSpace),
         }
     }
 

@@ -199,7 +199,7 @@ impl Sequencer {
         let mut is_removal_reported = false;
         self.connect();
         loop {
-            let more = self.take_events();
+            let more = self.handle_peer_events();
             self.process_submissions();
             if leaving() {
                 self.drive_transfer(Instant::now(), self.election);

@@ -86,7 +86,7 @@ async fn change(
     handle: &SequencerHandle,
     context: &RequestContext,
     request: &pb::AlarmRequest,
-    ends: bool,
+    disarm: bool,
 ) -> Result<Vec<pb::AlarmMember>, Status> {
     handle.require(context, &[Need::Root]).await?;
     handle.published.check_serving()?;
@@ -99,13 +99,13 @@ async fn change(
         member: request.member_id,
     };
     let disarmed = || {
-        let is_own = ends && alarm == local_nospace_alarm(handle);
+        let is_own = disarm && alarm == local_nospace_alarm(handle);
         let was_raised = is_own && handle.published.disarm_space_alarm();
         was_raised.then(|| to_message(alarm)).into_iter().collect()
     };
     if cluster_format < ALARM_FORMAT {
         // The cluster does not support replicated alarms yet, so only the local one can exist.
-        return if ends {
+        return if disarm {
             Ok(disarmed())
         } else {
             Err(Status::new(
@@ -117,7 +117,7 @@ async fn change(
     let body = Body::Alarm(AlarmChange {
         alarm,
         cause: AlarmCause::Request,
-        ends,
+        ends: disarm,
     });
     let proposer = Proposer::Client(context);
     let applied = handle.propose(proposer, &body, Priority::System).await?;

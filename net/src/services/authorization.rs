@@ -146,7 +146,7 @@ impl SequencerHandle {
                 Ok(Step::Done(())) => return Ok(()),
                 Ok(Step::Refused(refusal)) => return Err(refusal.into()),
                 Ok(Step::Yield) => yield_if_needed().await,
-                Err(stop) => store.resolve(stop).await?,
+                Err(error) => store.resolve(error).await?,
             }
         }
     }

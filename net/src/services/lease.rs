@@ -216,7 +216,7 @@ async fn attached_keys(
             Ok(Step::Done(_)) => return Ok(keys),
             Ok(Step::Refused(refusal)) => return Err(refusal.into()),
             Ok(Step::Yield) => yield_if_needed().await,
-            Err(stop) => store.resolve(stop).await?,
+            Err(error) => store.resolve(error).await?,
         }
     }
 }

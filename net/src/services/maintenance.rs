@@ -211,7 +211,7 @@ async fn finish<T>(
             Some(Ok(Step::Done(done))) => return Ok(done),
             Some(Ok(Step::Refused(refusal))) => return Err(refusal.into()),
             Some(Ok(Step::Yield)) => yield_if_needed().await,
-            Some(Err(stop)) => store.resolve(stop).await?,
+            Some(Err(error)) => store.resolve(error).await?,
         }
     }
 }

@@ -61,7 +61,7 @@ impl PinnedRead {
             Ok(Step::Done(done)) => return Ok(Some(done)),
             Ok(Step::Refused(refusal)) => return Err(refusal.into()),
             Ok(Step::Yield) => {}
-            Err(stop) => self.store.resolve(stop).await?,
+            Err(error) => self.store.resolve(error).await?,
         }
         yield_to_requests().await;
         Ok(None)

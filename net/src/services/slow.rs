@@ -8,7 +8,7 @@ mod stages;
 pub(crate) use entries::log_slow_entry;
 
 use crate::grpc::{CallOutcome, SlowCall, SlowCalls, decode};
-use crate::log::Moment;
+use crate::log::TimeValue;
 use crate::metrics::{self, Count};
 use crate::sequencer::RequestSettings;
 use crate::traces::Tracer;
@@ -55,7 +55,7 @@ fn report(call: &SlowCall<'_>, limit: Duration) {
     let began = SystemTime::now().checked_sub(call.took);
     crate::warn!(
         "request stats",
-        "start time" => Moment(began.unwrap_or(SystemTime::UNIX_EPOCH)),
+        "start time" => TimeValue(began.unwrap_or(SystemTime::UNIX_EPOCH)),
         "time spent" => call.took,
         "remote" => call.context.remote().to_string(),
         "response type" => call.context.path(),

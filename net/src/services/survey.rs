@@ -94,10 +94,11 @@ impl Surveyor {
         let encode = move || {
             let files = files.iter();
             let mut found: Vec<_> = files.flat_map(|path| certificates::in_file(path)).collect();
-            found.sort_by(|a, b| (a.ends, &a.subject).cmp(&(b.ends, &b.subject)));
+            found.sort_by(|a, b| (a.not_after, &a.subject).cmp(&(b.not_after, &b.subject)));
             found.dedup();
             let found = found.iter().take(MAX_CERTIFICATES);
-            let found = found.map(|each| json!({ "subject": each.subject, "expires": each.ends }));
+            let found =
+                found.map(|each| json!({ "subject": each.subject, "expires": each.not_after }));
             let report = json!({
                 "status": STANDARD.encode(status.encode_to_vec()),
                 "metrics": reeve_console::needed_metrics(&metrics::expose(readings)),
@@ -223,13 +224,13 @@ fn read_report(json: &[u8], member: &mut Member) -> Option<()> {
         Some(Certificate {
             subject: json.get("subject")?.as_str()?.to_owned(),
             common_name: None,
-            ends: json.get("expires")?.as_i64()?,
+            not_after: json.get("expires")?.as_i64()?,
         })
     };
     let certificates = report.get("certificates")?.as_array()?;
     member.certificates = certificates.iter().filter_map(certificate).collect();
-    member.pages = vec![("metrics", Ok(report.get("metrics")?.as_str()?.to_owned()))];
-    member.clock = Some(report.get("time")?.as_f64()? - unix_time());
+    member.http_responses = vec![("metrics", Ok(report.get("metrics")?.as_str()?.to_owned()))];
+    member.clock_offset_seconds = Some(report.get("time")?.as_f64()? - unix_time());
     member.status = Ok(status);
     Some(())
 }

@@ -15,7 +15,7 @@ use crate::console::console_mode;
 use crate::endpoints::Endpoints;
 use crate::grpc::Router;
 use crate::http2::{DEFAULT_CONCURRENT_STREAMS, Limits};
-use crate::log::Shown;
+use crate::log::DisplayValue;
 use crate::reactor::{self, Reactors, StopSignal};
 use crate::storage::memory_limit;
 use crate::tls::Credentials;
@@ -232,7 +232,9 @@ where
                     notify::systemd(notify::STOPPING);
                     stop.raise(signal);
                 }
-                Err(error) => crate::error!("failed to wait for signals", "error" => Shown(error)),
+                Err(error) => {
+                    crate::error!("failed to wait for signals", "error" => DisplayValue(error))
+                }
             }
         })
         .detach();
@@ -328,7 +330,7 @@ fn announce(addresses: &[Address]) {
         crate::info!(
             message,
             "traffic" => address.traffic.name(),
-            "address" => Shown(&address.listen),
+            "address" => DisplayValue(&address.listen),
         );
     }
 }

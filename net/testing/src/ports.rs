@@ -18,7 +18,7 @@ const KEPT_BLOCKS: usize = 30;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// Returns a free port on 127.0.0.1 that this process has not handed out recently.
+/// Returns a free port on 127.0.0.1 that this process has not returned recently.
 pub fn free() -> u16 {
     // Concurrent test processes start at different offsets.
     let start = std::process::id().wrapping_mul(97);

@@ -38,12 +38,12 @@ impl Raft {
         self.evict();
     }
 
-    /// Evicts entries from memory. A leader keeps the entries that it has not handed to the application, because they count towards
-    /// its proposal backlog (`waiting_bytes`). A follower has no such back-pressure, so it evicts committed entries and reads them
-    /// back to apply them.
+    /// Evicts entries from memory. A leader keeps the entries that it has not delivered to the application, because they count
+    /// towards its proposal backlog (`waiting_bytes`). A follower has no such back-pressure, so it evicts committed entries and
+    /// reads them back to apply them.
     fn evict(&mut self) {
         let evictable = match self.role {
-            Role::Leader => self.apply.handed,
+            Role::Leader => self.apply.applying_index,
             Role::Follower | Role::PreCandidate | Role::Candidate => self.hard.commit,
         };
         let durable = self.writes.durable_index();
@@ -90,7 +90,7 @@ impl Raft {
         let Some(capacity) = self.apply.capacity(self.config.apply_bytes) else {
             return;
         };
-        let (first, commit) = (self.apply.handed + 1, self.hard.commit);
+        let (first, commit) = (self.apply.applying_index + 1, self.hard.commit);
         if first > commit || self.apply.reading {
             return;
         }
@@ -121,7 +121,7 @@ impl Raft {
 }
 
 impl Apply {
-    /// Bytes that may be handed to the application now; `None` if its unapplied entries have reached `limit`.
+    /// Bytes that may be delivered to the application now; `None` if its unapplied entries have reached `limit`.
     fn capacity(&self, limit: u64) -> Option<u64> {
         limit
             .checked_sub(self.window_bytes)
@@ -130,10 +130,10 @@ impl Apply {
 
     fn hand_over(&mut self, last: u64, bytes: u64) {
         assert!(
-            last > self.handed,
+            last > self.applying_index,
             "entries must be handed over once and in order"
         );
-        self.handed = last;
+        self.applying_index = last;
         self.window.push_back((last, bytes));
         self.window_bytes += bytes;
     }

@@ -49,7 +49,7 @@ impl Raft {
             );
             return Ok(());
         }
-        self.take_entries(from, append.entries)?;
+        self.append_from_leader(from, append.entries)?;
         if self.following.matched == 0 {
             // Avoid a separate acknowledgement for entries that were already durable; the one for the new entries covers them.
             self.following.acknowledged = self.writes.durable_index().min(append.end());
@@ -78,7 +78,7 @@ impl Raft {
     }
 
     /// Appends the new entries, after truncating any that conflict with them.
-    fn take_entries(&mut self, from: MemberId, entries: &[Entry]) -> Result<(), StepError> {
+    fn append_from_leader(&mut self, from: MemberId, entries: &[Entry]) -> Result<(), StepError> {
         let differs = |entry: &&Entry| self.log.term(entry.index) != Some(entry.term);
         let Some(first) = entries.iter().find(differs).map(|entry| entry.index) else {
             return Ok(());

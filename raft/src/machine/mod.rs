@@ -78,24 +78,24 @@ struct Election {
 #[derive(Debug)]
 struct Apply {
     applied: u64,
-    /// Last index handed to the application.
-    handed: u64,
+    /// Last index delivered to the application.
+    applying_index: u64,
     /// The last index recovered at startup.
     recovered: u64,
-    /// Batches handed over and not yet applied: the last index and the bytes of each.
+    /// Batches delivered and not yet applied: the last index and the bytes of each.
     window: VecDeque<(u64, u64)>,
     window_bytes: u64,
     /// A log read for entries to apply is outstanding.
     reading: bool,
-    /// Entries that were read back and wait to be handed over.
+    /// Entries that were read back and wait to be delivered.
     read_back: Vec<Entry>,
     /// The known configuration entries above `applied`.
     configurations: VecDeque<PendingChange>,
     /// Entries up to this index were not loaded at startup and may include configuration entries.
-    unknown_up_to: u64,
+    unloaded_up_to: u64,
     /// How many configuration entries above `applied` the application has resolved.
     resolved: usize,
-    /// The index of a snapshot that is being installed. No entries are handed over until it is applied.
+    /// The index of a snapshot that is being installed. No entries are delivered until it is applied.
     installing: Option<u64>,
 }
 
@@ -262,7 +262,7 @@ impl Raft {
     /// Reports that the state machine contains all entries up to `index`.
     ///
     /// # Panics
-    /// If `index` was never handed over, or if a configuration entry up to it was not resolved by
+    /// If `index` was never delivered, or if a configuration entry up to it was not resolved by
     /// [`apply_configuration`](Self::apply_configuration).
     pub fn applied(&mut self, index: u64) {
         self.apply.applied_up_to(index);
@@ -290,17 +290,17 @@ impl Raft {
 impl Apply {
     fn recovered(applied: u64, start: u64, entries: &[Entry]) -> Self {
         let first = entries.first().map_or(start + 1, |entry| entry.index);
-        let unknown_up_to = if first > applied + 1 { first - 1 } else { 0 };
+        let unloaded_up_to = if first > applied + 1 { first - 1 } else { 0 };
         let mut apply = Self {
             applied,
-            handed: applied,
+            applying_index: applied,
             recovered: entries.last().map_or(0, |entry| entry.index),
             window: VecDeque::new(),
             window_bytes: 0,
             reading: false,
             read_back: Vec::new(),
             configurations: VecDeque::new(),
-            unknown_up_to,
+            unloaded_up_to,
             resolved: 0,
             installing: None,
         };
@@ -327,7 +327,7 @@ impl Apply {
     /// Records that the log was truncated from `index` on.
     fn truncated(&mut self, index: u64) {
         assert!(
-            index > self.handed,
+            index > self.applying_index,
             "cannot truncate entries that the application has received"
         );
         while self
@@ -337,12 +337,12 @@ impl Apply {
         {
             self.configurations.pop_back();
         }
-        self.unknown_up_to = self.unknown_up_to.min(index - 1);
+        self.unloaded_up_to = self.unloaded_up_to.min(index - 1);
     }
 
     /// The first index above `applied` that holds, or may hold, a configuration entry.
     fn first_configuration(&self) -> Option<u64> {
-        if self.unknown_up_to > self.applied {
+        if self.unloaded_up_to > self.applied {
             return Some(self.applied + 1);
         }
         self.configurations.front().map(|change| change.index)
@@ -357,7 +357,7 @@ impl Apply {
 
     /// The last index above `applied` that holds, or may hold, a configuration entry.
     fn last_configuration(&self) -> Option<u64> {
-        let unknown = (self.unknown_up_to > self.applied).then_some(self.unknown_up_to);
+        let unknown = (self.unloaded_up_to > self.applied).then_some(self.unloaded_up_to);
         self.configurations
             .back()
             .map(|change| change.index)
@@ -366,7 +366,7 @@ impl Apply {
 
     fn applied_up_to(&mut self, index: u64) {
         assert!(
-            index <= self.handed,
+            index <= self.applying_index,
             "the applied index is beyond the entries handed to the application"
         );
         if index <= self.applied {

@@ -106,10 +106,10 @@ impl Raft {
         Ok(())
     }
 
-    /// Bytes of entries that are uncommitted, not handed to the application, or not yet on this member's disk (a quorum can commit
-    /// without it). Entries that were evicted before this member became leader are not counted.
+    /// Bytes of entries that are uncommitted, not delivered to the application, or not yet on this member's disk (a quorum can
+    /// commit without it). Entries that were evicted before this member became leader are not counted.
     fn waiting_bytes(&self) -> u64 {
-        let last_released = self.apply.handed.min(self.writes.durable_index());
+        let last_released = self.apply.applying_index.min(self.writes.durable_index());
         self.log.bytes(last_released + 1, self.log.last_index())
     }
 
@@ -293,7 +293,7 @@ impl Raft {
             }
         }
         match purpose {
-            LogReadPurpose::Apply => self.take_entries_to_apply(entries),
+            LogReadPurpose::Apply => self.handle_entries_to_apply(entries),
             LogReadPurpose::Peer(peer) => self.send_entries_read(peer, entries),
         }
         Ok(())

@@ -21,10 +21,10 @@ impl Raft {
 
     /// Whether this member needs the offered snapshot. Call it before fetching the data.
     #[must_use]
-    pub fn wants_snapshot(&self, point: &SnapshotPoint) -> bool {
-        point.point.index > self.hard.commit
+    pub fn wants_snapshot(&self, snapshot: &SnapshotPoint) -> bool {
+        snapshot.point.index > self.hard.commit
             && self.apply.installing.is_none()
-            && self.log.term(point.point.index) != Some(point.point.term)
+            && self.log.term(snapshot.point.index) != Some(snapshot.point.term)
     }
 
     /// Sends the snapshot message with `point` to a peer that needs a snapshot. The application sends the data separately. Returns
@@ -57,7 +57,7 @@ impl Raft {
         }
     }
 
-    /// Reports that the peer has passed the snapshot message to its `step`; call this only after the peer has confirmed that. The
+    /// Reports a delivered snapshot. Call this only after the peer confirms that its `Raft::step` processed the message. The
     /// peer's append response has the same effect, so this call matters only if that response is lost.
     pub fn snapshot_finished(&mut self, peer: MemberId) {
         if let Some(progress) = self.leading.progress.get_mut(&peer)
@@ -100,11 +100,11 @@ impl Raft {
         self.requests.install = Some(snapshot);
     }
 
-    pub(super) fn take_entries_to_apply(&mut self, entries: Vec<Entry>) {
+    pub(super) fn handle_entries_to_apply(&mut self, entries: Vec<Entry>) {
         if !std::mem::take(&mut self.apply.reading) {
             return;
         }
-        let next = self.apply.handed + 1;
+        let next = self.apply.applying_index + 1;
         if entries.first().is_some_and(|entry| entry.index == next) {
             self.apply.read_back = entries;
             let commit = self.hard.commit;
@@ -116,13 +116,13 @@ impl Raft {
 impl super::Apply {
     /// Discards all pending entries, because a snapshot at `index` supersedes them.
     fn install(&mut self, index: u64) {
-        self.handed = index;
+        self.applying_index = index;
         self.window.clear();
         self.window_bytes = 0;
         self.reading = false;
         self.read_back.clear();
         self.configurations.clear();
-        self.unknown_up_to = 0;
+        self.unloaded_up_to = 0;
         self.resolved = 0;
         self.installing = Some(index);
     }

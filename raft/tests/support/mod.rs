@@ -80,7 +80,7 @@ impl Disk {
                 .is_some_and(|entry| entry.term == point.term)
     }
 
-    fn take(&mut self, write: &PendingWrite) {
+    fn apply_write(&mut self, write: &PendingWrite) {
         if let Some(hard_state) = write.hard_state {
             self.hard_state = hard_state;
         }
@@ -212,14 +212,14 @@ impl Host {
     pub(crate) fn crash(&mut self, keep: usize, parts: usize) {
         for _ in 0..keep.min(self.pending.len()) {
             let write = self.pending.pop_front().unwrap();
-            self.disk.take(&write);
+            self.disk.apply_write(&write);
         }
         if parts > 0
             && let Some(mut write) = self.pending.pop_front()
         {
             write.entries.truncate(parts.saturating_sub(2));
             write.install = write.install.filter(|_| parts > 1);
-            self.disk.take(&write);
+            self.disk.apply_write(&write);
         }
         self.pending.clear();
         self.to_apply.clear();
@@ -284,7 +284,7 @@ impl Host {
         let mut last = None;
         for _ in 0..count.min(self.pending.len()) {
             let write = self.pending.pop_front().unwrap();
-            self.disk.take(&write);
+            self.disk.apply_write(&write);
             last = Some(write.sequence);
         }
         let Some(last) = last else { return };

@@ -103,7 +103,7 @@ pub enum Report {
 pub struct Meter {
     schedule: Schedule,
     current: Interval,
-    current_ends: Nanos,
+    interval_end: Nanos,
     /// `None` if gaps between completions are not stalls, as for watchers.
     last_completion: Option<Nanos>,
     /// The last completion of each operation. `None` until the first, because an operation may belong to other workers.
@@ -122,7 +122,7 @@ impl Meter {
         Self {
             schedule,
             current: Interval::new(0, operations),
-            current_ends: schedule.measure.saturating_add(schedule.interval),
+            interval_end: schedule.measure.saturating_add(schedule.interval),
             last_completion: Some(schedule.measure),
             last_completions: vec![None; operations],
             sender,
@@ -148,7 +148,7 @@ impl Meter {
         if now < self.schedule.measure || now >= self.schedule.accept_until {
             return;
         }
-        if now >= self.current_ends {
+        if now >= self.interval_end {
             self.advance(now);
         }
         if let Some(last) = &mut self.last_completion {
@@ -169,7 +169,7 @@ impl Meter {
         if now < self.schedule.measure || now >= self.schedule.accept_until {
             return;
         }
-        if now >= self.current_ends {
+        if now >= self.interval_end {
             self.advance(now);
         }
         self.current.failures[operation] += 1;
@@ -190,7 +190,7 @@ impl Meter {
 
     /// Reports the current interval if it has ended. Needed for event loop iterations in which no request completes.
     pub fn tick(&mut self, now: Nanos) {
-        if now >= self.current_ends {
+        if now >= self.interval_end {
             self.advance(now);
         }
     }
@@ -215,11 +215,11 @@ impl Meter {
             .max(self.schedule.measure);
         let index = (within - self.schedule.measure) / self.schedule.interval;
         if index == self.current.index {
-            self.current_ends = Nanos::MAX;
+            self.interval_end = Nanos::MAX;
             return;
         }
         self.send_current(index);
-        self.current_ends = self.schedule.measure + (index + 1) * self.schedule.interval;
+        self.interval_end = self.schedule.measure + (index + 1) * self.schedule.interval;
     }
 
     fn send_current(&mut self, next: u64) {

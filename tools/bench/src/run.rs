@@ -98,7 +98,7 @@ pub fn run(
     let compacted = compact_during(servers, run.compact_every, || {
         pool.supervise(&mut progress, schedule, &mut live);
     });
-    progress.take_compactions(compacted);
+    progress.record_compactions(compacted);
     live.finish();
     servers.revoke(&progress.leases);
     let measured = progress
@@ -234,7 +234,7 @@ impl Progress {
         }
     }
 
-    fn take(&mut self, report: Report) -> bool {
+    fn handle_report(&mut self, report: Report) -> bool {
         match report {
             Report::Interval(interval) => {
                 self.collector.add(interval);
@@ -257,7 +257,7 @@ impl Progress {
         }
     }
 
-    fn take_compactions(&mut self, compacted: Compacted) {
+    fn record_compactions(&mut self, compacted: Compacted) {
         let Compacted { done, failures } = compacted;
         let failed = failures.len() as u64;
         let counts = [("compactions", done), ("compactions that failed", failed)];
@@ -385,7 +385,7 @@ impl WorkerPool {
         let mut next_sample = schedule.measure;
         while finished < workers {
             match self.reports.recv_timeout(Duration::from_millis(20)) {
-                Ok(report) => finished += usize::from(progress.take(report)),
+                Ok(report) => finished += usize::from(progress.handle_report(report)),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -416,7 +416,7 @@ impl WorkerPool {
             }
         }
         while let Ok(report) = self.reports.try_recv() {
-            progress.take(report);
+            progress.handle_report(report);
         }
         progress.end(now());
     }

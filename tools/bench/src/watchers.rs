@@ -51,7 +51,7 @@ pub struct WatchDriver {
     cancelled: u64,
     unstamped: u64,
     last_event: Nanos,
-    ends_at: Option<Nanos>,
+    writers_done_at: Option<Nanos>,
     failure: Option<String>,
 }
 
@@ -78,7 +78,7 @@ impl WatchDriver {
             cancelled: 0,
             unstamped: 0,
             last_event: 0,
-            ends_at: None,
+            writers_done_at: None,
             failure: None,
         }
     }
@@ -214,7 +214,7 @@ impl Driver for WatchDriver {
             return Turn::Done;
         }
         if self.writers_done.load(Ordering::Relaxed) {
-            let quiet_since = *self.ends_at.get_or_insert(now);
+            let quiet_since = *self.writers_done_at.get_or_insert(now);
             if now - quiet_since.max(self.last_event) > self.plan.quiet {
                 return Turn::Done;
             }

@@ -306,7 +306,7 @@ impl<D: Driver> Worker<D> {
         if after >= self.next_housekeeping {
             self.next_housekeeping = after + HOUSEKEEPING_INTERVAL;
             self.housekeeping(after)?;
-            self.take_token(after);
+            self.adopt_token(after);
         }
         if std::mem::take(&mut self.pool.login_wanted) {
             self.log_in_again(after);
@@ -486,7 +486,7 @@ impl<D: Driver> Worker<D> {
     }
 
     /// Adopts a newer token, regardless of which worker requested it, and resumes sending.
-    fn take_token(&mut self, at: Nanos) {
+    fn adopt_token(&mut self, at: Nanos) {
         let pool = &mut self.pool;
         let Some(login) = &pool.target.login else {
             return;

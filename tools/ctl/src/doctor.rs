@@ -80,7 +80,7 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
             quota => bytes(quota),
         }),
         behind.map_or_else(unknown, |entries| entries.to_string()),
-        member.clock.map_or_else(unknown, clock),
+        member.clock_offset_seconds.map_or_else(unknown, clock),
         fsync.unwrap_or_else(unknown),
         member.display_name(),
     ]
@@ -136,7 +136,7 @@ fn json(cluster_state: &ClusterState, findings: &[Finding]) -> String {
             .with("name", text(&member.name))
             .with("endpoint", text(&member.endpoint))
             .with("learner", member.is_learner)
-            .with("clock_difference_s", number(member.clock))
+            .with("clock_difference_s", number(member.clock_offset_seconds))
             .with(
                 "log_flush_p99_s",
                 number(member.wal_fsync_latency().map(|latency| latency.p99)),

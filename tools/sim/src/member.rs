@@ -11,7 +11,7 @@ use reeve_engine::mvcc::{
     Budget, Event, HashTask, RangeSummary, RangeTask, ScanSummary, Step, WatchScan,
 };
 use reeve_engine::pages::{
-    CheckpointSummary, Outcome, PageSpace, SimulatedSource, Stop, create_page_file,
+    CheckpointSummary, Outcome, PageAccessError, PageSpace, SimulatedSource, create_page_file,
 };
 use reeve_engine::rows::run_to_end;
 use reeve_engine::wal::{Identity, Wal, WalOptions};
@@ -405,7 +405,7 @@ impl Running {
         match run_to_end(&self.space, || step(&self.reader)) {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(refusal)) => Err(refused(refusal)),
-            Err(stop) => Err(stopped(stop)),
+            Err(error) => Err(stopped(error)),
         }
     }
 
@@ -452,10 +452,10 @@ fn refused(refusal: Refusal) -> super::Finding {
     finding!("a read at the current revision was rejected: {refusal}")
 }
 
-fn stopped(stop: Stop) -> super::Finding {
-    match stop {
-        Stop::Damage(damage) => finding!("{CORRUPT_PAGE}: {damage}"),
-        stop => finding!("a read failed: {stop}"),
+fn stopped(error: PageAccessError) -> super::Finding {
+    match error {
+        PageAccessError::Damage(damage) => finding!("{CORRUPT_PAGE}: {damage}"),
+        error => finding!("a read failed: {error}"),
     }
 }
 

@@ -34,7 +34,7 @@ impl World {
         }
         running.follow_store();
         let mut turn = std::mem::take(&mut running.turn);
-        let outcome = self.take_turn(id, &mut turn);
+        let outcome = self.handle_turn(id, &mut turn);
         let running = self.members.get_mut(&id);
         if let Some(running) = running.and_then(|member| member.running.as_mut()) {
             running.turn = turn;
@@ -42,7 +42,7 @@ impl World {
         outcome
     }
 
-    fn take_turn(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
+    fn handle_turn(&mut self, id: MemberId, turn: &mut Turn) -> SimResult {
         self.check_turn(id, turn)?;
         for changed in turn.members.drain(..) {
             self.members_changed(id, changed)?;

@@ -34,7 +34,7 @@ pub(super) struct RunContext {
     longest: AtomicU64,
     /// The maximum latency of each method over the whole run.
     slowest: [AtomicU64; Method::COUNT],
-    ends_at: AtomicU64,
+    end_time: AtomicU64,
     interrupted: Arc<AtomicBool>,
     failed: AtomicBool,
 }
@@ -52,7 +52,7 @@ impl RunContext {
             responses: AtomicU64::new(0),
             longest: AtomicU64::new(0),
             slowest: [const { AtomicU64::new(0) }; Method::COUNT],
-            ends_at: AtomicU64::new(Nanos::MAX),
+            end_time: AtomicU64::new(Nanos::MAX),
             interrupted: Arc::clone(interrupted),
             failed: AtomicBool::new(false),
         }
@@ -67,11 +67,11 @@ impl RunContext {
 
     /// Schedules the end of the run `nanos` from now.
     pub(super) fn end_in(&self, nanos: Nanos) {
-        self.ends_at.store(now().saturating_add(nanos), SeqCst);
+        self.end_time.store(now().saturating_add(nanos), SeqCst);
     }
 
     pub(super) fn is_over(&self) -> bool {
-        now() >= self.ends_at.load(SeqCst) || self.has_stopped()
+        now() >= self.end_time.load(SeqCst) || self.has_stopped()
     }
 
     /// Whether the run has failed or was interrupted.

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::member_files::{MemberFiles, disk, sizes, source, state};
 use reeve_engine::disk::{Disk as _, FileDisk};
-use reeve_engine::pages::{PageSource, Stop};
+use reeve_engine::pages::{PageAccessError, PageSource};
 use reeve_engine::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
 use std::io;
 use std::path::Path;
@@ -61,7 +61,7 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
         match step {
             Ok(false) => {}
             Ok(true) => builder.finish(stream.summary(), (state.applied_index, state.applied_term)),
-            Err(Stop::NeedPages(faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 let loaded = reader.space().load_pages(&faults);
                 loaded.map_err(|corruption| Failure::at(&files.pages, corruption))?;
             }

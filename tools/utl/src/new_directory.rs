@@ -126,7 +126,7 @@ impl NewDirectory {
         }
         let identity = initial_cluster.identity();
         create_wal(disk, &log, identity, |wal| {
-            initial_cluster.members().begin_log(wal)
+            initial_cluster.members().initialize_wal(wal)
         })?;
         // The marker files are only for other programs, and the server warns if the file system does not support them.
         let _ = layout::write_markers(self.staging());

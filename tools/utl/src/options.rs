@@ -19,7 +19,7 @@ pub(crate) struct Options {
     /// Set the output format.
     #[arg(short = 'w', long, global = true, value_enum, default_value = "simple")]
     pub(crate) write_out: Format,
-    /// Ignored; a data directory that is in use is rejected immediately.
+    /// File lock timeout. No effect: a locked data directory is rejected immediately.
     #[arg(long, global = true, default_value = "10s")]
     pub(crate) timeout: String,
     #[command(subcommand)]
@@ -287,8 +287,8 @@ pub(crate) struct Migrate {
     pub(crate) wal_dir: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) membership: Membership,
-    /// Finish once the running etcd receives no more writes and both hashes match. Without this flag, replication runs until
-    /// Ctrl-C, and the same command resumes it.
+    /// Finish once writes to etcd have stopped and the source and destination KV hashes match. Without this flag, replication
+    /// runs until Ctrl-C, and the same command resumes it.
     #[arg(long)]
     pub(crate) cut_over: bool,
     #[command(flatten)]

@@ -147,7 +147,7 @@ impl Contents {
             }
             Change::Name(change) => {
                 if self.check(change).is_ok() {
-                    self.rename(change);
+                    self.apply_name_change(change);
                 }
             }
         }
@@ -214,7 +214,7 @@ impl Contents {
         }
     }
 
-    fn rename(&mut self, change: &NameChange) {
+    fn apply_name_change(&mut self, change: &NameChange) {
         match change {
             NameChange::Create { path, inode } => {
                 self.names.insert(path.clone(), Node::File(*inode));

@@ -41,7 +41,7 @@ impl Image {
         (wanted.end - wanted.start - there) * PAGE as u64
     }
 
-    fn take(&mut self, offset: u64, end: u64) {
+    fn allocate_pages(&mut self, offset: u64, end: u64) {
         let mut wanted = pages_of(offset, end);
         if wanted.is_empty() || self.growth(offset, end) == 0 {
             return;
@@ -98,13 +98,13 @@ impl Image {
             Rc::make_mut(target)[within..within + source.len()].copy_from_slice(source);
         });
         let end = offset + bytes.len() as u64;
-        self.take(offset, end);
+        self.allocate_pages(offset, end);
         self.length = self.length.max(end);
     }
 
     /// Reserves space from `offset` to `end` and makes the file at least that long.
     pub(super) fn grow(&mut self, offset: u64, end: u64) {
-        self.take(offset, end);
+        self.allocate_pages(offset, end);
         self.length = self.length.max(end);
     }
 

@@ -223,7 +223,7 @@ impl ThreadDisk {
         }
     }
 
-    fn take(&mut self, jobs: Vec<Job>, into: &mut Vec<Completion>) {
+    fn complete_jobs(&mut self, jobs: Vec<Job>, into: &mut Vec<Completion>) {
         self.in_flight -= jobs.len();
         into.append(&mut self.finished);
         for job in jobs {
@@ -261,7 +261,7 @@ impl Disk for ThreadDisk {
             return;
         }
         let jobs = self.pool.finished();
-        self.take(jobs, into);
+        self.complete_jobs(jobs, into);
     }
 
     fn wait(&mut self, into: &mut Vec<Completion>) {
@@ -270,7 +270,7 @@ impl Disk for ThreadDisk {
         } else {
             self.pool.finished()
         };
-        self.take(jobs, into);
+        self.complete_jobs(jobs, into);
     }
 
     fn outstanding(&self) -> usize {

@@ -27,7 +27,7 @@ use sweep::Sweep;
 
 /// How many of the dead rows a compaction removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Thoroughness {
+pub enum SweepMode {
     /// Only those that are cheap to remove: in stretches that are at least half dead.
     Worthwhile,
     /// All of them, the cheap ones first. Used when the member is idle or short of space.
@@ -58,16 +58,16 @@ impl CompactTask {
     /// Whether there are compacted revisions that have not been scanned yet.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn is_due(view: &impl View) -> Outcome<bool> {
         let state = State::load(view)?;
         Ok(CompactionProgress::load(view)?.finished < state.compacted)
     }
 
-    /// Whether earlier compactions have left dead rows, which only [`Thoroughness::Everything`] removes.
+    /// Whether earlier compactions have left dead rows, which only [`SweepMode::Everything`] removes.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded first, or if data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
     pub fn has_dead_rows(view: &impl View) -> Outcome<bool> {
         Ok(view.cursor(TreeId::Dead).first()?.is_some())
     }
@@ -78,16 +78,16 @@ impl CompactTask {
     }
 
     /// Runs one slice: as much of the work as `budget` allows. The task is done when it has reclaimed as much up to `compacted` as
-    /// `thoroughness` asks for, and then returns whether dead rows remain. Readers see its changes after the store's next
+    /// `sweep_mode` asks for, and then returns whether dead rows remain. Readers see its changes after the store's next
     /// publication.
     ///
     /// # Errors
-    /// [`Stop`](crate::pages::Stop) if pages must be loaded, the file must grow or data is corrupt.
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt.
     pub fn step<W: Writer>(
         &mut self,
         store: &mut W,
         compacted: i64,
-        thoroughness: Thoroughness,
+        sweep_mode: SweepMode,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
         let mut progress = match self.progress {
@@ -99,7 +99,7 @@ impl CompactTask {
                 progress
             }
         };
-        let outcome = self.work(store, &mut progress, compacted, thoroughness, budget);
+        let outcome = self.work(store, &mut progress, compacted, sweep_mode, budget);
         self.progress = Some(progress);
         // The position is saved last. If that fails, some work is repeated, which is safe: listing and removing rows are
         // idempotent.
@@ -115,13 +115,13 @@ impl CompactTask {
         store: &mut W,
         progress: &mut CompactionProgress,
         compacted: i64,
-        thoroughness: Thoroughness,
+        sweep_mode: SweepMode,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
         loop {
             if progress.finished == progress.target {
                 if progress.finished >= compacted {
-                    return self.sweep.step(store, thoroughness, budget);
+                    return self.sweep.step(store, sweep_mode, budget);
                 }
                 // Each scan has a fixed target. It starts at the previous compaction's revision, whose tombstones had to be kept
                 // until now.

@@ -17,7 +17,7 @@ use crate::mvcc::pieces::{next_change, remove_change, seek_change};
 use crate::mvcc::prefetch::{also_missing, collect_faults};
 use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
 use crate::mvcc::{Revision, key_metadata};
-use crate::pages::{Outcome, PAGE_BYTES, Stop};
+use crate::pages::{Outcome, PAGE_BYTES, PageAccessError};
 use crate::rows::{Writer, bad_record};
 use std::collections::BTreeMap;
 
@@ -111,7 +111,7 @@ impl Superseded {
     ) -> Outcome<bool> {
         while !self.is_full {
             let classified = self.classify(store, target, budget);
-            if !classified.map_err(|stop| self.with_pages_of_batch(store, stop))? {
+            if !classified.map_err(|error| self.with_pages_of_batch(store, error))? {
                 return Ok(false);
             }
             self.gather(store, target)?;
@@ -274,9 +274,9 @@ impl Superseded {
         Ok(())
     }
 
-    /// Extends `stop` with the missing pages for the rest of the batch.
-    fn with_pages_of_batch(&self, view: &impl View, stop: Stop) -> Stop {
-        also_missing(stop, |faults| {
+    /// Extends `error` with the missing pages for the rest of the batch.
+    fn with_pages_of_batch(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
+        also_missing(error, |faults| {
             for change in self.changes.iter().skip(self.changes_done) {
                 if let Some(previous) = change.previous.filter(|_| !change.is_put) {
                     collect_faults(view, TreeId::Revisions, &previous.key(), faults);
@@ -293,7 +293,7 @@ impl Superseded {
 fn bytes_before(view: &impl View, previous: Revision, change: &Change) -> Outcome<Option<u64>> {
     match view.get(TreeId::Revisions, &previous.key()) {
         // The exact size is not worth a disk read. Assume that the previous change is as large as the one that superseded it.
-        Err(Stop::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
+        Err(PageAccessError::NeedPages(_)) if change.is_put => Ok(Some(change.bytes)),
         record => Ok(record?.map(|record| change_bytes(previous, record))),
     }
 }

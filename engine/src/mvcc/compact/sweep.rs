@@ -2,12 +2,12 @@
 //! so that each page is copied only once, no matter how many of its rows are dead.
 
 use super::dead_rows::{DeadRows, Stretch, StretchStats};
-use super::{Budget, Step, Thoroughness};
+use super::{Budget, Step, SweepMode};
 use crate::btree::{TreeId, View};
 use crate::mvcc::Revision;
 use crate::mvcc::pieces::remove_change;
 use crate::mvcc::prefetch::{also_missing, collect_faults};
-use crate::pages::{Outcome, Stop};
+use crate::pages::{Outcome, PageAccessError};
 use crate::rows::Writer;
 
 /// After a page fault, this many of the following dead rows are checked for further missing pages.
@@ -20,7 +20,7 @@ pub(super) struct Sweep {
     /// The stretch whose dead rows are being removed.
     current: Option<Current>,
     /// Whether this is the second pass, which also sweeps stretches that are mostly live.
-    is_thorough: bool,
+    is_full_sweep: bool,
     /// Whether a stretch was skipped, so that dead rows remain.
     has_dead_rows: bool,
 }
@@ -47,10 +47,10 @@ impl Sweep {
     pub(super) fn step<W: Writer>(
         &mut self,
         store: &mut W,
-        thoroughness: Thoroughness,
+        sweep_mode: SweepMode,
         budget: &mut Budget,
     ) -> Outcome<Step<bool>> {
-        self.is_thorough &= thoroughness == Thoroughness::Everything;
+        self.is_full_sweep &= sweep_mode == SweepMode::Everything;
         loop {
             if let Some(current) = &mut self.current {
                 if !current.remove(store, budget)? {
@@ -60,16 +60,16 @@ impl Sweep {
                 self.current = None;
             }
             match self.find_stretch(store, budget)? {
-                Search::Found(dead) => self.take(store, dead)?,
+                Search::Found(dead) => self.start_stretch(store, dead)?,
                 Search::BudgetSpent => return Ok(Step::Yield),
                 Search::End => {
                     let needs_second_pass =
-                        thoroughness == Thoroughness::Everything && !self.is_thorough;
+                        sweep_mode == SweepMode::Everything && !self.is_full_sweep;
                     if !self.has_dead_rows || !needs_second_pass {
                         return Ok(Step::Done(std::mem::take(self).has_dead_rows));
                     }
                     *self = Self {
-                        is_thorough: true,
+                        is_full_sweep: true,
                         ..Self::default()
                     };
                 }
@@ -86,7 +86,8 @@ impl Sweep {
                 return Ok(Search::BudgetSpent);
             }
             let key = &*current_entry.key()?;
-            if self.is_thorough || StretchStats::read(key, current_entry.record())?.is_mostly_dead()
+            if self.is_full_sweep
+                || StretchStats::read(key, current_entry.record())?.is_mostly_dead()
             {
                 return Ok(Search::Found(DeadRows::of_entry(&current_entry)?));
             }
@@ -98,9 +99,9 @@ impl Sweep {
     }
 
     /// Starts sweeping a stretch, unless measuring it again shows that it is mostly live.
-    fn take<W: Writer>(&mut self, store: &mut W, mut dead: DeadRows) -> Outcome<()> {
+    fn start_stretch<W: Writer>(&mut self, store: &mut W, mut dead: DeadRows) -> Outcome<()> {
         let stretch = dead.stretch();
-        if !self.is_thorough {
+        if !self.is_full_sweep {
             dead.stats.bytes = stretch.measure(store)?;
             if !dead.stats.is_mostly_dead() {
                 dead.save(store)?;
@@ -126,15 +127,15 @@ impl Current {
                 return Ok(false);
             }
             let removed = remove_change(store, *revision);
-            removed.map_err(|stop| self.with_pages_ahead(store, stop))?;
+            removed.map_err(|error| self.with_pages_ahead(store, error))?;
             self.done += 1;
         }
         store.remove(TreeId::Dead, &self.stretch.key())?;
         Ok(true)
     }
 
-    fn with_pages_ahead(&self, view: &impl View, stop: Stop) -> Stop {
-        also_missing(stop, |faults| {
+    fn with_pages_ahead(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
+        also_missing(error, |faults| {
             let ahead = self.rows.iter().skip(self.done + 1).take(ROWS_AHEAD);
             for revision in ahead.step_by(4) {
                 collect_faults(view, TreeId::Revisions, &revision.key(), faults);

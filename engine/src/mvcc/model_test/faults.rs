@@ -5,7 +5,7 @@ use std::cell::RefCell;
 
 use super::random::Random;
 use crate::btree::{Record, Rooted, Store, TreeId, TreeRoot, View};
-use crate::pages::{Outcome, Pages, Stop};
+use crate::pages::{Outcome, PageAccessError, Pages};
 use crate::rows::Writer;
 
 /// Decides which operations get an injected page fault.
@@ -25,7 +25,7 @@ impl Faults {
 
     fn maybe_fault(&self) -> Outcome<()> {
         if self.one_in > 0 && self.random.borrow_mut().one_in(self.one_in) {
-            Err(Stop::NeedPages(Vec::new()))
+            Err(PageAccessError::NeedPages(Vec::new()))
         } else {
             Ok(())
         }

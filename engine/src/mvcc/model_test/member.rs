@@ -11,11 +11,11 @@ use crate::btree::{ReadView, Reader, Store, StoreOptions, TreeId, View};
 use crate::command::{RangeRequest, Txn};
 use crate::lease::LeaseKeysTask;
 use crate::mvcc::{
-    Answer, CompactTask, Events, HashKvTask, HashTask, KeyValue, KeyValues, KvHash,
-    LayoutMigrationTask, OperationResult, RangeTask, ReadTxnTask, ScanSummary, State, Thoroughness,
+    CompactTask, Events, HashKvTask, HashTask, KeyValue, KeyValues, KvHash, LayoutMigrationTask,
+    OperationResult, RangeTask, ReadTxnTask, ResponseMode, ScanSummary, State, SweepMode,
     TxnResult, Values, WatchScan, key_metadata,
 };
-use crate::pages::{Outcome, Stop};
+use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Budget, Refusal, Step};
 
 /// A store with this many keys migrates to the large-store layout.
@@ -116,7 +116,7 @@ impl Member {
             assert_eq!(index, expected, "gap in the log after the checkpoint");
             self.index = index;
             // The response was checked when the command was first applied.
-            drop(self.apply(&command, Answer::Unwanted));
+            drop(self.apply(&command, ResponseMode::Unwanted));
         }
         assert_eq!(
             (self.applier.state().applied_index, self.index),
@@ -135,14 +135,14 @@ impl Member {
             match step(&mut Budget::new(units as u32)) {
                 Ok(Step::Done(done)) => return Ok(done),
                 Ok(Step::Refused(refusal)) => return Err(refusal),
-                Ok(Step::Yield) | Err(Stop::NeedPages(_)) => {}
-                Err(stop) => panic!("{stop}"),
+                Ok(Step::Yield) | Err(PageAccessError::NeedPages(_)) => {}
+                Err(error) => panic!("{error}"),
             }
         }
     }
 
     /// Applies a command and publishes the result to readers. Afterwards `events` holds only the events of this command.
-    pub(super) fn execute(&mut self, command: &Bytes, response: Answer) -> Response {
+    pub(super) fn execute(&mut self, command: &Bytes, response: ResponseMode) -> Response {
         self.index += 1;
         if let Some(file) = &mut self.file {
             file.log(self.index, command);
@@ -150,7 +150,7 @@ impl Member {
         self.apply(command, response)
     }
 
-    fn apply(&mut self, command: &Bytes, response: Answer) -> Response {
+    fn apply(&mut self, command: &Bytes, response: ResponseMode) -> Response {
         self.events.clear();
         let mut task = ApplyTask::new(self.index, 1, command, response).unwrap();
         let (applier, events) = (&mut self.applier, &mut self.events);
@@ -190,7 +190,7 @@ impl Member {
         Self::finish(random, conditions, |budget| {
             let outcome = step(&mut FaultyStore { store, faults }, budget);
             match file {
-                Some(file) => file.resolve_stop(store, outcome),
+                Some(file) => file.resolve_page_error(store, outcome),
                 None => outcome,
             }
         })
@@ -205,20 +205,20 @@ impl Member {
             faults: &self.faults,
         };
         let budget = &mut Budget::new(units as u32);
-        let thoroughness = if self.random.one_in(8) {
-            Thoroughness::Everything
+        let sweep_mode = if self.random.one_in(8) {
+            SweepMode::Everything
         } else {
-            Thoroughness::Worthwhile
+            SweepMode::Worthwhile
         };
         let mut outcome = self
             .compaction
-            .step(&mut store, compacted, thoroughness, budget);
+            .step(&mut store, compacted, sweep_mode, budget);
         if let Some(file) = &mut self.file {
-            outcome = file.resolve_stop(&mut self.store, outcome);
+            outcome = file.resolve_page_error(&mut self.store, outcome);
         }
         match outcome {
-            Ok(_) | Err(Stop::NeedPages(_)) => self.store.publish(),
-            Err(stop) => panic!("{stop}"),
+            Ok(_) | Err(PageAccessError::NeedPages(_)) => self.store.publish(),
+            Err(error) => panic!("{error}"),
         }
     }
 
@@ -240,11 +240,11 @@ impl Member {
         let store = &mut FaultyStore { store, faults };
         let mut outcome = self.migration.step(store, &mut Budget::new(budget as u32));
         if let Some(file) = &mut self.file {
-            outcome = file.resolve_stop(&mut self.store, outcome);
+            outcome = file.resolve_page_error(&mut self.store, outcome);
         }
         match outcome {
-            Ok(_) | Err(Stop::NeedPages(_)) => self.store.publish(),
-            Err(stop) => panic!("{stop}"),
+            Ok(_) | Err(PageAccessError::NeedPages(_)) => self.store.publish(),
+            Err(error) => panic!("{error}"),
         }
     }
 
@@ -271,7 +271,7 @@ impl Member {
             (&mut self.store, &mut self.file, &self.faults),
             &mut self.random,
             self.conditions,
-            |store, budget| compaction.step(store, compacted, Thoroughness::Everything, budget),
+            |store, budget| compaction.step(store, compacted, SweepMode::Everything, budget),
         );
         assert_eq!(done, Ok(false), "compaction left dead rows");
         let store = &self.store;
@@ -295,7 +295,7 @@ impl Member {
                 budget,
             );
             drop(view);
-            if let Err(Stop::NeedPages(faults)) = &outcome {
+            if let Err(PageAccessError::NeedPages(faults)) = &outcome {
                 load_pages(reader.space(), faults);
             }
             outcome

@@ -22,7 +22,7 @@ use model::{Model, Pairs, Reply, range_contains};
 
 use crate::btree::TreeId;
 use crate::command::{Body, Compact, Encoder, Header, Interval, RangeRequest, ValueEncoding};
-use crate::mvcc::{Answer, ChangeKind, CompactTask, Event, WatchScan};
+use crate::mvcc::{ChangeKind, CompactTask, Event, ResponseMode, WatchScan};
 
 /// The default number of operations, chosen so that a debug build finishes in seconds.
 const OPERATIONS: u64 = if cfg!(debug_assertions) {
@@ -106,14 +106,14 @@ impl Driver {
         let encoding = self.generator.random.pick(&encodings);
         let command = self.encoder.encode_as(&Header::default(), &body, encoding);
         let command = command.unwrap();
-        let response = self.member.execute(&command, Answer::Wanted);
+        let response = self.member.execute(&command, ResponseMode::Wanted);
         assert_eq!(response, expected, "{body:?}");
         assert_eq!(self.member.state().revision, self.model.revision);
         let compacted = matches!(expected, Ok(Reply::Compacted { .. }));
         if !compacted {
             self.events_since(before);
         }
-        let follower_result = self.follower.execute(&command, Answer::Unwanted);
+        let follower_result = self.follower.execute(&command, ResponseMode::Unwanted);
         assert_eq!(follower_result.is_ok(), expected.is_ok());
         if compacted {
             assert_eq!(self.member.state().compacted, self.model.compacted);
@@ -407,7 +407,9 @@ fn a_snapshot_taken_during_compaction_leaks_no_rows() {
     let compact = Body::Compact(Compact { revision, physical });
     let command = driver.encoder.encode(&Header::default(), &compact);
     let member = &mut driver.member;
-    member.execute(&command.unwrap(), Answer::Unwanted).unwrap();
+    member
+        .execute(&command.unwrap(), ResponseMode::Unwanted)
+        .unwrap();
     let mut steps = 0;
     while CompactTask::is_due(&member.store).unwrap() {
         member.compact_some();

@@ -9,8 +9,8 @@ use super::random::Random;
 use crate::btree::{OpenedStore, Store, StoreOptions};
 use crate::disk::{Disk, FileHandle, Operation, SimulatedDevice, SimulatedDisk};
 use crate::pages::{
-    CheckpointJob, Generation, Outcome, PAGE_BYTES, PageFault, PageSpace, Progress,
-    SimulatedSource, Stop, WritePlan, create_page_file,
+    CheckpointJob, Generation, Outcome, PAGE_BYTES, PageAccessError, PageFault, PageSpace,
+    Progress, SimulatedSource, WritePlan, create_page_file,
 };
 
 /// The maximum size of the page file.
@@ -40,8 +40,8 @@ pub(super) fn blocking_read<T>(space: &PageSpace, mut read: impl FnMut() -> Outc
     loop {
         match read() {
             Ok(found) => return found,
-            Err(Stop::NeedPages(faults)) => load_pages(space, &faults),
-            Err(stop) => panic!("{stop}"),
+            Err(PageAccessError::NeedPages(faults)) => load_pages(space, &faults),
+            Err(error) => panic!("{error}"),
         }
     }
 }
@@ -112,15 +112,19 @@ impl File {
     }
 
     /// Provides the pages or space that a step of a writing task has asked for.
-    pub(super) fn resolve_stop<T>(&mut self, store: &mut Store, outcome: Outcome<T>) -> Outcome<T> {
+    pub(super) fn resolve_page_error<T>(
+        &mut self,
+        store: &mut Store,
+        outcome: Outcome<T>,
+    ) -> Outcome<T> {
         match &outcome {
-            Err(Stop::NeedPages(faults)) if !faults.is_empty() => {
+            Err(PageAccessError::NeedPages(faults)) if !faults.is_empty() => {
                 store.unpin();
                 load_pages(store.space(), faults);
             }
-            Err(Stop::NoSpace(_)) => {
+            Err(PageAccessError::NoSpace(_)) => {
                 self.allocate(store);
-                return Err(Stop::NeedPages(Vec::new()));
+                return Err(PageAccessError::NeedPages(Vec::new()));
             }
             _ => {}
         }

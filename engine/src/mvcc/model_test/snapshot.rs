@@ -6,8 +6,8 @@ use super::member::Member;
 use super::paged::{blocking_read, load_pages};
 use crate::btree::{Store, StoreOptions};
 use crate::disk::{Disk, SimulatedDevice};
-use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, Thoroughness};
-use crate::pages::{PAGE_BYTES, PageSource, SimulatedSource, Stop};
+use crate::mvcc::{CompactTask, HashKvTask, HashTask, State, SweepMode};
+use crate::pages::{PAGE_BYTES, PageAccessError, PageSource, SimulatedSource};
 use crate::rows::{Budget, Step};
 use crate::snapshot::{BuildStatus, BuilderOptions, SnapshotBuilder, SnapshotReader};
 
@@ -45,15 +45,15 @@ impl Member {
         copy.unpin();
         let mut compaction = CompactTask::new();
         loop {
-            let (all, budget) = (Thoroughness::Everything, &mut Budget::unlimited());
+            let (all, budget) = (SweepMode::Everything, &mut Budget::unlimited());
             match compaction.step(&mut copy, state.compacted, all, budget) {
                 Ok(Step::Done(_)) => break,
                 Ok(_) => {}
-                Err(Stop::NeedPages(faults)) => {
+                Err(PageAccessError::NeedPages(faults)) => {
                     copy.unpin();
                     load_pages(copy.space(), &faults);
                 }
-                Err(stop) => panic!("{stop}"),
+                Err(error) => panic!("{error}"),
             }
         }
         copy.publish();
@@ -98,11 +98,11 @@ impl Member {
                         let view = reader.view_pinned(&pin).unwrap();
                         match walk.step(&view, 3000, &mut bytes) {
                             Ok(end) => is_complete = end,
-                            Err(Stop::NeedPages(faults)) => {
+                            Err(PageAccessError::NeedPages(faults)) => {
                                 drop(view);
                                 load_pages(reader.space(), &faults);
                             }
-                            Err(stop) => panic!("{stop}"),
+                            Err(error) => panic!("{error}"),
                         }
                     }
                     builder.feed(&bytes);

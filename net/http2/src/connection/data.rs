@@ -131,7 +131,7 @@ impl Connection {
 
     /// Delivers the available part of the payload. Returns the new position in `input`.
     #[inline]
-    pub(super) fn take_data(
+    pub(super) fn handle_data(
         &mut self,
         input: &[u8],
         mut at: usize,

@@ -50,7 +50,7 @@ impl Connection {
         if !input.is_empty() {
             self.keepalive.received(now);
         }
-        if let Err(error) = self.take_input(input, events) {
+        if let Err(error) = self.handle_input(input, events) {
             return Err(self.end(error));
         }
         self.credit_connection();
@@ -58,15 +58,19 @@ impl Connection {
         Ok(())
     }
 
-    fn take_input(&mut self, input: &[u8], events: &mut Vec<Event>) -> Result<(), ConnectionError> {
-        let mut at = self.take_preface(input)?;
+    fn handle_input(
+        &mut self,
+        input: &[u8],
+        events: &mut Vec<Event>,
+    ) -> Result<(), ConnectionError> {
+        let mut at = self.handle_preface(input)?;
         while at < input.len() {
             at = if self.incoming.is_some() {
-                self.take_data(input, at, events)?
+                self.handle_data(input, at, events)?
             } else if self.partial.is_empty() {
-                self.take_frame(input, at, events)?
+                self.handle_frame(input, at, events)?
             } else {
-                self.take_partial(input, at, events)?
+                self.handle_partial_frame(input, at, events)?
             };
         }
         if self.output.len() > OUTPUT_LIMIT_BYTES {
@@ -75,7 +79,7 @@ impl Connection {
         Ok(())
     }
 
-    fn take_preface(&mut self, input: &[u8]) -> Result<usize, ConnectionError> {
+    fn handle_preface(&mut self, input: &[u8]) -> Result<usize, ConnectionError> {
         let Phase::Preface(seen) = self.phase else {
             return Ok(0);
         };
@@ -96,7 +100,7 @@ impl Connection {
     }
 
     /// Processes the frame that starts at `at`, or buffers it if it is incomplete. Returns the new position in `input`.
-    fn take_frame(
+    fn handle_frame(
         &mut self,
         input: &[u8],
         at: usize,
@@ -125,7 +129,7 @@ impl Connection {
     }
 
     /// Continues a frame that started in earlier input.
-    fn take_partial(
+    fn handle_partial_frame(
         &mut self,
         input: &[u8],
         mut at: usize,

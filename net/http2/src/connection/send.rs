@@ -96,7 +96,7 @@ impl Connection {
         {
             return Ok(false);
         }
-        self.take_windows(stream, total);
+        self.consume_windows(stream, total);
         Ok(true)
     }
 
@@ -127,7 +127,7 @@ impl Connection {
     }
 
     #[inline]
-    fn take_windows(&mut self, stream: StreamHandle, bytes: usize) {
+    fn consume_windows(&mut self, stream: StreamHandle, bytes: usize) {
         let Some(entry) = self.streams.get_mut(stream) else {
             return;
         };
@@ -275,7 +275,7 @@ impl Connection {
         assert!(entry.headers_sent, "response headers must be sent first");
         let window = usize::try_from(entry.send_window).unwrap_or_default();
         let accepted = length.min(window).min(self.share(entry));
-        self.take_windows(stream, accepted);
+        self.consume_windows(stream, accepted);
         self.write_data(
             stream.id(),
             accepted,

@@ -8,7 +8,7 @@ use reeve_engine::auth::{load_role, load_user, role_names, user_names};
 use reeve_engine::btree::{TreeId, View};
 use reeve_engine::lease::load_lease;
 use reeve_engine::mvcc::{Budget, EtcdRecordsTask, Step, load_bump};
-use reeve_engine::pages::{Outcome, Stop};
+use reeve_engine::pages::{Outcome, PageAccessError};
 
 /// The buckets, sorted by name.
 const BUCKETS: [&str; 10] = [
@@ -28,14 +28,14 @@ const BUCKETS: [&str; 10] = [
 #[derive(Debug)]
 pub enum Halt {
     /// Pages are not loaded, or are corrupt.
-    Read(Stop),
+    Read(PageAccessError),
     /// The bbolt file cannot be written.
     Write(WriteError),
 }
 
-impl From<Stop> for Halt {
-    fn from(stop: Stop) -> Self {
-        Halt::Read(stop)
+impl From<PageAccessError> for Halt {
+    fn from(error: PageAccessError) -> Self {
+        Halt::Read(error)
     }
 }
 

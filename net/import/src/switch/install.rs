@@ -69,7 +69,7 @@ impl Switch {
         let mut disk = threaded_disk(&directory)?;
         create_wal(&mut disk, &directory, self.identity(), |wal| {
             if is_seed {
-                return members.begin_log(wal);
+                return members.initialize_wal(wal);
             }
             // Write a hard state, because a member with an empty WAL would bootstrap a new cluster from its flags.
             let state = HardState {

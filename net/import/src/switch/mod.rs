@@ -136,7 +136,7 @@ impl Switch {
         // Skip one index. The log of a restored etcd member ends at the same position as that of a member bootstrapped from flags,
         // which would otherwise appear to be up to date and receive no snapshot.
         let applied = (status.report.position.index + 1, status.term);
-        let members = RestoredMembers::continuing(members, applied);
+        let members = RestoredMembers::with_applied(members, applied);
         members.map_err(|error| Failure::at(&self.layout.member, error))
     }
 

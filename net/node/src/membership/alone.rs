@@ -70,7 +70,7 @@ pub(crate) fn force_new_cluster(
     Ok(())
 }
 
-/// The members other than `own` at the end of the Raft log, including uncommitted changes. They may have entries that this member
+/// The peers of `own` in the latest configuration in the Raft log, committed or not. They may have entries that this member
 /// missed. `table` is the membership at index `applied`.
 ///
 /// # Errors
@@ -107,12 +107,12 @@ pub fn last_known_others(
     Ok(table.members.into_values().collect())
 }
 
-/// Calls `take` for each membership change in the WAL from index `first` on.
+/// Calls `visit` for each membership change in the WAL from index `first` on.
 fn each_change(
     wal: &mut Wal,
     disk: &mut dyn Disk,
     first: u64,
-    mut take: impl FnMut(&ConfigurationChange),
+    mut visit: impl FnMut(&ConfigurationChange),
 ) -> Result<(), NodeError> {
     let mut replay = Replay::new(first);
     loop {
@@ -124,7 +124,7 @@ fn each_change(
             let index = entry.index;
             if entry.kind == EntryKind::Configuration.to_byte() {
                 let change = ConfigurationChange::from_bytes(&entry.data);
-                take(&change.map_err(|source| NodeError::UnreadableChange { index, source })?);
+                visit(&change.map_err(|source| NodeError::UnreadableChange { index, source })?);
             }
         }
     }

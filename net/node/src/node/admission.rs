@@ -32,7 +32,7 @@ use crate::phrases::{APPLY_STALLED, DISK_FULL};
 use bytes::Bytes;
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Demand, SpaceEstimate, SpacePurpose};
-use reeve_engine::pages::{PAGE_BYTES, Stop};
+use reeve_engine::pages::{PAGE_BYTES, PageAccessError};
 use reeve_raft::{Body, MemberId, Message, StepError};
 use std::collections::VecDeque;
 
@@ -170,7 +170,7 @@ impl<D: Disk> Node<D> {
         self.await_entries_of_earlier_terms();
         if self.admission.awaits_earlier_proposals {
             // If applying is stalled, the wait may be long. Reject the command so that another member can take over.
-            return Err(if self.waits_for_room() {
+            return Err(if self.waits_for_space() {
                 ProposalRefusal::NoSpace
             } else {
                 ProposalRefusal::AwaitsRoom
@@ -195,7 +195,9 @@ impl<D: Disk> Node<D> {
         let estimate =
             match SpaceEstimate::of(&self.store, commands.iter().map(|command| &command[..])) {
                 Ok(estimate) => estimate,
-                Err(Stop::NeedPages(faults)) if is_full || self.may_be_large(commands) => {
+                Err(PageAccessError::NeedPages(faults))
+                    if is_full || self.may_be_large(commands) =>
+                {
                     self.prefetcher.add(faults);
                     return Err(ProposalRefusal::AwaitsRoom);
                 }
@@ -404,7 +406,7 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether applying has been stalled for a while by lack of space.
-    pub(super) fn waits_for_room(&self) -> bool {
+    pub(super) fn waits_for_space(&self) -> bool {
         matches!(self.admission.stalled_since, Some((_, true)))
     }
 

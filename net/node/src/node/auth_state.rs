@@ -111,13 +111,16 @@ impl<D: Disk> Node<D> {
 
     /// Queues a peer's request. The response states a fact about the committed log, so this member need not confirm that it is the
     /// leader.
-    pub(super) fn take_auth_state_request(&mut self, from: MemberId) {
+    pub(super) fn handle_auth_state_request(&mut self, from: MemberId) {
         if self.raft.configuration().contains(from) {
             self.auth_confirmations.requesters.insert(from);
         }
     }
 
-    pub(super) fn take_auth_state_response(&mut self, body: &[u8]) -> Result<(), NodeMessageError> {
+    pub(super) fn handle_auth_state_response(
+        &mut self,
+        body: &[u8],
+    ) -> Result<(), NodeMessageError> {
         let (index, state) = decode_response(body)?;
         let reported = &mut self.auth_confirmations.reported;
         if reported.is_none_or(|(known, _)| known < index) {

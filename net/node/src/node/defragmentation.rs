@@ -10,7 +10,7 @@ use crate::node::housekeeping::AwaitedSweep;
 use crate::node::{Node, Turn};
 use reeve_engine::btree::DefragmentTask;
 use reeve_engine::disk::Disk;
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 
 /// Approximate number of pages visited per turn.
 const PAGES_PER_TURN: u32 = 64;
@@ -185,10 +185,12 @@ impl<D: Disk> Node<D> {
                 self.defragmentation.run_pages = task.run_pages();
                 self.defragmentation.stage = await_checkpoints(moved > 0);
             }
-            Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
             // End the pass and keep what it has moved.
-            Err(Stop::NoSpace(_)) => self.defragmentation.stage = await_checkpoints(false),
-            Err(stop) => return Err(NodeError::from_stop(stop)),
+            Err(PageAccessError::NoSpace(_)) => {
+                self.defragmentation.stage = await_checkpoints(false)
+            }
+            Err(error) => return Err(NodeError::from_page_error(error)),
         }
         self.store.publish();
         Ok(())

@@ -1,15 +1,15 @@
 //! The background sweep that reclaims the space of compacted history.
 //!
 //! A *dead row* is a key revision that has been compacted but not yet removed. A normal sweep removes only the dead rows that are
-//! cheap to remove; a *thorough* sweep removes all of them.
+//! cheap to remove; a *full* sweep removes all of them.
 
 use super::{Node, Turn};
 use crate::NodeError;
 use crate::prefetch::with_pages;
 use reeve_engine::btree::Store;
 use reeve_engine::disk::Disk;
-use reeve_engine::mvcc::{Budget, CompactTask, LayoutMigrationTask, Step, Thoroughness};
-use reeve_engine::pages::{PageFault, Stop};
+use reeve_engine::mvcc::{Budget, CompactTask, LayoutMigrationTask, Step, SweepMode};
+use reeve_engine::pages::{PageAccessError, PageFault};
 
 /// Rows that a sweep visits per turn.
 const COMPACTION_SLICE: u32 = 256;
@@ -19,9 +19,9 @@ pub(crate) struct Housekeeping {
     compaction: Option<CompactTask>,
     /// The compacted revision up to which cheaply removable dead rows have been swept.
     compacted: i64,
-    /// Dead rows that are expensive to remove were left for a thorough sweep.
+    /// Dead rows that are expensive to remove were left for a full sweep.
     has_dead_rows: bool,
-    /// A physical compaction or a defragmentation is waiting for a thorough sweep.
+    /// A physical compaction or a defragmentation is waiting for a full sweep.
     is_awaited: bool,
     /// The target revision of the awaited sweep. It is fixed, so that later compactions do not restart the sweep.
     awaited_revision: Option<i64>,
@@ -31,9 +31,9 @@ pub(crate) struct Housekeeping {
     awaited_sweeps: u64,
     /// The last step ran out of space.
     lacks_space: bool,
-    /// Bytes of pages that a thorough sweep has copied since the last checkpoint started.
+    /// Bytes of pages that a full sweep has copied since the last checkpoint started.
     pub(super) swept_bytes: u64,
-    /// Space is short, so every sweep is thorough.
+    /// Space is short, so every sweep is a full sweep.
     pub(crate) saves_space: bool,
     /// The running migration to the large-store layout.
     pub(crate) migration: Option<LayoutMigrationTask>,
@@ -77,7 +77,7 @@ impl Housekeeping {
 pub(crate) struct AwaitedSweep(u64);
 
 impl Housekeeping {
-    /// Requests a thorough sweep of all compactions applied so far.
+    /// Requests a full sweep of all compactions applied so far.
     pub(crate) fn await_all(&mut self) -> AwaitedSweep {
         self.is_awaited = true;
         self.is_awaited_again = self.awaited_revision.is_some();
@@ -156,14 +156,14 @@ impl<D: Disk> Node<D> {
     /// Runs one bounded step of the sweep, if background work may run.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
-        let wants_thorough = self.housekeeping.is_awaited || self.housekeeping.saves_space;
-        let thoroughness = if wants_thorough || self.is_quiet() || self.is_disk_full {
-            Thoroughness::Everything
+        let wants_full_sweep = self.housekeeping.is_awaited || self.housekeeping.saves_space;
+        let sweep_mode = if wants_full_sweep || self.is_quiet() || self.is_disk_full {
+            SweepMode::Everything
         } else {
-            Thoroughness::Worthwhile
+            SweepMode::Worthwhile
         };
         let has_more = compacted > self.housekeeping.compacted
-            || (self.housekeeping.has_dead_rows && thoroughness == Thoroughness::Everything);
+            || (self.housekeeping.has_dead_rows && sweep_mode == SweepMode::Everything);
         if self.housekeeping.compaction.is_none() && has_more {
             self.housekeeping.compaction = Some(CompactTask::new());
         }
@@ -183,14 +183,14 @@ impl<D: Disk> Node<D> {
         let step = task.step(
             &mut self.store,
             target,
-            thoroughness,
+            sweep_mode,
             &mut Budget::new(COMPACTION_SLICE),
         );
         if let Some(started_at) = started_at {
             turn.measured
                 .note_compacted(started_at, task.take_compacted_count());
         }
-        if thoroughness == Thoroughness::Everything {
+        if sweep_mode == SweepMode::Everything {
             self.housekeeping.swept_bytes += self.store.dirty_bytes().saturating_sub(dirty_bytes);
         }
         match step {
@@ -200,10 +200,10 @@ impl<D: Disk> Node<D> {
                 turn.work_left |= target < compacted || self.housekeeping.is_awaited;
             }
             Ok(Step::Refused(_)) => unreachable!("the store rejected a compaction sweep"),
-            Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
             // The sweep resumes once there is space.
-            Err(Stop::NoSpace(_)) => self.housekeeping.lacks_space = true,
-            Err(stop) => return Err(NodeError::from_stop(stop)),
+            Err(PageAccessError::NoSpace(_)) => self.housekeeping.lacks_space = true,
+            Err(error) => return Err(NodeError::from_page_error(error)),
         }
         self.store.publish();
         Ok(())

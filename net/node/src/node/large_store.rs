@@ -5,7 +5,7 @@ use crate::NodeError;
 use crate::node::{Node, Turn};
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::{Budget, LayoutMigrationTask, Step};
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 
 /// Keys migrated per turn.
 const KEYS_PER_TURN: u32 = 64;
@@ -40,7 +40,7 @@ impl<D: Disk> Node<D> {
                     housekeeping.migration = Some(LayoutMigrationTask::new());
                     Ok(Step::Yield)
                 }
-                Err(stop) => Err(stop),
+                Err(error) => Err(error),
             },
         };
         match outcome {
@@ -49,10 +49,10 @@ impl<D: Disk> Node<D> {
                 housekeeping.next_migration_check_ms = now_ms + CHECK_INTERVAL_MS;
             }
             Ok(_) => turn.work_left = true,
-            Err(Stop::NeedPages(faults)) => self.wait_in_background(faults, turn),
+            Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),
             // The migration resumes once there is space.
-            Err(Stop::NoSpace(_)) => {}
-            Err(stop) => return Err(NodeError::from_stop(stop)),
+            Err(PageAccessError::NoSpace(_)) => {}
+            Err(error) => return Err(NodeError::from_page_error(error)),
         }
         if is_running {
             self.store.publish();

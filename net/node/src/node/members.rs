@@ -50,10 +50,10 @@ impl<D: Disk> Node<D> {
             &requested,
         );
         if let Ok(validated) = &validated
-            && let Err(stop) = write(&mut self.store, requested.member, validated)
+            && let Err(error) = write(&mut self.store, requested.member, validated)
         {
             // No in-memory state has changed yet, so the write is simply repeated after the pause.
-            return Pause::from_stop(stop).map(Some);
+            return Pause::from_page_error(error).map(Some);
         }
         let outcome = match validated {
             Ok(validated) => {

@@ -199,7 +199,7 @@ impl<D: Disk> Node<D> {
 
     /// Sets whether watch events are collected for the roots that are published from now on. The default is `true`.
     pub fn keep_events(&mut self, keep: bool) {
-        self.events.want(keep);
+        self.events.set_enabled(keep);
     }
 
     /// Limits the bytes of key-values in the response to a write, because that response is built in memory. A write whose response
@@ -484,7 +484,7 @@ impl<D: Disk> Node<D> {
                 turn.faults = faults;
             }
             // The file is grown at the end of the turn, and the completion triggers another turn.
-            Pause::Room => self.admission.lacks_space = true,
+            Pause::NoSpace => self.admission.lacks_space = true,
             Pause::FreePages(pages) => {
                 self.admission.next_entry_pages = pages;
                 turn.work_left = true;
@@ -537,7 +537,7 @@ impl<D: Disk> Node<D> {
             file_bytes: self.store.occupied_bytes(),
             used_bytes: self.store.used_bytes(),
             no_space: self.is_disk_full,
-            waits_for_room: self.waits_for_room(),
+            waits_for_room: self.waits_for_space(),
             learner: self.members().is_learner(self.options.member_id),
             version_settled: self.member_records().version.is_some(),
             auth: self.pipeline.applier().auth(),

@@ -144,7 +144,7 @@ fn load_leases(options: &NodeOptions, store: &Store) -> Result<Lessor, NodeError
     let loaded = run_to_end(store.space(), || {
         load.step(store, &mut lessor, 0, &mut Budget::unlimited())
     });
-    match loaded.map_err(NodeError::from_stop)? {
+    match loaded.map_err(NodeError::from_page_error)? {
         Ok(_) => Ok(lessor),
         Err(refusal) => unreachable!("failed to load leases: {refusal}"),
     }

@@ -138,8 +138,8 @@ impl<D: Disk> Node<D> {
             KIND_ACK => self.handle_snapshot_ack(from, Ack::decode(body).map_err(refuse)?),
             KIND_LEASE_REQUESTS => self.handle_lease_requests(from, &body).map_err(refuse)?,
             KIND_LEASE_RESPONSES => self.handle_lease_responses(&body).map_err(refuse)?,
-            KIND_AUTH_STATE_REQUEST => self.take_auth_state_request(from),
-            KIND_AUTH_STATE_RESPONSE => self.take_auth_state_response(&body).map_err(refuse)?,
+            KIND_AUTH_STATE_REQUEST => self.handle_auth_state_request(from),
+            KIND_AUTH_STATE_RESPONSE => self.handle_auth_state_response(&body).map_err(refuse)?,
             KIND_DIGEST_REQUEST => {
                 self.handle_digest_request(from, &DigestRequest::decode(body).map_err(refuse)?)
             }

@@ -330,11 +330,11 @@ mod planted {
         })
     }
 
-    fn change(kind: i64, member: u64, ends: bool) -> Body<'static> {
+    fn change(kind: i64, member: u64, disarm: bool) -> Body<'static> {
         Body::Alarm(AlarmChange {
             alarm: Alarm { kind, member },
             cause: AlarmCause::Request,
-            ends,
+            ends: disarm,
         })
     }
 

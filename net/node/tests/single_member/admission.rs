@@ -318,7 +318,7 @@ fn a_failed_allocation_is_released_and_retried_smaller() {
     assert!(!member.node.status().no_space);
     assert_eq!(
         member.turn.notices, [""; 0],
-        "a full disk must not be logged"
+        "a successful retry must not log a disk-full warning"
     );
 }
 
@@ -342,7 +342,8 @@ pub(super) fn leave_free_pages(device: &SimulatedDevice, pages: u64) {
     device.set_capacity(device.used());
 }
 
-/// A follower can receive an entry that it has no space for. Everything except applying continues, even after a restart.
+/// A follower can receive an entry that it has no space for. It stops applying entries but keeps serving reads, even after a
+/// restart.
 #[test]
 fn a_member_without_space_for_an_entry_serves_reads_and_resumes_later() {
     let device = new_device();

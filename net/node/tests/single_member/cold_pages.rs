@@ -4,7 +4,7 @@ use super::{Member, new_device};
 use reeve_engine::apply::Applied;
 use reeve_engine::command::{Body, Compact, Interval, Put};
 use reeve_engine::mvcc::{Budget, HashKvTask, WatchScan, missing_pages};
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 
 const KEYS: u64 = 2000;
 
@@ -179,7 +179,9 @@ fn reads_batch_their_page_faults() {
     idle_until_flushed(&mut member);
     let reader = member.node.reader();
     let (mut hash, mut waits) = (HashKvTask::new(0), 0);
-    while let Err(Stop::NeedPages(faults)) = hash.step(&reader.view(), &mut Budget::unlimited()) {
+    while let Err(PageAccessError::NeedPages(faults)) =
+        hash.step(&reader.view(), &mut Budget::unlimited())
+    {
         waits += 1;
         member.space.load_pages(&faults).unwrap();
     }
@@ -194,7 +196,7 @@ fn reads_batch_their_page_faults() {
     let everything = Interval::From(&[]);
     let mut scan = WatchScan::new(everything, 0, i64::MAX, usize::MAX);
     let (mut events, mut waits) = (0, 0);
-    while let Err(Stop::NeedPages(faults)) =
+    while let Err(PageAccessError::NeedPages(faults)) =
         scan.step(&reader.view(), &mut Budget::unlimited(), &mut |_| {
             events += 1
         })

@@ -1,4 +1,4 @@
-//! A compaction may leave dead rows (compacted revisions that still take space). These tests check when a thorough sweep removes
+//! A compaction may leave dead rows (compacted revisions that still take space). These tests check when a full sweep removes
 //! them.
 
 use super::{Member, new_device, options};
@@ -135,7 +135,7 @@ fn later_compactions_do_not_delay_a_physical_compaction() {
         for number in 0..400 {
             propose_put(&mut member, number);
         }
-        member.take_turn();
+        member.run_turn();
         if member.node.reclaimed_revision() >= awaited {
             return member.settle();
         }
@@ -152,7 +152,7 @@ fn a_second_physical_compaction_during_a_sweep_removes_all_dead_rows() {
     let physical = true;
     member.propose(&Body::Compact(Compact { revision, physical }));
     while member.node.state().compacted < revision {
-        member.take_turn();
+        member.run_turn();
     }
     assert!(member.node.reclaimed_revision() < revision);
     compact(&mut member, true);
@@ -177,7 +177,7 @@ fn later_physical_compactions_do_not_delay_defragmentation() {
                 ..Put::default()
             }));
         }
-        member.take_turn();
+        member.run_turn();
         let revision = member.node.state().revision;
         let _ = member.propose_once(&Body::Compact(Compact { revision, physical }));
         member.now_ms += 10;

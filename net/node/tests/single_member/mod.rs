@@ -26,7 +26,9 @@ use reeve_engine::command::{
 use reeve_engine::disk::simulated::{Delay, IoOutcome, Request};
 use reeve_engine::disk::{Disk, SimulatedDevice, SimulatedDisk};
 use reeve_engine::mvcc::{Budget, RangeTask, Step};
-use reeve_engine::pages::{CheckpointSummary, PageSpace, SimulatedSource, Stop, create_page_file};
+use reeve_engine::pages::{
+    CheckpointSummary, PageAccessError, PageSpace, SimulatedSource, create_page_file,
+};
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
     CheckpointOptions, MemberRecord, Node, NodeOptions, Planted, ProposalRefusal,
@@ -159,11 +161,11 @@ impl Member {
 
     /// Runs turns until the member is idle.
     fn settle(&mut self) {
-        while self.take_turn() {}
+        while self.run_turn() {}
     }
 
     /// Runs one turn and loads the pages that it requests. Returns whether more work is pending.
-    fn take_turn(&mut self) -> bool {
+    fn run_turn(&mut self) -> bool {
         self.node.turn(self.now_ms, &mut self.turn).unwrap();
         if self.prefetches {
             let faults = std::mem::take(&mut self.turn.early_faults);
@@ -283,7 +285,7 @@ impl Member {
             });
             match step {
                 Ok(Step::Done(_)) => return (pairs, waits),
-                Err(Stop::NeedPages(faults)) => {
+                Err(PageAccessError::NeedPages(faults)) => {
                     waits += 1;
                     self.space.load_pages(&faults).unwrap();
                 }

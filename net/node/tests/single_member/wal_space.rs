@@ -129,7 +129,7 @@ fn no_write_is_admitted_for_a_segment_that_is_not_allocated_yet() {
             Err(refusal) => break refusal,
         };
         // The member does not become idle while the allocation is pending.
-        (0..200).for_each(|_| _ = member.take_turn());
+        (0..200).for_each(|_| _ = member.run_turn());
         assert!(
             member.result_of(sequence).is_some(),
             "the put was admitted but not applied"

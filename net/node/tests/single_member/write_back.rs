@@ -48,7 +48,7 @@ fn applying_waits_for_write_back_long_before_the_dirty_page_limit() {
             let outcome = member.propose_once(&put);
             for _ in 0..4 {
                 member.now_ms += 1;
-                member.take_turn();
+                member.run_turn();
             }
             outcome.is_ok()
         });
@@ -93,7 +93,7 @@ fn a_put_that_triggers_a_write_back_and_then_misses_a_page_finishes() {
     let value = vec![7; options().checkpoints.dirty_bytes as usize + 50_000];
     let faults = member.faults;
     let sequence = member.propose(&put(&value, 0));
-    let has_finished = (0..1000).any(|_| !member.take_turn());
+    let has_finished = (0..1000).any(|_| !member.run_turn());
     assert!(member.faults > faults, "the put caused no page fault");
     assert!(has_finished && member.result_of(sequence).is_some());
 }

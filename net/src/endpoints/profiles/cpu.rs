@@ -45,14 +45,14 @@ pub(super) async fn sample(time: Duration) -> Result<Vec<u8>, CpuError> {
     let started = std::thread::Builder::new()
         .name("profile".to_owned())
         .spawn(move || {
-            let profile = take(time, || Arc::strong_count(&sender) > 1);
+            let profile = record_profile(time, || Arc::strong_count(&sender) > 1);
             sender.send(profile);
         });
     started.map_err(|error| CpuError::Failed(error.to_string()))?;
     reply.wait().await
 }
 
-fn take(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u8>, CpuError> {
+fn record_profile(time: Duration, is_awaited: impl Fn() -> bool) -> Result<Vec<u8>, CpuError> {
     let _guard = match IN_PROGRESS.try_lock() {
         Err(TryLockError::WouldBlock) => return Err(CpuError::Busy),
         // The previous profile panicked, so it is no longer running.

@@ -59,7 +59,7 @@ impl Handler for Requests {
         })
     }
 
-    fn ends_with_client(&self) -> bool {
+    fn cancels_on_disconnect(&self) -> bool {
         false
     }
 }

@@ -73,11 +73,11 @@ impl Remote {
         self.is_asleep.store(false, Ordering::Release);
     }
 
-    /// Removes the tasks that other threads have woken and passes them to `take`.
-    pub(super) fn take(&self, mut take: impl FnMut(QueueId, Runnable)) {
+    /// Removes the tasks that other threads have woken and passes them to `visit`.
+    pub(super) fn take(&self, mut visit: impl FnMut(QueueId, Runnable)) {
         let tasks = std::mem::take(&mut self.lock().tasks);
         for (queue, task) in tasks {
-            take(queue, task);
+            visit(queue, task);
         }
     }
 

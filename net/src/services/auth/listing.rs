@@ -126,7 +126,7 @@ async fn names(
             }
             Ok(Step::Refused(refusal)) => return Err(refusal.into()),
             Ok(Step::Yield) => yield_if_needed().await,
-            Err(stop) => store.resolve(stop).await?,
+            Err(error) => store.resolve(error).await?,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Stats;
 use crate::grpc::SlowCall;
-use crate::log::Moment;
+use crate::log::TimeValue;
 use reeve_api::etcdserverpb::kv_methods;
 use reeve_duration::format_duration;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -46,8 +46,8 @@ pub(super) fn log_trace(call: &SlowCall<'_>, stats: &Stats) {
         "operation" => operation,
         "detail" => format!("{{{}}}", stats.content),
         "duration" => call.took,
-        "start" => Moment(end.checked_sub(call.took).unwrap_or(end)),
-        "end" => Moment(end),
+        "start" => TimeValue(end.checked_sub(call.took).unwrap_or(end)),
+        "end" => TimeValue(end),
         "steps" => &steps,
         "step_count" => steps.len(),
     );

@@ -11,7 +11,7 @@ use crate::services::pinned_read::PinnedRead;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::{Interval, Refusal};
 use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchScan};
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -121,7 +121,7 @@ impl Observer for Gatherer<'_, '_> {
         self.catch_up.index.is_watched(key)
     }
 
-    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
+    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, PageAccessError> {
         let catch_up = self.catch_up;
         self.matched.clear();
         catch_up.index.find(event.key, |place| {

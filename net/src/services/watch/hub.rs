@@ -24,7 +24,7 @@ use crate::reactor::Signal;
 use crate::sequencer::SequencerHandle;
 use reeve_api::etcdserverpb::{self as pb, ResponseHeader};
 use reeve_engine::mvcc::State;
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque, btree_map};
 use std::rc::Rc;
@@ -176,7 +176,7 @@ impl Hub {
         watched: &Watched,
         options: WatchOptions,
         start: i64,
-    ) -> Result<Creation, Stop> {
+    ) -> Result<Creation, PageAccessError> {
         let started_at = Instant::now();
         let mut state = self.state.borrow_mut();
         let state = &mut *state;
@@ -233,7 +233,7 @@ impl Hub {
     }
 
     /// Registers a watcher with the event ring, and returns the current revision.
-    fn register_watcher(&self, state: &mut HubState) -> Result<i64, Stop> {
+    fn register_watcher(&self, state: &mut HubState) -> Result<i64, PageAccessError> {
         let is_first_watcher = state.watchers.is_empty();
         self.handle.events.add_watcher();
         if is_first_watcher {
@@ -350,7 +350,7 @@ impl Hub {
         self.charge.borrow_mut().set(bytes);
     }
 
-    fn current_revision(&self) -> Result<i64, Stop> {
+    fn current_revision(&self) -> Result<i64, PageAccessError> {
         let store = self.handle.store();
         let view = store.view();
         State::load(&view).map(|state| state.revision)
@@ -415,7 +415,7 @@ impl Hub {
     ///
     /// # Errors
     /// The page with the current revision is not in memory.
-    pub(super) fn header(&self) -> Result<ResponseHeader, Stop> {
+    pub(super) fn header(&self) -> Result<ResponseHeader, PageAccessError> {
         Ok(self.handle.header(self.current_revision()?))
     }
 }

@@ -91,7 +91,7 @@ fn a_new_watch_waits_for_the_page_with_the_current_revision() {
     let store = cold_store(&mut disk, &folder.path().join("pages"));
     let hub = hub(&store);
     let mut state = hub.state.borrow_mut();
-    let Err(Stop::NeedPages(faults)) = hub.register_watcher(&mut state) else {
+    let Err(PageAccessError::NeedPages(faults)) = hub.register_watcher(&mut state) else {
         panic!("the page must not be in memory");
     };
     assert!(

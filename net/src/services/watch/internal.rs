@@ -67,8 +67,8 @@ impl InternalWatch {
     pub(crate) async fn add(&self, watched: Watched, from: i64) -> Result<(), Status> {
         let options = WatchOptions::default();
         let OpenStream { hub, number } = &self.stream;
-        while let Err(stop) = hub.create(*number, 0, &watched, options, from) {
-            hub.handle().resolve(stop).await?;
+        while let Err(error) = hub.create(*number, 0, &watched, options, from) {
+            hub.handle().resolve(error).await?;
         }
         Ok(())
     }

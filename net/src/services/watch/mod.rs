@@ -32,7 +32,7 @@ use prost::Message;
 use reeve_api::etcdserverpb::{
     self as pb, watch_create_request::FilterType, watch_methods, watch_request::RequestUnion,
 };
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use watcher::WatchOptions;
@@ -154,8 +154,8 @@ async fn handle_message(
 ) -> Result<(), Status> {
     match decode_streamed::<pb::WatchRequest>("watch", message)?.request_union {
         Some(RequestUnion::CreateRequest(request)) => {
-            while let Err(stop) = create(stream, sink, guard, &request) {
-                stream.hub.handle().resolve(stop).await?;
+            while let Err(error) = create(stream, sink, guard, &request) {
+                stream.hub.handle().resolve(error).await?;
             }
         }
         Some(RequestUnion::CancelRequest(request)) => {
@@ -168,7 +168,10 @@ async fn handle_message(
 }
 
 /// The cancel reason, if the caller may not watch these keys.
-fn refusal(guard: &WatchGuard, request: &pb::WatchCreateRequest) -> Result<Option<String>, Stop> {
+fn refusal(
+    guard: &WatchGuard,
+    request: &pb::WatchCreateRequest,
+) -> Result<Option<String>, PageAccessError> {
     // The empty key stands for the smallest possible key.
     let key = match request.key.as_ref() {
         [] => &[0],
@@ -186,7 +189,7 @@ fn create(
     sink: &Sink,
     guard: &WatchGuard,
     request: &pb::WatchCreateRequest,
-) -> Result<(), Stop> {
+) -> Result<(), PageAccessError> {
     let refuse = |reason: &str| {
         let response = pb::WatchResponse {
             header: Some(stream.hub.header()?),

@@ -8,7 +8,7 @@ use reeve_engine::command::Interval;
 use reeve_engine::mvcc::{
     Budget, Event, Observer, Revision, State, WatchScan, append_previous_pair, with_previous_pair,
 };
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use std::ops::{ControlFlow, RangeInclusive};
 use std::rc::Rc;
 
@@ -21,7 +21,7 @@ pub(super) fn read_previous(
     view: &ReadView<'_>,
     event: &Event<'_>,
     into: &mut Vec<u8>,
-) -> Result<(), Stop> {
+) -> Result<(), PageAccessError> {
     into.clear();
     append_previous_pair(view, &State::load(view)?, event, into)
 }
@@ -40,11 +40,11 @@ impl Prefetcher {
     pub(super) async fn resolve(
         &mut self,
         store: &Rc<StoreReader>,
-        stop: Stop,
+        error: PageAccessError,
         revision: Revision,
         wanted: &dyn Fn(&[u8]) -> bool,
     ) -> Result<(), Failure> {
-        let mut resolving = std::pin::pin!(store.resolve(stop));
+        let mut resolving = std::pin::pin!(store.resolve(error));
         if let Some(outcome) = poll_once(&mut resolving).await {
             return outcome;
         }
@@ -90,16 +90,16 @@ impl Observer for LookAhead<'_, '_> {
         (self.wanted)(key)
     }
 
-    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
+    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, PageAccessError> {
         self.last = event.revision;
         self.bytes += event.message.len();
         match with_previous_pair(self.view, &State::load(self.view)?, event, |pair| {
             pair.value.len()
         }) {
             Ok(length) => self.bytes += length.unwrap_or(0),
-            Err(stop) => {
+            Err(error) => {
                 let store = Rc::clone(self.store);
-                reactor::spawn(async move { store.resolve(stop).await }).detach();
+                reactor::spawn(async move { store.resolve(error).await }).detach();
             }
         }
         Ok(ControlFlow::Continue(()))

@@ -13,7 +13,7 @@ use crate::services::pinned_read::PinnedRead;
 use reeve_engine::btree::ReadView;
 use reeve_engine::command::Interval;
 use reeve_engine::mvcc::{Budget, Event, Observer, Revision, State, Step, WatchScan};
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -80,7 +80,7 @@ impl StreamedEvents {
         partial: &mut Option<(Revision, usize)>,
         limit: usize,
         piece: &mut Vec<u8>,
-    ) -> Result<Step<()>, Stop> {
+    ) -> Result<Step<()>, PageAccessError> {
         // The compacted revision can change only after the pin was released. Even a compaction exactly at the first event's
         // revision removes that event's previous value.
         let compacted = State::load(view)?.compacted;
@@ -124,7 +124,7 @@ impl Observer for Encoder<'_, '_> {
         self.events.group.watched.contains(key)
     }
 
-    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, Stop> {
+    fn take(&mut self, event: &Event<'_>) -> Result<ControlFlow<()>, PageAccessError> {
         let options = self.events.options;
         if !options.passes(event) {
             return Ok(ControlFlow::Continue(()));

@@ -3,7 +3,7 @@
 use super::warm_up::warm_up;
 use super::{Member, Shared, random};
 use crate::bootstrap::command_format;
-use crate::log::Shown;
+use crate::log::DisplayValue;
 use crate::metrics::TimedDisk;
 use crate::sequencer::Pager;
 use crate::storage::{
@@ -72,7 +72,7 @@ impl Member {
             // This is probably a data directory from an early release, which had no bootstrap record, and the disk is too full to
             // add one.
             Err(error) => {
-                crate::warn!("failed to update the bootstrap record", "error" => Shown(error))
+                crate::warn!("failed to update the bootstrap record", "error" => DisplayValue(error))
             }
             Ok(()) => {}
         }

@@ -25,7 +25,7 @@ impl Member {
         let others = || {
             let space = store.store.space();
             let table = space.with_pages(|| MemberTable::load(&store.store));
-            let table = table.map_err(|stop| stop.to_string())?;
+            let table = table.map_err(|error| error.to_string())?;
             let applied = store.checkpoint.applied_index;
             let others = last_known_others(own, table, applied, &mut log.wal, disk);
             others.map_err(|error| error.to_string())
@@ -46,7 +46,7 @@ impl Member {
         }
         let store = &opened.store;
         let table = store.space().with_pages(|| MemberTable::load(store));
-        let members = table.map_err(|stop| stop.to_string())?.members;
+        let members = table.map_err(|error| error.to_string())?.members;
         let is_new_learner =
             |member: &&MemberRecord| member.learner && member.client_urls.is_empty();
         let new_learners = members.values().filter(is_new_learner).count();
@@ -62,7 +62,7 @@ impl Member {
         initial_check::hash(&opened.store.reader(), opened.store.space()).map(Some)
     }
 
-    /// Compares the stored hash with those of the peers. Blocks.
+    /// Compares the local store's KV hash with those of the peers. Blocks.
     pub(super) fn check_with_peers(
         &self,
         node: &Node<TimedDisk>,

@@ -2,7 +2,7 @@
 
 use super::{Member, random};
 use crate::config::REEVE_VERSION;
-use crate::log::Shown;
+use crate::log::DisplayValue;
 use crate::metrics::TimedDisk;
 use crate::peer::{HttpHandler, LinkOptions, Links, PeerPort};
 use crate::reactor::{self, NameResolver, StopSignal};
@@ -125,7 +125,7 @@ impl Member {
         }
         if let Err(failure) = fence::mark(self.directory(), &error.to_string()) {
             // The next corruption check will detect the divergence again.
-            crate::error!("failed to write the fence marker to the data directory", "error" => Shown(failure));
+            crate::error!("failed to write the fence marker to the data directory", "error" => DisplayValue(failure));
         }
     }
 }

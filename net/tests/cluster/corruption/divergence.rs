@@ -9,7 +9,7 @@ use reeve_engine::apply::{Applier, ApplyTask};
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::command::{Body, Encoder, Header, Put};
 use reeve_engine::disk::{FileDisk, Operation};
-use reeve_engine::mvcc::{Answer, Budget, Events, State, Step};
+use reeve_engine::mvcc::{Budget, Events, ResponseMode, State, Step};
 use reeve_engine::pages::{MappedSource, WritePlan, blocking};
 
 use super::{await_listed, run};
@@ -53,7 +53,7 @@ fn inject_write(pages: &Path) {
     let (index, term) = (before.applied_index, before.applied_term);
     let command = command.expect("invalid command");
     let mut task =
-        ApplyTask::new(index + 1, term, &command, Answer::Unwanted).expect("invalid command");
+        ApplyTask::new(index + 1, term, &command, ResponseMode::Unwanted).expect("invalid command");
     let step = space.with_pages(|| {
         let mut events = Events::new();
         task.step(

@@ -33,11 +33,11 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
     disk.limit(FAILING_IOPS);
     let since = Instant::now();
     let is_transfer_line = |line: &String| line.contains("transferring leadership to");
-    let handed_over = cluster.members[leader]
+    let has_transferred = cluster.members[leader]
         .stderr
         .wait(RECOVERY_TIMEOUT, |lines| lines.iter().any(is_transfer_line));
     assert!(
-        handed_over,
+        has_transferred,
         "leadership was not transferred:\n{}",
         cluster.printed()
     );

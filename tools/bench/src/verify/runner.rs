@@ -115,7 +115,7 @@ fn write_history(path: &std::path::Path, history: &History) -> BenchResult<()> {
 struct Shared<'a> {
     options: &'a VerifyOptions,
     target: &'a Target,
-    ends_at: Nanos,
+    end_time: Nanos,
     stop: &'a AtomicBool,
     clients_done: AtomicBool,
     newest_revision: AtomicU64,
@@ -124,7 +124,7 @@ struct Shared<'a> {
 
 impl Shared<'_> {
     fn over(&self) -> bool {
-        now() >= self.ends_at || self.stop.load(Ordering::Relaxed)
+        now() >= self.end_time || self.stop.load(Ordering::Relaxed)
     }
 
     fn push(&self, operation: Operation) {
@@ -162,7 +162,7 @@ pub(super) fn record(
     let shared = Shared {
         options,
         target: &servers.target,
-        ends_at: now() + nanos(options.duration),
+        end_time: now() + nanos(options.duration),
         stop,
         clients_done: AtomicBool::new(false),
         newest_revision: AtomicU64::new(0),
@@ -412,7 +412,7 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
         };
         let ended = client.watch(
             |out| requests::watch_create(out, prefix, &prefix_end(prefix), from, false),
-            |message| take_events(message, &mut changes),
+            |message| record_events(message, &mut changes),
             |events| {
                 if !shared.clients_done.load(Ordering::Relaxed) {
                     return true;
@@ -428,7 +428,7 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
     (changes, caught_up)
 }
 
-fn take_events(message: &[u8], changes: &mut Vec<Change>) -> i64 {
+fn record_events(message: &[u8], changes: &mut Vec<Change>) -> i64 {
     for (deletion, key) in responses::watch_events(message) {
         changes.push(Change {
             key: text(key.key),

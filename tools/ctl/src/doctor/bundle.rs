@@ -43,8 +43,11 @@ fn archive(
     add("report.json", json.as_bytes())?;
     let own = format!("reevectl {}\n", env!("CARGO_PKG_VERSION"));
     add("version.txt", own.as_bytes())?;
-    for Member { id, pages, .. } in &cluster_state.members {
-        for (name, page) in pages {
+    for Member {
+        id, http_responses, ..
+    } in &cluster_state.members
+    {
+        for (name, page) in http_responses {
             match page {
                 Ok(page) => add(&format!("{id:x}/{name}"), page.as_bytes())?,
                 Err(error) => add(&format!("{id:x}/{name}.error"), error.as_bytes())?,

@@ -95,7 +95,7 @@ pub(crate) async fn read_pages(
 ) {
     let http = match http {
         Ok(http) => http,
-        Err(reason) => return member.pages.push(("metrics", Err(reason))),
+        Err(reason) => return member.http_responses.push(("metrics", Err(reason))),
     };
     member.certificates = http.certificates().await;
     for &name in names {
@@ -105,9 +105,11 @@ pub(crate) async fn read_pages(
             date: Some(date), ..
         }) = &page
         {
-            member.clock = Some(clock_offset(*date, started.0, started.1.elapsed()));
+            member.clock_offset_seconds = Some(clock_offset(*date, started.0, started.1.elapsed()));
         }
-        member.pages.push((name, page.map(|page| page.body)));
+        member
+            .http_responses
+            .push((name, page.map(|page| page.body)));
     }
 }
 

@@ -485,7 +485,7 @@ pub(crate) struct Check {
     /// Workload size: s(small), m(medium), l(large), xl(xLarge)
     #[arg(long, default_value = "s")]
     pub(crate) load: String,
-    /// Prefix for the test keys; must be unused, and is deleted afterwards
+    /// Prefix for the test keys. No keys may exist under it; the test keys are deleted afterwards
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) prefix: String,
     /// Compact the store afterwards

@@ -25,7 +25,7 @@ const FULL_WAL_DIVISOR: u64 = 16;
 /// Under client load, defragmentation moves at most `dirty_bytes` divided by this between two checkpoints.
 const MOVED_DIVISOR: u64 = 4;
 
-/// Between two checkpoints, a thorough compaction sweep (one that removes all compacted rows) copies the store's size divided by
+/// Between two checkpoints, a full compaction sweep (one that removes all compacted rows) copies the store's size divided by
 /// this.
 const SWEPT_DIVISOR: u64 = 64;
 
@@ -56,7 +56,7 @@ pub(super) struct Inputs {
     pub(super) entries_since_older: u64,
     /// Bytes that defragmentation has moved; 0 unless it has to yield to client writes.
     pub(super) moved_bytes: u64,
-    /// Bytes that a thorough sweep has copied; 0 while the disk is full.
+    /// Bytes that a full sweep has copied; 0 while the disk is full.
     pub(super) swept_bytes: u64,
     /// Nothing was appended for `quiet_ms`.
     pub(super) is_idle: bool,
@@ -135,7 +135,7 @@ pub(super) fn move_limit(options: &CheckpointOptions) -> u64 {
     (options.dirty_bytes / MOVED_DIVISOR).max(1)
 }
 
-/// Bytes that a thorough sweep may copy before it waits for a checkpoint. The sweep copies a whole leaf to remove one compacted
+/// Bytes that a full sweep may copy before it waits for a checkpoint. The sweep copies a whole leaf to remove one compacted
 /// row, and the old leaf is freed two checkpoints later. Without a limit, the file would grow by the size of the history.
 pub(super) fn sweep_limit(
     options: &CheckpointOptions,

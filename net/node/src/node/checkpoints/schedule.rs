@@ -80,7 +80,7 @@ impl<D: Disk> Node<D> {
         }
     }
 
-    /// Whether a thorough sweep has to wait for a checkpoint to start.
+    /// Whether a full sweep has to wait for a checkpoint to start.
     pub(in crate::node) fn is_over_sweep_limit(&self) -> bool {
         let (used, unsettled) = (self.store.used_bytes(), self.store.unsettled_bytes());
         self.throttled_sweep_bytes()

@@ -23,31 +23,31 @@ impl<D: Disk> Node<D> {
         self.pipeline.applier().alarms()
     }
 
-    /// Forgets the check results behind disarmed alarms, so that those results do not raise the alarms again. If an operator has
+    /// When an alarm is disarmed, clears the check result that raised it, so that it is not raised again. If an operator has
     /// disarmed the alarm with ID 0, this leader does not raise it again for the same set of members, because the operator has
     /// chosen to continue with them.
-    pub(super) fn note_ended_alarms(&mut self) {
-        for alarm in self.pipeline.take_ended_alarms() {
+    pub(super) fn handle_disarmed_alarms(&mut self) {
+        for alarm in self.pipeline.take_disarmed_alarms() {
             if alarm.kind != CORRUPT {
                 continue;
             }
             self.corruption_checks.differing.remove(&alarm.member);
             if alarm.member == UNKNOWN_MEMBER
-                && self.corruption_checks.result == CheckResult::Undecided
+                && self.corruption_checks.result == CheckResult::NoMajority
             {
-                self.corruption_checks.result = CheckResult::Unknown;
+                self.corruption_checks.result = CheckResult::NoResult;
                 self.corruption_checks.disarmed_split =
                     std::mem::take(&mut self.corruption_checks.split);
             }
         }
     }
 
-    /// Proposes alarms for the leader's results. If a proposal is lost in a leader change, the next leader knows the reported
-    /// members and proposes the missing alarms.
+    /// Proposes alarms for the leader's results. If a proposal is lost in a leader change, the next leader also knows which
+    /// members were reported as diverged, and proposes the missing alarms.
     pub(super) fn propose_alarms(&mut self, turn: &mut Turn) {
         let corruption_checks = &self.corruption_checks;
         let has_results = !corruption_checks.differing.is_empty()
-            || corruption_checks.result != CheckResult::Unknown;
+            || corruption_checks.result != CheckResult::NoResult;
         if !has_results
             || corruption_checks.tick < corruption_checks.alarms_due
             || self.agreed_format() < ALARM_FORMAT
@@ -75,9 +75,13 @@ impl<D: Disk> Node<D> {
     fn missing_alarms(&self) -> Vec<AlarmChange> {
         let alarms = self.alarms();
         let cause = AlarmCause::Comparison;
-        let change = |member, ends| {
+        let change = |member, disarm| {
             let alarm = corrupt(member);
-            AlarmChange { alarm, cause, ends }
+            AlarmChange {
+                alarm,
+                cause,
+                ends: disarm,
+            }
         };
         let mut changes: Vec<AlarmChange> = self
             .differing_members()

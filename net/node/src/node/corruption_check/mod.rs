@@ -46,11 +46,11 @@ const UNKNOWN_MEMBER: MemberId = 0;
 enum CheckResult {
     /// No check has finished, or too few members responded.
     #[default]
-    Unknown,
+    NoResult,
     /// A majority of voters has the same digest.
     Majority,
     /// Members differ, and no digest has a majority.
-    Undecided,
+    NoMajority,
 }
 
 /// This member's state in the corruption checks.
@@ -165,8 +165,8 @@ impl<D: Disk> Node<D> {
     /// The members known to differ from the majority; normally empty. ID 0 means that members differ and there is no majority. This
     /// is in-memory state; the replicated result is in [`alarms`](Self::alarms).
     pub fn differing_members(&self) -> impl Iterator<Item = MemberId> + '_ {
-        let is_undecided = self.corruption_checks.result == CheckResult::Undecided;
-        let unknown = is_undecided.then_some(UNKNOWN_MEMBER);
+        let has_no_majority = self.corruption_checks.result == CheckResult::NoMajority;
+        let unknown = has_no_majority.then_some(UNKNOWN_MEMBER);
         let listed = self.corruption_checks.differing.iter().copied();
         unknown.into_iter().chain(listed)
     }
@@ -186,7 +186,7 @@ impl<D: Disk> Node<D> {
     /// Responds to digest requests, and starts or continues a check.
     pub(crate) fn check_corruption(&mut self, turn: &mut Turn) {
         self.serve_digest_requests(turn);
-        self.note_ended_alarms();
+        self.handle_disarmed_alarms();
         turn.notices.append(&mut self.corruption_checks.warnings);
         let corruption_checks = &mut self.corruption_checks;
         if !corruption_checks.differing.is_empty() {
@@ -197,7 +197,7 @@ impl<D: Disk> Node<D> {
         }
         if !self.raft.is_leader() {
             corruption_checks.check = None;
-            corruption_checks.result = CheckResult::Unknown;
+            corruption_checks.result = CheckResult::NoResult;
             corruption_checks.disarmed_split.clear();
             self.advance_confirmation(turn);
             return;
@@ -303,7 +303,7 @@ impl<D: Disk> Node<D> {
         }
         if is_over {
             let is_conclusive =
-                self.corruption_checks.result != CheckResult::Undecided && check.listed.is_empty();
+                self.corruption_checks.result != CheckResult::NoMajority && check.listed.is_empty();
             if !is_conclusive {
                 // Check again soon: an unresponsive member may come back, and a report may have been lost.
                 let recheck_tick = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
@@ -332,9 +332,9 @@ impl<D: Disk> Node<D> {
             return;
         }
         corruption_checks.split = split;
-        let previous = std::mem::replace(&mut corruption_checks.result, CheckResult::Undecided);
+        let previous = std::mem::replace(&mut corruption_checks.result, CheckResult::NoMajority);
         // Log the disagreement only once, although every check finds it again.
-        if previous != CheckResult::Undecided {
+        if previous != CheckResult::NoMajority {
             turn.notices.push(format!(
                 "members differ from each other at entry {}, and no digest has a majority, so the correct state is \
                  unknown: {}",

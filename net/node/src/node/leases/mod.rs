@@ -215,7 +215,7 @@ impl LeaseRequests {
     }
 
     /// Queues the due local requests for this member, which is the leader.
-    fn take_own(&mut self) {
+    fn queue_local_requests(&mut self) {
         for (number, request) in self.take_due() {
             self.arrived.push(LeaderRequest {
                 requester: Requester::Here(number),
@@ -253,7 +253,7 @@ impl<D: Disk> Node<D> {
                 self.forward_lease_requests(leader, turn);
             }
         } else if self.lessor.is_primary() {
-            self.lease_requests.take_own();
+            self.lease_requests.queue_local_requests();
             self.process_lease_requests(now_ms);
         }
     }

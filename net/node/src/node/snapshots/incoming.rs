@@ -14,7 +14,7 @@ use crate::phrases::SNAPSHOT_NOT_STORED;
 use reeve_engine::disk::{Completion, Disk, DiskError};
 use reeve_engine::lease::{Lessor, LessorLoad, LessorOptions};
 use reeve_engine::mvcc::{Budget, Step};
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use reeve_engine::snapshot::{BuildError, BuildStatus, BuilderOptions, SnapshotBuilder};
 use reeve_raft::{Body, MemberId, Message, SnapshotPoint, StepError};
 use std::collections::BTreeMap;
@@ -412,10 +412,10 @@ impl<D: Disk> Node<D> {
             Ok(Step::Done(())) => {}
             Ok(_) => return Ok(()),
             // Blocking is acceptable, because these pages were just written.
-            Err(Stop::NeedPages(faults)) => {
+            Err(PageAccessError::NeedPages(faults)) => {
                 return store.space().load_pages(&faults).map_err(NodeError::Damage);
             }
-            Err(stop) => return Err(NodeError::from_stop(stop)),
+            Err(error) => return Err(NodeError::from_page_error(error)),
         }
         let lessor = std::mem::replace(
             lessor,

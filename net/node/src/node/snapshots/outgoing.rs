@@ -13,7 +13,7 @@ use crate::node_message::{NodeMessage, encode_node_message};
 use bytes::Bytes;
 use reeve_engine::btree::{Pinned, Reader};
 use reeve_engine::disk::Disk;
-use reeve_engine::pages::Stop;
+use reeve_engine::pages::PageAccessError;
 use reeve_engine::snapshot::SnapshotReader;
 use reeve_raft::{LogPoint, MemberId, PeerPhase, PeerStatus, SnapshotPoint};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -162,7 +162,7 @@ impl OutgoingSnapshot {
         options: &SnapshotOptions,
         allowance: &mut u64,
         node_messages: &mut Vec<NodeMessage>,
-    ) -> Result<PauseReason, Stop> {
+    ) -> Result<PauseReason, PageAccessError> {
         let is_first_unacknowledged = self
             .unacknowledged
             .front()
@@ -179,12 +179,12 @@ impl OutgoingSnapshot {
                 };
                 match self.stream.step(&view, options.part_bytes, &mut bytes) {
                     Ok(at_eof) => self.at_eof = at_eof,
-                    Err(Stop::NeedPages(faults)) if bytes.is_empty() => {
+                    Err(PageAccessError::NeedPages(faults)) if bytes.is_empty() => {
                         return Ok(PauseReason::Pages(faults));
                     }
                     // Send the bytes already read before waiting for pages.
-                    Err(Stop::NeedPages(_)) => {}
-                    Err(stop) => return Err(stop),
+                    Err(PageAccessError::NeedPages(_)) => {}
+                    Err(error) => return Err(error),
                 }
                 self.rest = bytes.into();
             }
@@ -360,7 +360,7 @@ impl<D: Disk> Node<D> {
                     break;
                 }
                 Ok(PauseReason::Unpinned) => unpinned.push((sending.peer, sending.id)),
-                Err(stop) => return Err(NodeError::from_stop(stop)),
+                Err(error) => return Err(NodeError::from_page_error(error)),
             }
         }
         for (peer, id) in unpinned {

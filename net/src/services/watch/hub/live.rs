@@ -73,7 +73,7 @@ impl Hub {
         let events = batch
             .events
             .as_ref()
-            .filter(|events| !has_gap && events.oversized().is_empty());
+            .filter(|events| !has_gap && events.omitted_revisions().is_empty());
         let Some(events) = events else {
             if is_planted(Bug::RingGapIgnored) {
                 return;
@@ -139,12 +139,12 @@ impl Hub {
         loop {
             let store = self.handle.store();
             let outcome = read_previous(&store.view(), event, &mut scratch.previous);
-            let Err(stop) = outcome else {
+            let Err(error) = outcome else {
                 return Ok(());
             };
             scratch
                 .prefetcher
-                .resolve(&store, stop, event.revision, &wanted)
+                .resolve(&store, error, event.revision, &wanted)
                 .await?;
         }
     }

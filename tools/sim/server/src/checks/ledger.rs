@@ -68,7 +68,7 @@ impl Ledger {
     pub(crate) fn follow(&mut self, reader: &Reader) -> Result<i64, String> {
         let space = reader.space();
         let state = space.with_pages(|| State::load(&reader.view()));
-        let last = state.map_err(|stop| stop.to_string())?.revision;
+        let last = state.map_err(|error| error.to_string())?.revision;
         if last <= self.revision() || self.is_frozen {
             return Ok(last);
         }
