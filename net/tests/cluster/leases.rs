@@ -20,7 +20,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::http1::Http;
 use reeve_testing::http2::{self, frame};
 use reeve_testing::server::Launch;
-use reeve_testing::{env_number, notice, programs, run, scheduler};
+use reeve_testing::{env_number, notice, run, scheduler};
 
 const TTL: Duration = Duration::from_secs(10);
 /// Leases that are granted concurrently.

@@ -76,7 +76,7 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     let end = Instant::now() + PROMOTION_TIMEOUT;
     let is_voter = |line: &&str| line.ends_with("false");
     while list().lines().filter(is_voter).count() < 3 {
-        let state = || format!("{}\n{}", list(), cluster.printed());
+        let mut state = || format!("{}\n{}", list(), cluster.printed());
         assert!(Instant::now() < end, "timed out: {}", state());
         std::thread::sleep(Duration::from_millis(100));
     }
