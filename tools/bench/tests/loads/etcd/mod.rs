@@ -65,7 +65,7 @@ impl Etcd {
             .args(["--listen-peer-urls", &peer_url])
             .args(["--initial-advertise-peer-urls", &peer_url])
             .args(["--initial-cluster", &format!("default={peer_url}")])
-            .args(["--log-level", "error"])
+            .args(["--log-level", "fatal"])
             .args(flags)
             .spawn()
             .unwrap();
