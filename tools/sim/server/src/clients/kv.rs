@@ -46,6 +46,11 @@ impl Client {
                 history.check_response(invocation, &request, response);
                 return Some(header.revision);
             }
+            // A write that returns several large values can exceed the response limit, which is small in a simulated member.
+            Err(failure) if failure.message.contains("its response exceeds") => {
+                let mut history = world.history.borrow_mut();
+                history.record_in_doubt(invocation, request);
+            }
             Err(failure) => {
                 let expected = self.expected_errors(&invocation, &request);
                 if self.check_expected_error("a KV request", &failure, &expected)
