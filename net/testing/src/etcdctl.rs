@@ -6,6 +6,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::timeouts;
+
 /// Time limit for one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,6 +57,16 @@ impl Etcdctl {
             stderr: stderr.join().expect("the thread panicked"),
             code: status.and_then(|status| status.code()),
         }
+    }
+
+    /// Runs a command that the server must respond to, with long timeouts. Panics if it times out.
+    #[track_caller]
+    pub fn request(&self, arguments: &[String]) -> CommandOutput {
+        let mut all = timeouts::CLIENT_FLAGS.map(String::from).to_vec();
+        all.extend_from_slice(arguments);
+        let output = self.run(&all, "");
+        timeouts::assert_no_timeout(output.code, &output.stderr);
+        output
     }
 
     /// Starts a command in the background.

@@ -1,6 +1,6 @@
 //! Support for tests that run servers: processes, clients, certificates, and comparisons with etcd.
 //!
-//! The test targets in `net/tests` share this crate. It does not depend on `reeve-net`.
+//! The test targets in `net/tests` and those of the proxy and the tools share this crate. It does not depend on `reeve-net`.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -26,6 +26,7 @@ pub mod session;
 pub mod slow_disk;
 pub mod small_disk;
 mod target;
+pub mod timeouts;
 pub mod watch;
 
 use std::io::Write as _;

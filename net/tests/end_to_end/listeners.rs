@@ -210,11 +210,10 @@ fn ports_for_metrics_and_http_speak_tls() {
 }
 
 /// Whether the port serves HTTP/1.
-fn speaks_http(port: u16) -> bool {
+fn speaks_http(port: u16, timeout: Duration) -> bool {
     let mut socket = TcpStream::connect(endpoint(port)).expect("failed to connect");
-    let max_wait = Some(Duration::from_secs(10));
     socket
-        .set_read_timeout(max_wait)
+        .set_read_timeout(Some(timeout))
         .expect("failed to set the read timeout");
     let request = b"GET /version HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
     let mut response = Vec::new();
@@ -224,14 +223,14 @@ fn speaks_http(port: u16) -> bool {
 }
 
 /// Whether the port serves gRPC.
-fn speaks_grpc(port: u16) -> bool {
+fn speaks_grpc(port: u16, timeout: Duration) -> bool {
     run(async {
-        let connected = Client::try_connect(&endpoint(port), Duration::from_secs(2)).await;
+        let connected = Client::try_connect(&endpoint(port), timeout).await;
         let Ok(mut client) = connected else {
             return false;
         };
         let put = client.put(b"key", b"value");
-        let put = tokio::time::timeout(Duration::from_secs(5), put).await;
+        let put = tokio::time::timeout(timeout, put).await;
         matches!(put, Ok(Ok(_)))
     })
 }
@@ -245,12 +244,12 @@ fn http_and_grpc_can_use_separate_ports() {
         let url = format!("--listen-client-http-urls=http://127.0.0.1:{http}");
         let server = Launch::program(program.clone()).argument(url).start();
         let calls = server.client_port();
-        let both = |port| (speaks_grpc(port), speaks_http(port));
-        assert_eq!(
-            (both(calls), both(http)),
-            ((true, false), (false, true)),
-            "{name}"
-        );
+        // A port may ignore a protocol that it does not serve.
+        let (long, short) = (Duration::from_secs(60), Duration::from_secs(10));
+        assert!(speaks_grpc(calls, long), "{name}");
+        assert!(!speaks_http(calls, short), "{name}");
+        assert!(!speaks_grpc(http, short), "{name}");
+        assert!(speaks_http(http, long), "{name}");
         // The gateway is served on the HTTP port.
         let mut client = Http::connect(&endpoint(http));
         let read = client.request("POST", "/v3/kv/range", &[], r#"{"key":"a2V5"}"#);

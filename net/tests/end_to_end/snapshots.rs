@@ -32,7 +32,7 @@ fn run_etcdctl(etcdctl: &Etcdctl, command: &str) -> String {
         stdout,
         stderr,
         code,
-    } = etcdctl.run(&arguments, "");
+    } = etcdctl.request(&arguments);
     let stderr = String::from_utf8_lossy(&stderr);
     assert_eq!(code, Some(0), "{command}: {stderr}");
     String::from_utf8(stdout).expect("invalid UTF-8")

@@ -39,7 +39,7 @@ fn within_its_own_network() {
     run(async {
         for host in ["127.0.0.1", "[::1]"] {
             let endpoint = format!("{host}:{port}");
-            let client = Client::try_connect(&endpoint, Duration::from_secs(10)).await;
+            let client = Client::try_connect(&endpoint, Duration::from_secs(60)).await;
             let mut client = client.unwrap_or_else(|error| panic!("{host}: {error}"));
             client.put(b"key", b"value").await.expect("put failed");
         }
@@ -62,7 +62,7 @@ fn http2debug_logs_the_authority_header() {
         server.endpoint()
     );
     let is_logged = |lines: &[String]| lines.iter().any(|logged| logged.ends_with(&line));
-    assert!(server.stderr.wait(Duration::from_secs(10), is_logged));
+    assert!(server.stderr.wait(Duration::from_secs(60), is_logged));
     let lines = server.stderr.lines_so_far().concat();
     assert!(
         !lines.contains("secret") || !under_test_is_reeve(),

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use reeve_testing::http1::{Http, HttpResponse};
 use reeve_testing::server::Server;
+use reeve_testing::timeouts;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
@@ -28,6 +29,13 @@ pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     while !holds() {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[track_caller]
+fn assert_no_timeout(response: &HttpResponse) {
+    if response.status >= 500 && timeouts::is_timeout_error(&response.body) {
+        panic!("timed out: {response:?}");
     }
 }
 
@@ -81,6 +89,7 @@ impl Client {
     /// A keys request that must succeed.
     pub fn ok(&mut self, method: &str, key: &str, form: &str) -> Value {
         let response = self.keys(method, key, form);
+        assert_no_timeout(&response);
         assert!(response.status < 300, "{method} {key}: {response:?}");
         json(&response)
     }
@@ -88,6 +97,7 @@ impl Client {
     /// The `errorCode` of a keys request that must fail.
     pub fn error(&mut self, method: &str, key: &str, form: &str) -> u64 {
         let response = self.keys(method, key, form);
+        assert_no_timeout(&response);
         let code = json(&response)["errorCode"].as_u64();
         code.unwrap_or_else(|| panic!("{method} {key}: {response:?}"))
     }
@@ -95,6 +105,7 @@ impl Client {
     /// A request to the JSON gateway that must succeed.
     pub fn v3(&mut self, path: &str, request: Value) -> Value {
         let response = self.request("POST", &format!("/v3/{path}"), &request.to_string());
+        assert_no_timeout(&response);
         assert_eq!(response.status, 200, "{path}: {response:?}");
         json(&response)
     }

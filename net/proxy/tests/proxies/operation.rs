@@ -7,6 +7,7 @@ use reeve_api::etcdserverpb::{
     MemberListRequest, MemberListResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     auth_methods, cluster_methods, kv_methods, lease_methods,
 };
+use reeve_testing::timeouts;
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -30,6 +31,7 @@ fn etcdctl(address: &str, args: &[&str]) -> Output {
     let mut command = Command::new(etcd("etcdctl").unwrap());
     command
         .arg(format!("--endpoints={address}"))
+        .args(timeouts::client_flags(args))
         .args(args)
         .output()
         .unwrap()

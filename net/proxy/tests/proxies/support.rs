@@ -2,11 +2,10 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
+use reeve_testing::{ports, timeouts};
 use std::fs::File;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio_stream::Stream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -28,16 +27,7 @@ pub fn wait_for<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
 
 /// Returns a free port that no other test receives.
 pub fn port() -> u16 {
-    static ALLOCATED: Mutex<Vec<u16>> = Mutex::new(Vec::new());
-    let mut allocated = ALLOCATED.lock().unwrap();
-    loop {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        if !allocated.contains(&port) {
-            allocated.push(port);
-            return port;
-        }
-    }
+    ports::free()
 }
 
 /// The path of an etcd binary, or `None` if it was not built. The test is then skipped, unless `REEVE_REQUIRE_ORACLE` is set.
@@ -96,6 +86,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        timeouts::report_crash(&mut self.child);
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -12,6 +12,7 @@ use super::order;
 use super::script::{Action, Script, Step};
 use crate::etcdctl::{Background, CommandOutput, Etcdctl};
 use crate::server::Server;
+use crate::timeouts;
 
 /// How long the `@` and `=` steps wait. A timeout shows up as a difference between the transcripts.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,6 +111,10 @@ pub trait Subject {
     fn names(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
+    /// Flags to insert before the arguments of a command.
+    fn client_flags(&self, _arguments: &[String]) -> &'static [&'static str] {
+        &[]
+    }
     /// Performs a `%` step.
     fn perform(&mut self, what: &str);
     /// Panics if a server has exited unexpectedly.
@@ -128,6 +133,10 @@ impl Subject for Server {
         mask
     }
 
+    fn client_flags(&self, arguments: &[String]) -> &'static [&'static str] {
+        timeouts::client_flags(arguments)
+    }
+
     fn perform(&mut self, what: &str) {
         panic!("unknown step for a single server: {what}");
     }
@@ -140,7 +149,7 @@ impl Subject for Server {
 /// The cluster ID and member ID that each endpoint reports.
 pub fn headers(etcdctl: &Etcdctl) -> Vec<(u64, u64)> {
     let words = ["endpoint", "status", "-w", "json"].map(String::from);
-    let response = etcdctl.run(&words, "");
+    let response = etcdctl.request(&words);
     let statuses: serde_json::Value = serde_json::from_slice(&response.stdout)
         .unwrap_or_else(|error| panic!("endpoint status: {error}: {response:?}"));
     let statuses = statuses.as_array().expect("not a JSON array");
@@ -212,14 +221,16 @@ impl<S: Subject> Run<S> {
         match &step.action {
             Action::Run { words, input } => {
                 let words = self.filled(words);
-                let mut response = self.etcdctl.run(&words, &self.fill(input));
+                let mut response = self
+                    .etcdctl
+                    .run(&self.with_flags(&words), &self.fill(input));
                 response.stdout = order::normalized(&words, response.stdout);
                 self.last = String::from_utf8_lossy(&response.stdout).into_owned();
                 return Some(response);
             }
             Action::Name { name, pattern } => self.name(step.line, name, pattern),
             Action::Start { name, words } => {
-                let started = self.etcdctl.start(&self.filled(words));
+                let started = self.etcdctl.start(&self.with_flags(&self.filled(words)));
                 self.background.insert(name.clone(), started);
             }
             Action::Feed { name, input } => {
@@ -309,6 +320,13 @@ impl<S: Subject> Run<S> {
             text.replace(&format!("{{{name}}}"), value)
         };
         self.names.iter().fold(text.to_string(), fill)
+    }
+
+    fn with_flags(&self, words: &[String]) -> Vec<String> {
+        let flags = self.subject.client_flags(words).iter();
+        let mut all: Vec<String> = flags.map(|flag| (*flag).to_owned()).collect();
+        all.extend_from_slice(words);
+        all
     }
 
     fn filled(&self, words: &[String]) -> Vec<String> {

@@ -147,7 +147,7 @@ fn the_gateway_rejects_a_certificate_with_a_common_name() {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
             words.push(flag("cacert", &fixture.trusted_ca));
             words.extend(certificate_flags(&root));
-            let done = etcdctl.run(&words, "");
+            let done = etcdctl.request(&words);
             assert_eq!(done.code, Some(0), "{which}: {command}");
         }
         for path in ["/v3/kv/range", "/version"] {

@@ -105,16 +105,29 @@ fn launch(program: PathBuf, files: &Files, arguments: &[String]) -> Launch {
     launch
 }
 
-/// Runs a put with etcdctl, using the URL scheme `scheme`.
-fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> CommandOutput {
-    let etcdctl = Etcdctl {
+fn etcdctl(oracle: &Oracle, server: &Server, scheme: &str) -> Etcdctl {
+    Etcdctl {
         program: oracle.etcdctl(),
         endpoint: format!("{scheme}://{}", server.endpoint()),
-    };
+    }
+}
+
+/// Runs a put that must succeed, using the URL scheme `scheme`.
+fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> CommandOutput {
+    let mut all = reeve_testing::timeouts::CLIENT_FLAGS
+        .map(String::from)
+        .to_vec();
+    all.extend(["put", "k", "v"].map(String::from));
+    all.extend_from_slice(arguments);
+    etcdctl(oracle, server, scheme).run(&all, "")
+}
+
+/// Runs a put that may be rejected. The timeouts are short, because etcdctl retries a rejected handshake until they expire.
+fn try_put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> CommandOutput {
     let command = ["--dial-timeout=2s", "--command-timeout=2s", "put", "k", "v"];
     let mut all: Vec<String> = command.iter().map(|text| (*text).to_owned()).collect();
     all.extend_from_slice(arguments);
-    etcdctl.run(&all, "")
+    etcdctl(oracle, server, scheme).run(&all, "")
 }
 
 /// The etcdctl flags that present this client certificate.
@@ -137,7 +150,11 @@ fn assert_accepts(
     for (which, program) in servers(oracle) {
         let server = start(program, files, arguments);
         for (who, arguments, is_accepted) in clients {
-            let response = put(oracle, &server, "https", arguments);
+            let response = if *is_accepted {
+                put(oracle, &server, "https", arguments)
+            } else {
+                try_put(oracle, &server, "https", arguments)
+            };
             assert_eq!(
                 response.code == Some(0),
                 *is_accepted,
@@ -174,7 +191,7 @@ fn clients_that_trust_the_server_certificate_are_served() {
     assert_accepts(&oracle, &fixture.server, &[], &clients);
     for (which, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &[]);
-        let response = put(&oracle, &server, "http", &right_ca);
+        let response = try_put(&oracle, &server, "http", &right_ca);
         assert_ne!(response.code, Some(0), "{which}: without TLS");
     }
 }
@@ -323,7 +340,7 @@ fn changed_files_are_reloaded_without_a_restart() {
     next.issue(fixture.path(), "server", SERVER);
     next.write(fixture.path());
     let end = Instant::now() + RELOAD_TIMEOUT;
-    while put(&oracle, &server, "https", &second).code != Some(0) {
+    while try_put(&oracle, &server, "https", &second).code != Some(0) {
         assert!(
             Instant::now() < end,
             "timed out: {}",
@@ -331,7 +348,7 @@ fn changed_files_are_reloaded_without_a_restart() {
         );
     }
     assert_ne!(
-        put(&oracle, &server, "https", &first).code,
+        try_put(&oracle, &server, "https", &first).code,
         Some(0),
         "the old ones"
     );
@@ -422,9 +439,8 @@ fn one_port_serves_clients_with_and_without_tls() {
             .start();
         // A client that sends nothing must not hold up the others.
         let _silent = std::net::TcpStream::connect(server.endpoint()).expect("failed to connect");
-        let timeout = "--command-timeout=30s".to_owned();
-        let secure = [timeout.clone(), flag("cacert", &fixture.trusted_ca)];
-        for (scheme, arguments) in [("http", &[timeout][..]), ("https", &secure)] {
+        let secure = [flag("cacert", &fixture.trusted_ca)];
+        for (scheme, arguments) in [("http", &[][..]), ("https", &secure[..])] {
             let response = put(&oracle, &server, scheme, arguments);
             assert_eq!(
                 response.code,

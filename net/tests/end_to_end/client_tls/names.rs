@@ -3,7 +3,7 @@
 use rustls::version::TLS13;
 
 use super::defaults::{chain, is_accepted};
-use super::{CLIENT, Fixture, Subject, certificate_flags, flag, openssl, put, servers, start};
+use super::{CLIENT, Fixture, Subject, certificate_flags, flag, openssl, servers, start, try_put};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{Oracle, under_test, under_test_is_reeve};
 use reeve_testing::{notice, ports};
@@ -64,7 +64,7 @@ fn the_common_name_identifies_the_user() {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
             words.push(flag("cacert", &fixture.trusted_ca));
             words.extend(certificate_flags(files));
-            let response = etcdctl.run(&words, "");
+            let response = etcdctl.request(&words);
             // The server's message is at the end of the line, after the address.
             let error = String::from_utf8_lossy(&response.stderr).into_owned();
             let error = error
@@ -140,7 +140,7 @@ fn revoked_certificates_are_refused_on_every_port() {
         let mut tls_flags = vec![flag("cacert", &fixture.trusted_ca)];
         tls_flags.extend(certificate_flags(&revoked));
         assert_ne!(
-            put(&oracle, &server, "https", &tls_flags).code,
+            try_put(&oracle, &server, "https", &tls_flags).code,
             Some(0),
             "{which}"
         );

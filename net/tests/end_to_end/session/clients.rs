@@ -100,7 +100,7 @@ fn make_mirror_and_snapshot_save_work() {
     });
     let run = |client: &Etcdctl, words: &str| {
         let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        let response = client.run(&words, "");
+        let response = client.request(&words);
         let stderr = String::from_utf8_lossy(&response.stderr);
         assert_eq!(response.code, Some(0), "{words:?}: {stderr}");
         String::from_utf8(response.stdout).expect("invalid UTF-8")

@@ -34,7 +34,7 @@ fn verify_for(duration: &str, keys: &str, endpoint: &str) -> (Output, String) {
             "--clients",
             "4",
         ])
-        .args(["--keys", keys, "--timeout", "2s"])
+        .args(["--keys", keys, "--timeout", "30s"])
         .output()
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -4,8 +4,10 @@
 use crate::servers::{CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command};
 use prost::Message as _;
 use reeve_api::etcdserverpb::ResponseHeader;
+use reeve_testing::timeouts;
 use regex::Regex;
 use std::io::Read as _;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -84,6 +86,13 @@ fn words(line: &str) -> Vec<String> {
         rest = behind.trim_start();
     }
     words
+}
+
+/// Whether a command's endpoints include the test's server. Other commands may be expected to time out.
+fn uses_server(words: &[String]) -> bool {
+    let mentions = |text: &str| words.iter().any(|word| word.contains(text));
+    let has_own_endpoints = mentions("--endpoints") || mentions("make-mirror");
+    !has_own_endpoints || mentions("$server") || mentions("$port")
 }
 
 /// Patterns for output that legitimately differs between two runs.
@@ -192,6 +201,9 @@ impl Pair<'_> {
         if !words.iter().any(|word| word.starts_with("--endpoints")) {
             command.arg(format!("--endpoints={}", self.server.client));
         }
+        if uses_server(words) {
+            command.args(timeouts::client_flags(words));
+        }
         for word in words {
             if word.contains("$next") {
                 self.number += 1;
@@ -206,6 +218,9 @@ impl Pair<'_> {
         } else {
             run_command(command, case.input.as_bytes())
         };
+        if uses_server(words) {
+            timeouts::assert_no_timeout(response.code, &response.stderr);
+        }
         if let Some(found) = self.ids.captures(&response.stdout) {
             found[1].clone_into(&mut self.id);
         }
@@ -236,6 +251,25 @@ impl Pair<'_> {
             self.server.ctl(&format!("member remove {id}"));
         }
         members
+    }
+
+    fn compare_all(&mut self, differences: &mut Vec<String>) {
+        for case in cases() {
+            if case.is_first {
+                let response = self.prepare(&case.words);
+                assert_eq!(response.code, Some(0), "{}: {response:?}", case.words);
+                continue;
+            }
+            if KNOWN_DIFFERENCES
+                .iter()
+                .any(|(words, _)| case.words.starts_with(words))
+            {
+                continue;
+            }
+            for format in &case.formats {
+                self.compare(&case, format, differences);
+            }
+        }
     }
 
     fn compare(&mut self, case: &Case, format: &str, differences: &mut Vec<String>) {
@@ -341,22 +375,8 @@ fn every_command_matches_etcdctl() {
         min_lines: 0,
     };
     let mut differences = Vec::new();
-    for case in cases() {
-        if case.is_first {
-            let response = kv.prepare(&case.words);
-            assert_eq!(response.code, Some(0), "{}: {response:?}", case.words);
-            continue;
-        }
-        if KNOWN_DIFFERENCES
-            .iter()
-            .any(|(words, _)| case.words.starts_with(words))
-        {
-            continue;
-        }
-        for format in &case.formats {
-            kv.compare(&case, format, &mut differences);
-        }
-    }
+    // A timeout must not hide the differences that were found before it.
+    let outcome = catch_unwind(AssertUnwindSafe(|| kv.compare_all(&mut differences)));
     let count = differences.len();
     assert_eq!(
         count,
@@ -364,4 +384,7 @@ fn every_command_matches_etcdctl() {
         "- etcdctl, + reevectl\n\n{}",
         differences.join("\n\n")
     );
+    if let Err(panic) = outcome {
+        resume_unwind(panic);
+    }
 }

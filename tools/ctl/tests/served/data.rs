@@ -1,6 +1,7 @@
 //! Tests of `put --ttl`, `export`, `import`, `backup`, `cp`, `mv` and `del`.
 
 use crate::servers::{Server, command, oracle, run_command, with_each};
+use reeve_testing::timeouts;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 
@@ -86,6 +87,7 @@ fn the_json_output_of_etcdctl_is_imported() {
         server.ctl("put leased 1 --ttl=1000");
         server.run(&["put", "empty", ""]);
         let mut get = command(&etcdctl);
+        get.args(timeouts::CLIENT_FLAGS);
         get.args([
             "--endpoints",
             &server.client,
@@ -95,7 +97,9 @@ fn the_json_output_of_etcdctl_is_imported() {
             "-w",
             "json",
         ]);
-        let (json, before) = (run_command(get, b"").bytes, contents(server));
+        let output = run_command(get, b"");
+        assert_eq!(output.code, Some(0), "{output:?}");
+        let (json, before) = (output.bytes, contents(server));
         server.run(&["del", "", "--prefix"]);
         assert_eq!(
             server.run_with_stdin(&["import"], &json).stdout,
@@ -240,26 +244,24 @@ fn mv_does_not_lose_concurrent_writes() {
     with_each(|server, _| {
         let line = |number| format!("{{\"key\":\"a/{number:04}\",\"value\":\"0\"}}\n");
         let lines: String = (0..10_000).map(line).collect();
-        assert_eq!(
-            server.run_with_stdin(&["import"], lines.as_bytes()).code,
-            Some(0)
-        );
-        let mut moving = None;
-        let mut last = 0;
-        loop {
-            let next = last + 1;
-            let input = format!("ver(\"a/9999\") > \"0\"\n\nput a/9999 {next}\n\n\n");
-            let output = server.run_with_stdin(&["txn"], input.as_bytes()).stdout;
-            if !output.starts_with("SUCCESS") {
-                break;
-            }
-            last = next;
-            moving.get_or_insert_with(|| {
-                let command = server.command(&["mv", "a/", "b/", "--prefix"]);
-                std::thread::spawn(move || run_command(command, b""))
-            });
+        let imported = server.run_with_stdin(&["import"], lines.as_bytes());
+        assert_eq!(imported.code, Some(0), "{imported:?}");
+        let put_if_present = |value: u64| {
+            let input = format!("ver(\"a/9999\") > \"0\"\n\nput a/9999 {value}\n\n\n");
+            let output = server.run_with_stdin(&["txn"], input.as_bytes());
+            assert_eq!(output.code, Some(0), "{output:?}");
+            output.stdout.starts_with("SUCCESS")
+        };
+        let mut last = 1;
+        assert!(put_if_present(last));
+        let command = server.command(&["mv", "a/", "b/", "--prefix"]);
+        let moving = std::thread::spawn(move || run_command(command, b""));
+        // If `mv` fails, the key is never moved.
+        while !moving.is_finished() && put_if_present(last + 1) {
+            last += 1;
         }
-        let moved = moving.unwrap().join().unwrap();
+        let moved = moving.join().unwrap();
+        assert_eq!(moved.code, Some(0), "{moved:?}");
         assert_eq!(moved.stdout, "10000 keys moved\n", "{moved:?}");
         assert_eq!(server.ctl("get b/9999"), format!("b/9999\n{last}\n"));
         assert_eq!(server.ctl("get a/ --prefix"), "");
@@ -277,6 +279,8 @@ fn run_on_terminal(server: &Server, args: &[&str], typed: &str) -> (String, Opti
         .arg(inner.get_program())
         .args(inner.get_args());
     let response = run_command(outer, typed.as_bytes());
+    // The terminal merges stderr into stdout.
+    timeouts::assert_no_timeout(response.code, &response.stdout);
     (response.stdout, response.code)
 }
 

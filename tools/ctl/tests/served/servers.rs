@@ -1,7 +1,7 @@
 //! Test helpers that start Reeve and etcd servers and run `reevectl`.
 
+use reeve_testing::{ports, timeouts};
 use std::io::Write as _;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -97,8 +97,7 @@ pub fn programs() -> Vec<Program> {
 
 /// A URL with an unused port.
 pub fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+    format!("http://127.0.0.1:{}", ports::free())
 }
 
 /// A running server; killed when dropped.
@@ -190,7 +189,7 @@ impl Server {
     /// Waits until the server is ready.
     pub fn wait(&self) {
         let end = Instant::now() + TIMEOUT;
-        while self.run(&["endpoint", "health"]).code != Some(0) {
+        while run_command(self.command(&["endpoint", "health"]), b"").code != Some(0) {
             assert!(Instant::now() < end, "the server did not become ready");
             sleep(Duration::from_millis(20));
         }
@@ -201,6 +200,7 @@ impl Server {
         let mut command = command(env!("CARGO_BIN_EXE_reevectl"));
         command
             .arg(format!("--endpoints={}", self.client))
+            .args(timeouts::client_flags(args))
             .args(args);
         if let Some(ca) = &self.ca {
             command.env("ETCDCTL_CACERT", ca);
@@ -208,14 +208,16 @@ impl Server {
         command
     }
 
-    /// Runs `reevectl`.
+    /// Runs `reevectl`. Panics if it times out.
     pub fn run(&self, args: &[&str]) -> CommandOutput {
         self.run_with_stdin(args, b"")
     }
 
-    /// Runs `reevectl` with `input` on stdin.
+    /// Runs `reevectl` with `input` on stdin. Panics if it times out.
     pub fn run_with_stdin(&self, args: &[&str], input: &[u8]) -> CommandOutput {
-        run_command(self.command(args), input)
+        let output = run_command(self.command(args), input);
+        timeouts::assert_no_timeout(output.code, &output.stderr);
+        output
     }
 
     /// Runs `reevectl` with space-separated arguments, asserts success and returns stdout.
@@ -228,6 +230,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        timeouts::report_crash(&mut self.process);
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

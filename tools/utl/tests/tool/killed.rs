@@ -1,7 +1,7 @@
 //! Migration includes the writes that a killed etcd had only in its WAL.
 
 use crate::populate;
-use crate::running::{Stop, compare, spawn_writers, stage};
+use crate::running::{Stop, await_writes, compare, spawn_writers, stage};
 use crate::servers::{Oracle, Program, Server, reeveutl};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread::{scope, sleep};
@@ -25,6 +25,7 @@ fn the_wal_of_a_killed_etcd_is_replayed() {
         let _stop = Stop(&stop);
         spawn_writers(scope, &url, 5000, &stop, &written);
         sleep(stage());
+        await_writes(&written);
         etcd.kill();
     });
     let from = format!("--from={}", path("etcd").display());

@@ -9,11 +9,12 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::mvccpb::Event;
 use reeve_cli::client::{Client, Connection};
+use reeve_testing::timeouts;
 use std::io::Read as _;
 use std::process::Child;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, scope, sleep};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -23,6 +24,16 @@ pub fn stage() -> Duration {
     seconds.map_or(Duration::from_millis(400), |text| {
         Duration::from_secs_f64(text.parse().unwrap())
     })
+}
+
+/// Waits until the writers have completed 100 more writes. A stalled machine may complete none during a [`stage`].
+pub fn await_writes(written: &AtomicU64) {
+    let target = written.load(Ordering::Relaxed) + 100;
+    let end = Instant::now() + Duration::from_secs(60);
+    while written.load(Ordering::Relaxed) < target {
+        assert!(Instant::now() < end, "timed out waiting for writes");
+        sleep(WRITE_DELAY);
+    }
 }
 
 /// The delay between one writer's writes.
@@ -74,7 +85,7 @@ async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &At
                     .call_decoded(lease_methods::LEASE_GRANT, &request)
                     .await;
                 lease = granted.map_or(0, |response: pb::LeaseGrantResponse| response.id);
-                true
+                lease != 0
             }
             1 => {
                 let request = delete(key(round * 7), key(round * 7 + 5));
@@ -157,11 +168,14 @@ fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
 /// Reads a command's output up to the line that contains `text`.
 fn wait_for(process: &mut Child, text: &str) {
     let (mut message, mut character) = (Vec::new(), [0]);
-    let output = process.stderr.as_mut().unwrap();
     while !message.ends_with(text.as_bytes()) {
+        let output = process.stderr.as_mut().unwrap();
         let length = output.read(&mut character).unwrap();
         let output_so_far = String::from_utf8_lossy(&message);
-        assert!(length > 0, "exited before {text:?}: {output_so_far}");
+        if length == 0 {
+            timeouts::assert_no_timeout(process.wait().unwrap().code(), &message);
+            panic!("exited before {text:?}: {output_so_far}");
+        }
         message.push(character[0]);
     }
 }
@@ -179,7 +193,9 @@ fn end(mut process: Child) -> String {
     output.read_to_string(&mut message).unwrap();
     let errors = process.stderr.as_mut().unwrap();
     errors.read_to_string(&mut complaints).unwrap();
-    assert!(process.wait().unwrap().success(), "{message}{complaints}");
+    let status = process.wait().unwrap();
+    timeouts::assert_no_timeout(status.code(), &complaints);
+    assert!(status.success(), "{message}{complaints}");
     message
 }
 
@@ -198,17 +214,19 @@ impl Drop for Stop<'_> {
 }
 
 /// Interrupts both the migration and etcd while writes continue.
-fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
+fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str], written: &AtomicU64) {
     let follow = |more: &[&str]| {
         let arguments: Vec<&str> = arguments.iter().chain(more).copied().collect();
         spawn_reeveutl(&arguments)
     };
     let revision = |etcd: &Server| number(&etcd.ctl("endpoint status -w json"), "revision");
     sleep(stage());
+    await_writes(written);
     let started = revision(etcd);
     let mut killed = follow(&[]);
     wait_for(&mut killed, "following etcd");
     sleep(stage());
+    await_writes(written);
     killed.kill().unwrap();
     killed.wait().unwrap();
     // Compact a revision that the copy already has, so the migration can resume.
@@ -218,6 +236,7 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
     etcd.restart(&[]);
     wait_for(&mut second, "retrying");
     sleep(stage());
+    await_writes(written);
     interrupt(&second);
     let output = end(second);
     assert!(
@@ -233,6 +252,7 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str]) {
         etcd.ctl(command);
     }
     sleep(stage());
+    await_writes(written);
     // Compact a revision that the copy does not have, so the migration needs another snapshot.
     etcd.ctl(&format!("compaction {}", revision(etcd)));
     let mut too_early = follow(&["--cut-over"]);
@@ -258,7 +278,7 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
     scope(|scope| {
         let _stop = Stop(&stop);
         spawn_writers(scope, &url, 2, &stop, &written);
-        follow_with_interruptions(&mut etcd, &migrate);
+        follow_with_interruptions(&mut etcd, &migrate, &written);
     });
     // Wait until only the two long-lived leases remain; the others would expire during the comparison.
     while etcd.ctl("lease list").lines().count() > 3 {

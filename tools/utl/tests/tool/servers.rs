@@ -1,11 +1,11 @@
 //! Test helpers that run the servers and tools as processes.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use reeve_testing::{ports, timeouts};
 use rustix::process::{Pid, Signal, kill_process};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +34,9 @@ fn run(command: &mut Command) -> CommandOutput {
 }
 
 pub fn reeveutl(arguments: &[&str]) -> CommandOutput {
-    run(Command::new(env!("CARGO_BIN_EXE_reeveutl")).args(arguments))
+    let output = run(Command::new(env!("CARGO_BIN_EXE_reeveutl")).args(arguments));
+    timeouts::assert_no_timeout(output.code, &output.stderr);
+    output
 }
 
 /// Spawns a long-running command with stdout and stderr piped.
@@ -80,8 +82,7 @@ pub enum Program {
 
 /// A URL with an unused port.
 pub fn free_url() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+    format!("http://127.0.0.1:{}", ports::free())
 }
 
 /// A running server; killed when dropped.
@@ -148,7 +149,7 @@ impl Server {
         let checks = ["endpoint health", "--user=root:root endpoint health"];
         while !checks
             .iter()
-            .any(|check| self.etcdctl_output(check).code == Some(0))
+            .any(|check| self.etcdctl_output(&[], check).code == Some(0))
         {
             let ended = self.process.try_wait().unwrap();
             assert!(ended.is_none(), "the server exited: {ended:?}");
@@ -157,23 +158,26 @@ impl Server {
         }
     }
 
-    fn etcdctl_output(&self, command: &str) -> CommandOutput {
+    fn etcdctl_output(&self, flags: &[&str], command: &str) -> CommandOutput {
         let endpoint = format!("--endpoints={}", self.client);
         run(Command::new(&self.etcdctl)
             .arg(endpoint)
+            .args(flags)
             .args(command.split(' ')))
     }
 
     /// Runs etcdctl, asserts success and returns stdout.
     pub fn ctl(&self, command: &str) -> String {
-        let response = self.etcdctl_output(command);
+        let response = self.etcdctl_output(&timeouts::CLIENT_FLAGS, command);
+        timeouts::assert_no_timeout(response.code, &response.stderr);
         assert_eq!(response.code, Some(0), "{command}: {}", response.stderr);
         response.stdout
     }
 
     /// Runs etcdctl, asserts failure and returns its error output.
     pub fn fails(&self, command: &str) -> String {
-        let response = self.etcdctl_output(command);
+        let response = self.etcdctl_output(&timeouts::CLIENT_FLAGS, command);
+        timeouts::assert_no_timeout(response.code, &response.stderr);
         assert_ne!(response.code, Some(0), "{command}");
         response.stderr
     }
@@ -210,6 +214,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        timeouts::report_crash(&mut self.process);
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

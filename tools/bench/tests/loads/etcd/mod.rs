@@ -2,13 +2,13 @@
 
 #![allow(dead_code, clippy::unwrap_used, clippy::print_stdout)]
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::time::Duration;
 
 use reeve_bench::client::Client;
 use reeve_bench::target::{Target, TlsFiles};
+use reeve_testing::{ports, timeouts};
 
 /// An etcd process in a temporary directory, killed on drop.
 pub(crate) struct Etcd {
@@ -53,9 +53,7 @@ impl Etcd {
         tls: &TlsFiles,
     ) -> Option<Self> {
         let programs = programs(test)?;
-        // Keep both sockets bound until both ports are known, so that the ports differ.
-        let sockets = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [client, peer] = sockets.map(|socket| socket.local_addr().unwrap().to_string());
+        let [client, peer] = [(); 2].map(|()| format!("127.0.0.1:{}", ports::free()));
         let (client_url, peer_url) = (format!("{scheme}://{client}"), format!("http://{peer}"));
         let process = Command::new(programs.join("etcd"))
             .arg("--data-dir")
@@ -112,6 +110,7 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
+        timeouts::report_crash(&mut self.process);
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

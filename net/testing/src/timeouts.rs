@@ -1,0 +1,53 @@
+//! Keeps a stalled machine from looking like a wrong result. `tools/ci/src/timeout.rs` defines the failures that CI reruns.
+
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Child;
+
+/// Timeouts for etcdctl and `reevectl` that outlast a stall. The defaults are between 2 s and 6 s.
+pub const CLIENT_FLAGS: [&str; 3] = [
+    "--dial-timeout=30s",
+    "--command-timeout=30s",
+    "--keepalive-timeout=30s",
+];
+
+/// The timeout errors of clients and servers.
+const TIMEOUT_ERRORS: [&str; 2] = ["context deadline exceeded", "etcdserver: request timed out"];
+
+/// [`CLIENT_FLAGS`], or no flags if the command sets a timeout itself.
+pub fn client_flags(arguments: &[impl AsRef<str>]) -> &'static [&'static str] {
+    for argument in arguments {
+        let argument: &str = argument.as_ref();
+        if argument.starts_with("--") && argument.contains("-timeout") {
+            return &[];
+        }
+    }
+    &CLIENT_FLAGS
+}
+
+/// Panics with `timed out` if a command exited with a timeout error. Only the `Error:` lines count, because a client also logs the
+/// timeouts that it has retried.
+#[track_caller]
+pub fn assert_no_timeout(code: Option<i32>, stderr: impl AsRef<[u8]>) {
+    let stderr = String::from_utf8_lossy(stderr.as_ref());
+    let has_failed = code.is_some_and(|code| code != 0);
+    let mut errors = stderr.lines().filter(|line| line.starts_with("Error: "));
+    if has_failed && errors.any(is_timeout_error) {
+        panic!("timed out: {stderr}");
+    }
+}
+
+/// Whether an error message reports a timeout.
+pub fn is_timeout_error(message: &str) -> bool {
+    TIMEOUT_ERRORS.iter().any(|error| message.contains(error))
+}
+
+/// Reports a crashed server if the test is failing. Clients of a crashed server time out too, and CI must not rerun such a test.
+pub fn report_crash(server: &mut Child) {
+    if std::thread::panicking()
+        && let Ok(Some(status)) = server.try_wait()
+        && !status.success()
+        && !matches!(status.signal(), Some(2 | 9 | 15))
+    {
+        eprintln!("server failed: {status}");
+    }
+}
