@@ -144,6 +144,7 @@ impl ClusterPair {
             self.etcd.response(member, call, as_json),
             self.own.response(member, call, as_json)
         );
+        super::assert_not_timed_out([&expected, &actual]);
         assert!(
             expected == actual,
             "request {} got different responses; the last requests were\n{}\netcd:       {expected:?}\nunder test: {actual:?}\n{}\n{}",

@@ -45,3 +45,13 @@ pub trait Members {
     /// Waits until membership changes are accepted and all members know the cluster version.
     fn settle(&mut self) {}
 }
+
+/// Panics with `timed out` if either server timed out. The request's outcome is then unknown, so the comparison cannot continue.
+fn assert_not_timed_out<T, Code>(results: [&Result<T, (Code, String)>; 2]) {
+    for (_, text) in results.iter().filter_map(|result| result.as_ref().err()) {
+        assert!(
+            !crate::timeouts::is_timeout_error(text),
+            "timed out: {text}"
+        );
+    }
+}

@@ -264,6 +264,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
         for side in &mut sides {
             responses.push(side.response(member, user, &call).await);
         }
+        super::assert_not_timed_out([&responses[0], &responses[1]]);
         assert!(
             responses[0] == responses[1],
             "request {number} by {:?} to member {member} got different responses: {call:?}\netcd:       {:?}\nunder test: {:?}\n{}",

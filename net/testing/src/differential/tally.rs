@@ -8,6 +8,8 @@ use crate::notice;
 const FULL_COVERAGE_REQUESTS: u64 = 20_000;
 /// A run with fewer requests than this is too short to check the share of each method and of errors.
 const MIN_REQUESTS: u64 = 900;
+/// In 1,000 requests, a method with a share of 2% occurs fewer than 10 times for one seed in 200, and there are 25 such methods.
+const CHANCE_MARGIN: u64 = 7;
 
 /// Counts of one run.
 pub(super) struct Tally {
@@ -37,8 +39,8 @@ impl Tally {
         }
     }
 
-    /// Prints the counts and checks coverage. Each method must make up at least 1% of the requests, and errors at least 10%. A long
-    /// run must produce all of `expected`, which are messages without the `etcdserver: ` prefix.
+    /// Prints the counts and checks coverage. Each method must make up at least 1% of the requests, less a margin for chance, and
+    /// errors at least 10%. A long run must produce all of `expected`, which are messages without the `etcdserver: ` prefix.
     pub(super) fn finish(&self, expected: &[&str]) {
         let mut text = format!("{}: {} responses matched", self.test, self.total);
         for (kind, count) in &self.kinds {
@@ -64,7 +66,7 @@ impl Tally {
         let rare = self
             .kinds
             .iter()
-            .find(|(_, count)| **count < self.total / 100);
+            .find(|(_, count)| **count + CHANCE_MARGIN < self.total / 100);
         assert!(
             rare.is_none(),
             "{}: a method is too rare: {rare:?} of {} requests",

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::gateway::{self, ErrorStatus};
 use super::servers::Servers;
 use super::tally::Tally;
-use super::{Setup, translate};
+use super::{Setup, assert_not_timed_out, translate};
 use crate::grpc::Client;
 use crate::programs::{Oracle, under_test};
 use crate::random::Random;
@@ -282,6 +282,10 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
     pair.tally.finish(&[ERRORS, more].concat());
 }
 
+fn is_error(result: &Result<Value, ErrorStatus>, message: &str) -> bool {
+    matches!(result, Err((_, text)) if text.ends_with(message))
+}
+
 /// The two clusters being compared.
 struct ClusterPair {
     etcd: Side,
@@ -302,15 +306,23 @@ impl ClusterPair {
 
     async fn send(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
         let member = self.random.below(self.own.anonymous_clients.len() as u64) as usize;
-        let expected = self.etcd.response(member, step, as_json).await;
+        let mut expected = self.etcd.response(member, step, as_json).await;
         let actual = self.own.response(member, step, as_json).await;
+        assert_not_timed_out([&expected, &actual]);
+        if step.request["action"] == "ENABLE"
+            && is_error(&expected, "invalid downgrade target version")
+            && is_error(&actual, "cluster has a downgrade job in progress")
+        {
+            // etcd lowers its cluster version on a timer after the first ENABLE. From then on, the target is the current version.
+            expected.clone_from(&actual);
+        }
         assert!(
             expected == actual,
-            "{}\n{} {} by {:?} to member {member} (as JSON: {as_json}) got different responses\netcd:       {expected:?}\nunder test: {actual:?}",
-            self.own.servers.printed(),
+            "{} {} by {:?} to member {member} (as JSON: {as_json}) got different responses\netcd:       {expected:?}\nunder test: {actual:?}\n{}",
             step.path,
             step.request,
             CALLERS[step.caller],
+            self.own.servers.printed(),
         );
         expected
     }

@@ -57,8 +57,8 @@ pub(super) struct Requests {
     passwords: BTreeMap<String, String>,
     alarms: Vec<Value>,
     learners: u64,
-    /// Whether the newest learner is still a member.
-    newest_is_member: bool,
+    /// Whether the newest learner is still a member under the URL with which it was added.
+    newest_has_first_url: bool,
     /// The lease that holds each lock or leads each election.
     held: BTreeMap<String, String>,
     leaders: BTreeMap<String, Value>,
@@ -78,7 +78,7 @@ impl Requests {
             passwords: BTreeMap::new(),
             alarms: Vec::new(),
             learners: 0,
-            newest_is_member: false,
+            newest_has_first_url: false,
             held: BTreeMap::new(),
             leaders: BTreeMap::new(),
             root_token_is_invalid: false,
@@ -216,9 +216,9 @@ impl Requests {
             0 => {
                 let (url, is_learner) = match self.random.below(6) {
                     0 => ("nonsense".to_owned(), false),
-                    // A member ID is derived from its URLs and the current second, so a removed member cannot be added again within
-                    // that second.
-                    1 if self.newest_is_member => (address(self.learners - 1), true),
+                    // A member ID is derived from its URLs and the current second, so the result of reusing the URL of a
+                    // removed or updated member would depend on the clock.
+                    1 if self.newest_has_first_url => (address(self.learners - 1), true),
                     _ => (address(self.learners), true),
                 };
                 let request = json!({"peerURLs": [url], "isLearner": is_learner});
@@ -344,11 +344,11 @@ impl Requests {
             auth::AUTHENTICATE if request["name"] == "root" => self.root_token_is_invalid = false,
             cluster::MEMBER_ADD => {
                 self.learners += 1;
-                self.newest_is_member = true;
+                self.newest_has_first_url = true;
             }
-            cluster::MEMBER_REMOVE => {
+            cluster::MEMBER_REMOVE | cluster::MEMBER_UPDATE => {
                 let newest = format!("@LEARNER-{}", self.learners.saturating_sub(1));
-                self.newest_is_member &= text(&request["ID"]) != newest;
+                self.newest_has_first_url &= text(&request["ID"]) != newest;
             }
             maintenance::ALARM if request["action"] != "GET" => {
                 let alarms = result["alarms"].as_array().cloned().unwrap_or_default();
