@@ -169,6 +169,31 @@ struct KeyState {
     new: Option<KeyValue>,
 }
 
+/// The keys of a batch after they were read again.
+#[derive(Default)]
+struct BatchState {
+    /// The keys whose source still exists.
+    remaining: Vec<KeyState>,
+    /// Keys whose source is gone and whose destination has its value. This happens when a transaction commits but its response is
+    /// lost: the retry then fails its comparisons.
+    moved: u64,
+}
+
+impl BatchState {
+    /// `current` yields the source and then the destination of each key in `before`.
+    fn new(before: &[KeyState], mut current: impl Iterator<Item = Option<KeyValue>>) -> Self {
+        let mut batch = Self::default();
+        for kv in before {
+            match (current.next().flatten(), current.next().flatten()) {
+                (Some(old), new) => batch.remaining.push(KeyState { old, new }),
+                (None, Some(new)) if new.value == kv.old.value => batch.moved += 1,
+                (None, _) => {}
+            }
+        }
+        batch
+    }
+}
+
 impl Transfer<'_> {
     fn renamed(&self, key: &[u8]) -> Bytes {
         let rest = key.get(self.copy.from.len()..).unwrap_or_default();
@@ -191,40 +216,40 @@ impl Transfer<'_> {
     }
 
     async fn batch(&self, kvs: &[KeyValue]) -> Result<(), Failure> {
-        let keys: Vec<Bytes> = kvs.iter().map(|kv| kv.key.clone()).collect();
-        if self.copy.dry_run {
-            let found = self.read_keys(&keys).await?;
-            self.show(&found);
-            return Ok(());
-        }
         // Assume at first that the destination keys do not exist.
         let free = |kv: &KeyValue| KeyState {
             old: kv.clone(),
             new: None,
         };
         let mut found: Vec<KeyState> = kvs.iter().map(free).collect();
+        if self.copy.dry_run {
+            self.show(&self.read_again(&found).await?.remaining);
+            return Ok(());
+        }
         for _ in 0..MAX_ATTEMPTS {
             if self.try_commit(&found).await? {
                 return Ok(());
             }
-            found = self.read_keys(&keys).await?;
+            let current = self.read_again(&found).await?;
+            self.counts.borrow_mut().done += current.moved;
+            found = current.remaining;
         }
-        let key = readable(&keys[0]);
+        let key = readable(&kvs[0].key);
         let text = format!("{key} or a key after it keeps changing; giving up");
         Err(Failure::error(text))
     }
 
-    /// Reads sources and destinations at one revision, omitting sources that have been deleted.
-    async fn read_keys(&self, keys: &[Bytes]) -> Result<Vec<KeyState>, Failure> {
+    /// Reads sources and destinations at one revision.
+    async fn read_again(&self, before: &[KeyState]) -> Result<BatchState, Failure> {
         let get = |key: Bytes| pb::RequestOp {
             request: Some(Request::RequestRange(pb::RangeRequest {
                 key,
                 ..pb::RangeRequest::default()
             })),
         };
-        let both = |key: &Bytes| [get(key.clone()), get(self.renamed(key))];
+        let both = |kv: &KeyState| [get(kv.old.key.clone()), get(self.renamed(&kv.old.key))];
         let request = pb::TxnRequest {
-            success: keys.iter().flat_map(both).collect(),
+            success: before.iter().flat_map(both).collect(),
             ..pb::TxnRequest::default()
         };
         let response = self
@@ -238,14 +263,7 @@ impl Transfer<'_> {
                 Some(Response::ResponseRange(found)) => found.kvs.into_iter().next(),
                 _ => None,
             });
-        let kvs: Vec<Option<KeyValue>> = kvs.collect();
-        let found = kvs.chunks(2).filter_map(|both| {
-            Some(KeyState {
-                old: both.first()?.clone()?,
-                new: both.get(1).cloned().flatten(),
-            })
-        });
-        Ok(found.collect())
+        Ok(BatchState::new(before, kvs))
     }
 
     /// Runs the transaction. Returns false if any key has changed since it was read.
@@ -382,6 +400,28 @@ fn unchanged(key: &Bytes, revision: i64) -> pb::Compare {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_move_whose_response_was_lost_is_counted() {
+        let pair = |value: &'static str| KeyValue {
+            value: value.into(),
+            ..KeyValue::default()
+        };
+        let before = ["moved", "deleted", "replaced", "changed"].map(|value| KeyState {
+            old: pair(value),
+            new: None,
+        });
+        let current = [
+            [None, Some("moved")],
+            [None, None],
+            [None, Some("other")],
+            [Some("newer"), None],
+        ];
+        let current = current.into_iter().flatten().map(|value| value.map(pair));
+        let batch = BatchState::new(&before, current);
+        let remaining: Vec<KeyValue> = batch.remaining.into_iter().map(|kv| kv.old).collect();
+        assert_eq!((batch.moved, remaining), (1, vec![pair("newer")]));
+    }
 
     #[test]
     fn batches_are_bounded_and_cover_every_key() {
