@@ -26,11 +26,17 @@ const INSECURE_SUITES: [&str; 16] = [
     "TLS_RSA_WITH_RC4_128_SHA",
 ];
 
-/// The cryptography provider (AWS-LC) that all connections use.
+/// The cryptography provider (AWS-LC) that all connections use. Like Go's clients, it prefers AES-128, which is faster than AES-256.
 #[must_use]
 pub fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-        LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+    static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+        let mut provider = aws_lc_rs::default_provider();
+        let rank = |suite: &SupportedCipherSuite| {
+            (suite.tls13().is_none(), !go_name(suite).contains("AES_128"))
+        };
+        provider.cipher_suites.sort_by_key(rank);
+        Arc::new(provider)
+    });
     Arc::clone(&PROVIDER)
 }
 
@@ -138,6 +144,14 @@ fn supported_names() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn aes_128_is_offered_first() {
+        assert_eq!(
+            go_name(&provider().cipher_suites[0]),
+            "TLS_AES_128_GCM_SHA256"
+        );
+    }
 
     #[test]
     fn suites_are_selected_by_their_go_names() {
