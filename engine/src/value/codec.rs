@@ -6,13 +6,17 @@ use super::{
 };
 use std::cell::RefCell;
 use std::sync::LazyLock;
-use zstd_safe::{CCtx, CDict, DCtx, DDict};
+use zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DictAttachPref};
 
 /// The dictionary holds field names and default values of Kubernetes objects. It does not make other data compress worse.
 pub(super) const DICTIONARY: &[u8] = include_bytes!("kubernetes-1.dict");
 
 /// The Zstandard compression level. Level 3 would save 4% more space and take up to twice the CPU time.
 const LEVEL: i32 = 1;
+
+/// Up to this length, a value is compressed with the dictionary's match tables in place. By default, Zstandard copies the tables
+/// for every value above 8 KiB, which adds a sixth to the time for a pod.
+const ATTACHED_DICTIONARY_BYTES: usize = 32 << 10;
 
 /// A value is stored compressed only if that saves at least its length divided by this number. A smaller saving is not worth
 /// decompressing it on every read.
@@ -83,19 +87,30 @@ impl Packer {
     fn compress(&mut self, value: &[u8]) -> Option<()> {
         let dictionary = COMPRESSION_DICTIONARY.as_ref()?;
         if self.compressor.is_none() {
-            self.compressor = CCtx::try_create();
+            self.compressor = attached_compressor(dictionary);
         }
         let compressor = self.compressor.as_mut()?;
         self.buffer.extend_from_slice(&compressed_header(value));
         self.buffer
             .resize(value.len() - value.len() / MIN_SAVING_PART, 0);
         let frame = self.buffer.get_mut(COMPRESSED_HEADER_BYTES..)?;
-        let length = compressor
-            .compress_using_cdict(frame, value, dictionary)
-            .ok()?;
-        self.buffer.truncate(COMPRESSED_HEADER_BYTES + length);
+        let length = if value.len() <= ATTACHED_DICTIONARY_BYTES {
+            compressor.compress2(frame, value)
+        } else {
+            compressor.compress_using_cdict(frame, value, dictionary)
+        };
+        self.buffer.truncate(COMPRESSED_HEADER_BYTES + length.ok()?);
         Some(())
     }
+}
+
+/// A context whose `compress2` uses the match tables of `dictionary` without copying them.
+fn attached_compressor(dictionary: &'static CDict<'static>) -> Option<CCtx<'static>> {
+    let mut compressor = CCtx::try_create()?;
+    let attach = CParameter::ForceAttachDict(DictAttachPref::ForceAttach);
+    compressor.set_parameter(attach).ok()?;
+    compressor.ref_cdict(dictionary).ok()?;
+    Some(compressor)
 }
 
 /// Decompresses a Zstandard frame. Returns `None` if the frame is corrupt or holds more than `limit` bytes.

@@ -62,6 +62,25 @@ fn a_poorly_compressible_value_is_stored_uncompressed() {
     assert_eq!(pack(&seven_bits)[0], UNCOMPRESSED);
 }
 
+/// An abandoned frame or a change of method must leave no state behind, because members that import the same data must agree.
+#[test]
+fn the_packed_form_does_not_depend_on_earlier_values() {
+    let seven_bits = |length| random(length).iter().map(|byte| byte >> 1).collect();
+    let values = [
+        text(10_000),
+        text(100_000),
+        seven_bits(10_000),
+        seven_bits(100_000),
+    ];
+    let (mut packer, mut allowance) = (Packer::default(), usize::MAX);
+    for earlier in &values {
+        for value in &values {
+            packer.pack(earlier, &mut allowance);
+            assert!(packer.pack(value, &mut allowance) == pack(value));
+        }
+    }
+}
+
 #[test]
 fn corruption_never_yields_a_wrong_value() {
     let value = text(3000);
