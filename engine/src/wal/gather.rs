@@ -63,8 +63,9 @@ pub(super) struct GroupQueue {
     /// Maximum payload bytes of a group with more than one record.
     limit: usize,
     waiting_bytes: usize,
-    /// Blocks in the last group, as a size estimate for the next.
-    last_blocks: usize,
+    /// The blocks to reserve for the next group. It decays slowly, because small and large groups alternate under load, and a
+    /// group that outgrows its buffer is copied.
+    expected_blocks: usize,
 }
 
 impl GroupQueue {
@@ -77,7 +78,7 @@ impl GroupQueue {
             queue: VecDeque::new(),
             limit,
             waiting_bytes: 0,
-            last_blocks: 0,
+            expected_blocks: 0,
         }
     }
 
@@ -121,7 +122,7 @@ impl GroupQueue {
         }
         let builder = self
             .builder
-            .get_or_insert_with(|| GroupBuilder::with_blocks(self.last_blocks, pool));
+            .get_or_insert_with(|| GroupBuilder::with_blocks(self.expected_blocks, pool));
         builder.reserve(bytes, pool);
         record.encode(resets, builder);
         let kept = match &record {
@@ -159,7 +160,8 @@ impl GroupQueue {
             return;
         };
         self.waiting_bytes += builder.length();
-        self.last_blocks = builder.blocks().min(self.limit / BLOCK_BYTES);
+        let blocks = builder.blocks().min(self.limit / BLOCK_BYTES);
+        self.expected_blocks = blocks.max(self.expected_blocks * 7 / 8);
         self.queue.push_back(ClosedGroup {
             builder,
             number: self.number,
