@@ -83,8 +83,8 @@ impl Renewer {
     }
 }
 
-async fn grant_with_key(mut client: Client, id: i64) -> i64 {
-    let ttl = TTL.as_secs().cast_signed();
+async fn grant_with_key(mut client: Client, id: i64, ttl: Duration) -> i64 {
+    let ttl = ttl.as_secs().cast_signed();
     let grant = pb::LeaseGrantRequest { ttl, id }.encode_to_vec();
     let granted = client.call_raw(lease_methods::LEASE_GRANT, grant.into());
     granted.await.expect("lease grant failed");
@@ -106,7 +106,7 @@ async fn hold_leases(client: &Client, mut renewer: Renewer, count: i64, duration
         let (mut ids, mut grants) = (1..=count, JoinSet::new());
         loop {
             for id in ids.by_ref().take(GRANTS_AT_ONCE - grants.len()) {
-                grants.spawn(grant_with_key(client.clone(), id));
+                grants.spawn(grant_with_key(client.clone(), id, TTL));
             }
             let Some(id) = grants.join_next().await else {
                 break;
@@ -272,8 +272,29 @@ fn the_proxy_accepts_a_window_full_of_small_frames() {
     while connection.frame(TIMEOUT).0 != http2::PING {}
 }
 
-/// Prints the delay between the expiry of the last lease and the deletion of the last key, and the latency of the slowest
-/// concurrent put.
+/// Grants leases with one key each, and returns the time at which they expire, give or take a second. Renewing them instead would
+/// spread their deadlines over the many seconds that a debug client needs for one round.
+async fn grant_expiring_together(client: &Client, count: i64) -> Instant {
+    let deadline = Instant::now() + TTL + Duration::from_millis(count.unsigned_abs());
+    let (mut ids, mut grants) = (1..=count, JoinSet::new());
+    loop {
+        let ttl = deadline - Instant::now();
+        assert!(
+            ttl > TTL / 2,
+            "timed out: granting the leases took too long"
+        );
+        for id in ids.by_ref().take(GRANTS_AT_ONCE - grants.len()) {
+            grants.spawn(grant_with_key(client.clone(), id, ttl));
+        }
+        match grants.join_next().await {
+            Some(granted) => granted.expect("lease grant failed"),
+            None => return deadline,
+        };
+    }
+}
+
+/// Prints the delay between the expiry of the leases and the deletion of the last key, and the latency of the slowest concurrent
+/// put.
 #[test]
 #[ignore = "a benchmark: run it with REEVE_BIN set to a release build"]
 fn lease_expiry_benchmark() {
@@ -284,14 +305,7 @@ fn lease_expiry_benchmark() {
     let endpoint = cluster.members[leader].endpoint();
     run(async {
         let mut client = Client::connect(&endpoint).await;
-        hold_leases(
-            &client,
-            Renewer::grpc(&endpoint).await,
-            count,
-            Duration::ZERO,
-        )
-        .await;
-        let last_deadline = Instant::now() + TTL;
+        let deadline = grant_expiring_together(&client, count).await;
         assert_eq!(leased_keys(&mut client).await, count);
         let (is_done, mut writer) = (Cell::new(false), client.clone());
         let writing = async {
@@ -304,20 +318,17 @@ fn lease_expiry_benchmark() {
             slowest
         };
         let waiting = async {
-            sleep_until(last_deadline.into()).await;
+            sleep_until(deadline.into()).await;
             while leased_keys(&mut client).await > 0 {
-                assert!(
-                    last_deadline.elapsed() < TIMEOUT,
-                    "leased keys did not expire"
-                );
+                assert!(deadline.elapsed() < TIMEOUT, "leased keys did not expire");
                 sleep(Duration::from_millis(100)).await;
             }
             is_done.set(true);
-            last_deadline.elapsed()
+            deadline.elapsed()
         };
         let (slowest, late) = tokio::join!(writing, waiting);
         notice(&format!(
-            "{count} leases were gone {late:.2?} after the last deadline; slowest other put: {slowest:.1?}"
+            "{count} leases were gone {late:.2?} after their deadline; slowest other put: {slowest:.1?}"
         ));
     });
 }
