@@ -54,11 +54,13 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
     let next = loop {
         let mut lacks_previous = None;
         let step = read.view(|view| {
-            compacted = State::load(view)?.compacted;
+            let state = State::load(view)?;
+            compacted = state.compacted;
             let mut gatherer = Gatherer {
                 catch_up: &catch_up,
                 deliveries: &mut deliveries,
                 view,
+                state,
                 lacks_previous: &mut lacks_previous,
                 matched: Vec::new(),
                 previous: Vec::new(),
@@ -109,6 +111,7 @@ struct Gatherer<'a, 'v> {
     catch_up: &'a CatchUp,
     deliveries: &'a mut Deliveries,
     view: &'a ReadView<'v>,
+    state: State,
     /// Set to the revision of an event whose previous value is not in memory.
     lacks_previous: &'a mut Option<Revision>,
     matched: Vec<&'a ScanWatcher>,
@@ -138,7 +141,7 @@ impl Observer for Gatherer<'_, '_> {
         if self.matched.iter().any(|member| member.options.prev_kv)
             && !is_planted(Bug::CatchUpWithoutPrevKv)
         {
-            read_previous(self.view, event, &mut self.previous)
+            read_previous(self.view, &self.state, event, &mut self.previous)
                 .inspect_err(|_| *self.lacks_previous = Some(event.revision))?;
         }
         self.cost += event.message.len() + self.previous.len();

@@ -16,14 +16,16 @@ use std::rc::Rc;
 const PREFETCH_CHANGES: u32 = 64;
 const PREFETCH_BYTES: usize = 1 << 20;
 
-/// Replaces the contents of `into` with the encoded `prev_kv` field of `event`, which is empty if there is none.
+/// Replaces the contents of `into` with the encoded `prev_kv` field of `event`, which is empty if there is none. `state` is that
+/// of `view`.
 pub(super) fn read_previous(
     view: &ReadView<'_>,
+    state: &State,
     event: &Event<'_>,
     into: &mut Vec<u8>,
 ) -> Result<(), PageAccessError> {
     into.clear();
-    append_previous_pair(view, &State::load(view)?, event, into)
+    append_previous_pair(view, state, event, into)
 }
 
 /// Prefetches previous values, which are scattered over the page file. Reading them from disk one at a time could not keep up with

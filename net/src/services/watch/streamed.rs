@@ -83,13 +83,14 @@ impl StreamedEvents {
     ) -> Result<Step<()>, PageAccessError> {
         // The compacted revision can change only after the pin was released. Even a compaction exactly at the first event's
         // revision removes that event's previous value.
-        let compacted = State::load(view)?.compacted;
-        if compacted != self.compacted && compacted >= self.first.main {
+        let state = State::load(view)?;
+        if state.compacted != self.compacted && state.compacted >= self.first.main {
             return Ok(Step::Done(()));
         }
         let mut encoder = Encoder {
             events: self,
             view,
+            state,
             piece,
             limit,
             partial,
@@ -112,6 +113,7 @@ impl StreamedEvents {
 struct Encoder<'a, 'v> {
     events: &'a StreamedEvents,
     view: &'a ReadView<'v>,
+    state: State,
     piece: &'a mut Vec<u8>,
     limit: usize,
     /// A partly encoded event and the number of its bytes already produced. It is read again for the next piece.
@@ -130,7 +132,7 @@ impl Observer for Encoder<'_, '_> {
             return Ok(ControlFlow::Continue(()));
         }
         if options.prev_kv {
-            read_previous(self.view, event, &mut self.previous)?;
+            read_previous(self.view, &self.state, event, &mut self.previous)?;
         }
         let start = self.piece.len();
         put_event(event.message, &self.previous, self.piece);

@@ -16,7 +16,7 @@ use crate::services::watch::previous::{Prefetcher, read_previous};
 use crate::services::watch::response::{Head, event_length, put_event};
 use crate::services::watch::send_timer::SendTimer;
 use crate::services::watch::watcher::{WatchOptions, Watcher};
-use reeve_engine::mvcc::Event;
+use reeve_engine::mvcc::{Event, State};
 
 /// Batches that are taken from the ring at a time.
 const BATCHES_PER_READ: usize = 64;
@@ -138,7 +138,11 @@ impl Hub {
         let wanted = |key: &[u8]| self.state.borrow().index.is_watched(key);
         loop {
             let store = self.handle.store();
-            let outcome = read_previous(&store.view(), event, &mut scratch.previous);
+            let outcome = {
+                let view = store.view();
+                State::load(&view)
+                    .and_then(|state| read_previous(&view, &state, event, &mut scratch.previous))
+            };
             let Err(error) = outcome else {
                 return Ok(());
             };
