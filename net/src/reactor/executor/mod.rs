@@ -71,6 +71,8 @@ struct Local {
     slice_start: Cell<Instant>,
     /// The running task has called [`yield_to_requests`], so it is rescheduled in the bulk queue.
     yields_to_requests: Cell<bool>,
+    /// See [`Executor::share_core`].
+    shares_core: Cell<bool>,
 }
 
 /// The executor of this thread.
@@ -103,8 +105,15 @@ impl Executor {
             heap_trimmer: HeapTrimmer::if_enabled(),
             slice_start: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
+            shares_core: Cell::new(false),
             remote,
         })))
+    }
+
+    /// Makes the thread yield its core after every turn that leaves work behind. The kernel preempts a busy thread only at a timer
+    /// tick, typically every 4 ms, so a request would otherwise wait that long for each busy reactor on the same core.
+    pub(super) fn share_core(&self) {
+        self.0.shares_core.set(true);
     }
 
     /// Runs until `future` completes, then drops all remaining tasks.
@@ -115,6 +124,9 @@ impl Executor {
         while !first.is_finished() {
             local.poll_events();
             local.run_ready();
+            if local.shares_core.get() && !local.queues.is_idle() {
+                std::thread::yield_now();
+            }
         }
         let mut context = Context::from_waker(Waker::noop());
         match std::pin::Pin::new(&mut first).poll(&mut context) {
