@@ -166,7 +166,8 @@ fn kind_name(kind: Kind) -> &'static str {
 
 /// Accepts both alphabets, with or without padding. Like Go, it also ignores line breaks.
 fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    let alphabet = if text.contains(['-', '_']) {
+    // A search for one character is many times faster than a search for a set.
+    let alphabet = if text.contains('-') || text.contains('_') {
         &URL_SAFE
     } else {
         &STANDARD
@@ -180,7 +181,7 @@ fn decode_base64(text: &str) -> Option<Vec<u8>> {
         .with_decode_allow_trailing_bits(true)
         .with_decode_padding_mode(padding);
     let engine = GeneralPurpose::new(alphabet, config);
-    if text.contains(['\r', '\n']) {
+    if text.contains('\r') || text.contains('\n') {
         return engine.decode(text.replace(['\r', '\n'], "")).ok();
     }
     engine.decode(text).ok()

@@ -93,6 +93,16 @@ impl Scanner {
         Ok(progress)
     }
 
+    /// How many of the next `bytes` need not be passed to [`step`](Self::step), because they only continue a string.
+    #[inline]
+    #[must_use]
+    pub fn skippable(&self, bytes: &[u8]) -> usize {
+        match self.state {
+            State::Text => unescaped_length(bytes),
+            _ => 0,
+        }
+    }
+
     /// Whether the input so far is a complete top-level number.
     pub fn is_complete_number(&self) -> bool {
         self.stack.is_empty() && self.begun && self.state.is_whole_number()
@@ -266,6 +276,27 @@ impl State {
         };
         Ok(Some(next))
     }
+}
+
+/// The number of bytes before the first quote, backslash or control character.
+pub(super) fn unescaped_length(bytes: &[u8]) -> usize {
+    const BLOCK_BYTES: usize = 32;
+    let is_plain = |byte: u8| (byte >= b' ') & (byte != b'"') & (byte != b'\\');
+    // A block is checked without branches, so that the compiler vectorizes the check.
+    let is_plain_block =
+        |block: &&[u8; BLOCK_BYTES]| block.iter().fold(true, |all, byte| all & is_plain(*byte));
+    let start = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .take_while(is_plain_block)
+        .count()
+        * BLOCK_BYTES;
+    start
+        + bytes[start..]
+            .iter()
+            .take_while(|byte| is_plain(**byte))
+            .count()
 }
 
 pub(super) fn is_space(byte: u8) -> bool {

@@ -1,6 +1,6 @@
 //! Tokenizes a JSON value that is known to be well-formed. The only remaining errors are strings that are not valid Unicode.
 
-use super::scan::is_space;
+use super::scan::{is_space, unescaped_length};
 use std::borrow::Cow;
 
 /// A token. Commas and colons are skipped.
@@ -135,7 +135,7 @@ impl<'a> Tokens<'a> {
                     escapes = true;
                     self.at += 2;
                 }
-                _ => self.at += 1,
+                _ => self.at += unescaped_length(&self.text[self.at..]).max(1),
             }
         }
         let inner = self.text.get(self.start + 1..self.at).unwrap_or_default();

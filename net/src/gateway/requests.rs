@@ -1,9 +1,12 @@
 //! Parses request messages from the JSON values in an HTTP body.
 
 use super::json::{Progress, Scanner, to_protobuf};
+use crate::budget::UNRESERVED_BYTES;
 use crate::grpc::{Code, Status};
 use crate::http::{BodyStream, BudgetedBody, Request};
+use crate::reactor::yield_to_requests;
 use bytes::{Bytes, BytesMut};
+use futures_lite::future::BoxedLocal;
 use reeve_api::schema::Message;
 use std::io;
 use std::task::{Context, Poll, ready};
@@ -41,6 +44,8 @@ pub(super) struct JsonRequests {
     text: BytesMut,
     /// Bytes of `text` that the scanner has seen.
     scanned_bytes: usize,
+    /// Lets other requests run before the latest piece of a large message is scanned.
+    yielding: Option<BoxedLocal<()>>,
 }
 
 impl JsonRequests {
@@ -58,6 +63,7 @@ impl JsonRequests {
             scanner: Scanner::new(),
             text: BytesMut::new(),
             scanned_bytes: 0,
+            yielding: None,
         }
     }
 
@@ -67,6 +73,10 @@ impl JsonRequests {
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
+            if let Some(yielding) = &mut self.yielding {
+                ready!(yielding.as_mut().poll(cx));
+                self.yielding = None;
+            }
             if let Some(length) = self.scan().map_err(invalid)? {
                 return Poll::Ready(self.take(length).map(Some));
             }
@@ -75,7 +85,12 @@ impl JsonRequests {
                 return Poll::Ready(Err(too_large(self.text.len(), self.limit)));
             }
             match ready!(self.body.poll_next(self.text.len(), cx)) {
-                Some(Ok(piece)) => self.text.extend_from_slice(&piece),
+                Some(Ok(piece)) => {
+                    self.text.extend_from_slice(&piece);
+                    if self.text.len() > UNRESERVED_BYTES {
+                        self.yielding = Some(Box::pin(yield_to_requests()));
+                    }
+                }
                 Some(Err(error)) if error.kind() == io::ErrorKind::TimedOut => {
                     return Poll::Ready(Err(Status::unavailable(error.to_string())));
                 }
@@ -100,6 +115,7 @@ impl JsonRequests {
                 Progress::Last => return Ok(Some(self.scanned_bytes + 1)),
                 Progress::Within | Progress::Space => self.scanned_bytes += 1,
             }
+            self.scanned_bytes += self.scanner.skippable(&self.text[self.scanned_bytes..]);
         }
         if !self.scanner.has_begun() {
             self.text.clear();

@@ -37,6 +37,26 @@ fn put(text: &str) -> Result<PutRequest, String> {
 }
 
 #[test]
+fn a_string_is_skipped_up_to_its_first_special_byte() {
+    let mut scanner = Scanner::new();
+    assert_eq!(scanner.skippable(b"true"), 0);
+    scanner.step(b'"').unwrap();
+    for byte in 0..=u8::MAX {
+        let is_special = matches!(byte, 0..0x20 | b'"' | b'\\');
+        for position in 0..70 {
+            let mut text = [b'a'; 70];
+            text[position] = byte;
+            assert_eq!(
+                scanner.skippable(&text),
+                if is_special { position } else { 70 }
+            );
+        }
+    }
+    scanner.step(b'\\').unwrap();
+    assert_eq!(scanner.skippable(b"n"), 0);
+}
+
+#[test]
 fn all_json_spellings_of_a_request_are_accepted() {
     let expected = PutRequest {
         key: Bytes::from_static(b"k\xff\xfe?"),
