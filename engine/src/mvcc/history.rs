@@ -84,7 +84,15 @@ impl<'v> StoredBytes<'v> {
         match self.bytes {
             bytes if !self.is_packed => Some(bytes),
             Cow::Borrowed(bytes) => PackedValue::parse(bytes)?.unpack(),
-            Cow::Owned(bytes) => Some(PackedValue::parse(&bytes)?.unpack()?.into_owned().into()),
+            Cow::Owned(mut bytes) => match PackedValue::parse(&bytes)?.unpack()? {
+                Cow::Owned(value) => Some(value.into()),
+                // The value is not compressed. Removing its header in place avoids a second buffer of its size.
+                Cow::Borrowed(value) => {
+                    let header = bytes.len() - value.len();
+                    bytes.drain(..header);
+                    Some(bytes.into())
+                }
+            },
         }
     }
 }

@@ -58,8 +58,13 @@ impl<'r> RangeTask<'r> {
     /// Reports only the lengths of the values, without reading them.
     #[must_use]
     pub fn measuring(mut self) -> Self {
-        self.progress.values = Values::Measured;
+        self.measure_values_above(0);
         self
+    }
+
+    /// From the next slice on, reports only the length of any value that is longer than `bytes`, without reading it.
+    pub fn measure_values_above(&mut self, bytes: usize) {
+        self.progress.max_value_bytes = bytes as u64;
     }
 
     /// Stops counting at the limit. Used for the chunks of a streamed range.
@@ -112,7 +117,8 @@ impl<'r> RangeTask<'r> {
 /// The progress of a range, kept between slices.
 #[derive(Debug)]
 pub(crate) struct RangeProgress {
-    values: Values,
+    /// Longer values are only measured.
+    max_value_bytes: u64,
     total: bool,
     known_total: Option<i64>,
     pinned: Option<Pinned>,
@@ -155,7 +161,10 @@ pub(crate) struct Found {
 impl RangeProgress {
     pub(crate) fn new(values: Values, total: bool) -> Self {
         Self {
-            values,
+            max_value_bytes: match values {
+                Values::Loaded => u64::MAX,
+                Values::Measured => 0,
+            },
             total,
             known_total: None,
             pinned: None,
@@ -238,7 +247,7 @@ impl RangeProgress {
         if let Some(version) = &version
             && request.passes_filters(version.create, version.modified.main)
         {
-            emit_key_value(view, request, self.values, key, version, sink)?;
+            emit_key_value(view, request, self.max_value_bytes, key, version, sink)?;
         }
         Ok(Step::Done(RangeSummary {
             count: i64::from(version.is_some()),
@@ -266,8 +275,16 @@ impl RangeProgress {
         }
         let (found, more) = match &mut self.stage {
             Stage::Walk { walk, found } => {
-                let values = self.values;
-                let step = emit(view, request, spec, values, walk, found, budget, sink)?;
+                let step = emit(
+                    view,
+                    request,
+                    spec,
+                    self.max_value_bytes,
+                    walk,
+                    found,
+                    budget,
+                    sink,
+                )?;
                 if step == Step::Yield {
                     return Ok(Step::Yield);
                 }
@@ -286,7 +303,8 @@ impl RangeProgress {
                     *collected = true;
                 }
                 let compacted = spec.point.compacted;
-                if sorted.emit(view, request, self.values, compacted, budget, sink)? == Step::Yield
+                if sorted.emit(view, request, self.max_value_bytes, compacted, budget, sink)?
+                    == Step::Yield
                 {
                     return Ok(Step::Yield);
                 }
@@ -342,20 +360,20 @@ fn emit<V: View>(
     view: &V,
     request: &RangeRequest<'_>,
     spec: &WalkSpec<'_>,
-    values: Values,
+    max_value_bytes: u64,
     walk: &mut Walk,
     found: &mut Found,
     budget: &mut Budget,
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<Step<Flow>> {
-    walk.reads_values = !request.keys_only && values == Values::Loaded;
+    walk.reads_values = !request.keys_only && max_value_bytes > 0;
     let step = walk.step(view, spec, budget, &mut |view, key, version| {
         if request.passes_filters(version.create, version.modified.main) {
             if request.limit > 0 && found.matched == request.limit {
                 found.cut = true;
                 return Ok(Flow::Stop);
             }
-            emit_key_value(view, request, values, key, &version, sink)?;
+            emit_key_value(view, request, max_value_bytes, key, &version, sink)?;
             found.matched += 1;
         }
         found.visited += 1;
@@ -402,7 +420,7 @@ fn with_values_ahead<V: View>(
 pub(crate) fn emit_key_value<'v, V: View>(
     view: &'v V,
     request: &RangeRequest<'_>,
-    values: Values,
+    max_value_bytes: u64,
     key: &[u8],
     version: &Version<'v>,
     sink: &mut dyn FnMut(KeyValue<'_>),
@@ -411,7 +429,7 @@ pub(crate) fn emit_key_value<'v, V: View>(
     let mut pair = version.key_value(key);
     if request.keys_only {
         pair.value_length = 0;
-    } else if values == Values::Loaded {
+    } else if (1..=max_value_bytes).contains(&pair.value_length) {
         value = version.value(view)?;
         pair.value = &value;
     }

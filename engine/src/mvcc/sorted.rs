@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use super::history::Version;
 use super::key_value::KeyValue;
-use super::range::{Found, Values, emit_key_value, found_version};
+use super::range::{Found, emit_key_value, found_version};
 use super::revision::Revision;
 use super::walk::{Flow, Walk, WalkSpec};
 use crate::btree::View;
@@ -196,7 +196,7 @@ impl Sorted {
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
-        values: Values,
+        max_value_bytes: u64,
         compacted: i64,
         budget: &mut Budget,
         sink: &mut dyn FnMut(KeyValue<'_>),
@@ -212,11 +212,16 @@ impl Sorted {
             emit_key_value(
                 view,
                 request,
-                values,
+                max_value_bytes,
                 &candidate.key,
                 &version,
                 &mut |pair| {
-                    budget.take_bytes((pair.key.len() + pair.value.len()) as u64);
+                    let value_bytes = if max_value_bytes > 0 {
+                        pair.value_length
+                    } else {
+                        0
+                    };
+                    budget.take_bytes(pair.key.len() as u64 + value_bytes);
                     sink(pair);
                 },
             )?;

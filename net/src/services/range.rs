@@ -22,7 +22,7 @@ use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_to_requests};
 use crate::sequencer::SequencerHandle;
 use bytes::Bytes;
-use measure::{Collected, SLICE, measure};
+use measure::{Collected, SLICE, first_pass, measure};
 use pieces::{Segment, respond};
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb;
@@ -76,59 +76,68 @@ fn range(
     // Hundreds of clients could each run a full slice inline. So if the reactor is late in polling its sockets, reads of more than
     // one key are deferred to a task.
     let tries_now = is_current && (request.range_end.is_empty() || !reactor::is_overdue());
-    if tries_now && let Some(outcome) = try_at_once(handle, remaining, context, &request) {
+    let attempt = tries_now.then(|| try_at_once(handle, remaining, context, &request));
+    if let Some(Attempt::Finished(outcome)) = attempt {
         return responder.finish(outcome);
     }
     let (handle, remaining, context) = (Rc::clone(handle), Rc::clone(remaining), context.clone());
     let respond = async move {
-        range_in_task(
-            &handle, &remaining, &context, &request, tries_now, responder,
-        )
-        .await
+        range_in_task(&handle, &remaining, &context, &request, attempt, responder).await
     };
     reactor::spawn(respond).detach();
 }
 
-/// The response, if the read completes in one slice without missing pages.
+/// The result of reading one slice.
+enum Attempt {
+    Finished(Result<Bytes, Status>),
+    /// The response will be sent in pieces, so its first pass need not read any values.
+    Large,
+    /// The read needs more slices, or pages that are not in memory.
+    Unfinished,
+}
+
+/// Tries to complete the read in one slice.
 fn try_at_once(
     handle: &SequencerHandle,
     remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
-) -> Option<Result<Bytes, Status>> {
+) -> Attempt {
     if handle.published.check_serving().is_err() {
-        return Some(Err(errors::stopped()));
+        return Attempt::Finished(Err(errors::stopped()));
     }
     let store = handle.store();
     let view = store.view();
     let converted = convert::range(request);
     let mut collected = Collected::new(&converted, 512);
     let needs = [Need::Read(converted.interval())];
-    let mut task = RangeTask::new(converted).with_total(remaining.count_of(&converted));
+    let mut task = first_pass(converted, remaining.count_of(&converted));
     let step = handle
         .access
         .with_permission(&view, context, &needs, |view| {
             let (state, budget) = (store.state(view)?, &mut Budget::new(SLICE));
             task.step_with_state(view, &state, budget, &mut |pair| collected.add(&pair))
         });
+    let is_large = collected.is_large();
     match (step, collected.encoded) {
         (Ok(Step::Done(summary)), Some(mut message)) => {
             remaining.record(&converted, &summary, &collected.last_key);
             encode::put_range_summary(&handle.header(summary.revision), &summary, &mut message);
-            Some(Ok(message.into()))
+            Attempt::Finished(Ok(message.into()))
         }
-        (Ok(Step::Refused(refusal)), _) => Some(Err(refusal.into())),
-        _ => None,
+        (Ok(Step::Refused(refusal)), _) => Attempt::Finished(Err(refusal.into())),
+        _ if is_large => Attempt::Large,
+        _ => Attempt::Unfinished,
     }
 }
 
-/// Serves a range that could not be served inline. `was_tried` is true if an inline attempt has already failed to complete it.
+/// Serves a range that could not be served inline. `attempt` is the inline attempt, if there was one.
 async fn range_in_task(
     handle: &SequencerHandle,
     remaining: &RemainingKeys,
     context: &RequestContext,
     request: &pb::RangeRequest,
-    was_tried: bool,
+    attempt: Option<Attempt>,
     mut responder: Responder,
 ) {
     let wait_started = Instant::now();
@@ -140,7 +149,8 @@ async fn range_in_task(
     responder.record_stage(AGREEMENT, wait_started.elapsed());
     let slot = responder.response_slot().await;
     yield_to_requests().await;
-    if !was_tried && let Some(outcome) = try_at_once(handle, remaining, context, request) {
+    let attempt = attempt.unwrap_or_else(|| try_at_once(handle, remaining, context, request));
+    if let Attempt::Finished(outcome) = attempt {
         return responder.finish(outcome);
     }
     let begun = Instant::now();
@@ -153,13 +163,11 @@ async fn range_in_task(
     let read = PinnedRead::new(handle);
     let measured = async {
         authorize(handle, context, &read, &[Need::Read(converted.interval())]).await?;
-        measure(
-            &read,
-            (converted, remaining.count_of(&converted)),
-            0,
-            &responder,
-        )
-        .await
+        let mut task = first_pass(converted, remaining.count_of(&converted));
+        if let Attempt::Large = attempt {
+            task = task.measuring();
+        }
+        measure(&read, (converted, task), 0, &responder).await
     };
     let measured = measured.await;
     let found = measured

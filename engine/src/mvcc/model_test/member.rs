@@ -13,7 +13,7 @@ use crate::lease::LeaseKeysTask;
 use crate::mvcc::{
     CompactTask, Events, HashKvTask, HashTask, KeyValue, KeyValues, KvHash, LayoutMigrationTask,
     OperationResult, RangeTask, ReadTxnTask, ResponseMode, ScanSummary, State, SweepMode,
-    TxnResult, Values, WatchScan, key_metadata,
+    TxnResult, WatchScan, key_metadata,
 };
 use crate::pages::{Outcome, PageAccessError};
 use crate::rows::{Budget, Refusal, Step};
@@ -322,9 +322,18 @@ impl Member {
             return;
         }
         let mut task = RangeTask::new(request).measuring().without_total();
+        let max_bytes = [0, 50, 5000][pairs.len() % 3];
+        if max_bytes > 0 {
+            task.measure_values_above(max_bytes);
+        }
         let (mut count, mut length) = (0, 0);
         let summary = self.read(|view, budget| {
             task.step(view, budget, &mut |found| {
+                let value = key_value(&pairs[count]).value;
+                assert_eq!(
+                    found.value,
+                    if value.len() <= max_bytes { value } else { &[] }
+                );
                 count += 1;
                 length += found.encoded_length();
             })
@@ -335,13 +344,8 @@ impl Member {
             .for_each(|pair| expected.push(&key_value(pair)));
         let messages = expected.messages().map(|message| message.len() as u64);
         assert_eq!((count, length), (pairs.len(), messages.sum()));
-        assert_eq!(
-            summary.unwrap().more && Values::Measured != Values::Loaded,
-            {
-                let limited = request.limit > 0 && pairs.len() as i64 == request.limit;
-                limited && summary.unwrap().more
-            }
-        );
+        let is_limited = request.limit > 0 && pairs.len() as i64 == request.limit;
+        assert!(is_limited || !summary.unwrap().more);
     }
 
     /// Compares all key-values at a revision with the expected ones.

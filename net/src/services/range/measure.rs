@@ -10,7 +10,7 @@ use reeve_engine::mvcc::{Budget, KeyValue, RangeSummary, RangeTask};
 /// The number of records that are read per slice (one bounded step of a read); fewer if they are large.
 pub(super) const SLICE: u32 = 512;
 
-/// A response is sent in pieces if it exceeds this size before its last key-value is added.
+/// The response for a range of keys is sent in pieces from about this size on.
 const WHOLE_BYTES: usize = 256 << 10;
 
 /// While the memory budget for responses is exhausted, any response above this size is sent in pieces.
@@ -44,6 +44,11 @@ impl Collected {
         }
     }
 
+    /// Whether an unfinished pass has found so much that the rest is unlikely to fit in a response that is built in memory.
+    pub(super) fn is_large(&self) -> bool {
+        self.encoded.is_none() || self.bytes >= WHOLE_BYTES * 7 / 8
+    }
+
     #[inline]
     pub(super) fn add(&mut self, pair: &KeyValue<'_>) {
         let length = encode::pair_length(pair) as usize;
@@ -56,8 +61,10 @@ impl Collected {
         let Some(encoded) = &mut self.encoded else {
             return;
         };
-        if held + length > STRICT_WHOLE_BYTES
-            && (held >= WHOLE_BYTES || budget().responses.is_exhausted())
+        let is_only_measured = pair.value.len() as u64 != pair.value_length;
+        if is_only_measured
+            || held + length > STRICT_WHOLE_BYTES
+                && (held >= WHOLE_BYTES || budget().responses.is_exhausted())
         {
             self.encoded = None;
         } else {
@@ -66,6 +73,22 @@ impl Collected {
             encode::put_pair(pair, encoded);
         }
     }
+}
+
+/// The task for a first pass. In a range of keys, it does not read a value so large that the response will be sent in pieces,
+/// because the second pass would have to decompress it again.
+#[inline]
+pub(super) fn first_pass(request: RangeRequest<'_>, known_total: Option<i64>) -> RangeTask<'_> {
+    let mut task = RangeTask::new(request).with_total(known_total);
+    if !request.range_end.is_empty() {
+        let is_strict = budget().responses.is_exhausted();
+        task.measure_values_above(if is_strict {
+            STRICT_WHOLE_BYTES
+        } else {
+            WHOLE_BYTES
+        });
+    }
+    task
 }
 
 /// A range after its first pass.
@@ -86,7 +109,7 @@ pub(super) struct Measured<'r> {
 /// are no longer read.
 pub(super) async fn measure<'r>(
     read: &PinnedRead,
-    (request, known_total): (RangeRequest<'r>, Option<i64>),
+    (request, mut task): (RangeRequest<'r>, RangeTask<'r>),
     held_before: usize,
     responder: &Responder,
 ) -> Result<Measured<'r>, Status> {
@@ -95,7 +118,6 @@ pub(super) async fn measure<'r>(
         ..Collected::new(&request, 0)
     };
     let mut charge = budget().responses.charge();
-    let mut task = RangeTask::new(request).with_total(known_total);
     loop {
         if responder.is_closed() {
             return Err(Status::canceled());

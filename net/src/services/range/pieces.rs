@@ -168,10 +168,16 @@ impl<'r> Pieces<'r> {
     async fn read_slice(&mut self, read: &PinnedRead, allowance: Allowance) -> Result<(), Status> {
         let mut piece = Vec::with_capacity(self.expected_bytes.min(2 * allowance.bytes));
         let mut units = Budget::new((allowance.bytes / Budget::BYTES_PER_UNIT) as u32);
+        let max_bytes = if allowance.is_strict {
+            allowance.bytes
+        } else {
+            usize::MAX
+        };
+        self.task.measure_values_above(max_bytes);
         let step = read.view(|view| {
             self.task.step(view, &mut units, &mut |pair| {
                 let length = encode::pair_length(&pair) as usize;
-                if !self.postponed.is_empty() || allowance.is_strict && length > allowance.bytes {
+                if !self.postponed.is_empty() || length > max_bytes {
                     self.postponed.push_back((pair.key.into(), 0));
                 } else {
                     piece.reserve(length);

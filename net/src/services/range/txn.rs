@@ -1,7 +1,7 @@
 //! Transactions that contain only ranges. They are served on this reactor from one pinned version of the store, and their responses
 //! are sent like those of single ranges.
 
-use super::measure::{SLICE, measure};
+use super::measure::{SLICE, first_pass, measure};
 use super::pieces::{Segment, respond};
 use super::{authorize, reserve_for_sorting};
 use crate::budget::Reservation;
@@ -76,7 +76,13 @@ async fn measure_txn<'r>(
         let Operation::Range(request) = operation else {
             unreachable!("the transaction must be read-only");
         };
-        let range = measure(&read, (*request, None), held, responder).await?;
+        let range = measure(
+            &read,
+            (*request, first_pass(*request, None)),
+            held,
+            responder,
+        )
+        .await?;
         held += range.encoded.as_ref().map_or(0, Vec::len);
         let (head, tail) = encode::around_txn_range(&range.summary, range.bytes);
         segments.extend([
