@@ -186,7 +186,7 @@ impl BatchState {
         for kv in before {
             match (current.next().flatten(), current.next().flatten()) {
                 (Some(old), new) => batch.remaining.push(KeyState { old, new }),
-                (None, Some(new)) if new.value == kv.old.value => batch.moved += 1,
+                (None, Some(new)) if is_copy(&new, &kv.old) => batch.moved += 1,
                 (None, _) => {}
             }
         }
@@ -203,7 +203,7 @@ impl Transfer<'_> {
     fn step(&self, found: &KeyState) -> Step {
         match &found.new {
             None => Step::Put,
-            Some(new) if new.value == found.old.value && new.lease == found.old.lease => {
+            Some(new) if is_copy(new, &found.old) => {
                 if self.is_move {
                     Step::OnlyRemove
                 } else {
@@ -231,7 +231,9 @@ impl Transfer<'_> {
                 return Ok(());
             }
             let current = self.read_again(&found).await?;
-            self.counts.borrow_mut().done += current.moved;
+            if self.is_move {
+                self.counts.borrow_mut().done += current.moved;
+            }
             found = current.remaining;
         }
         let key = readable(&kvs[0].key);
@@ -384,6 +386,10 @@ impl Transfer<'_> {
         );
         Err(Failure::error(text))
     }
+}
+
+fn is_copy(destination: &KeyValue, source: &KeyValue) -> bool {
+    destination.value == source.value && destination.lease == source.lease
 }
 
 /// Compares a key's mod revision, where 0 means that the key does not exist.
