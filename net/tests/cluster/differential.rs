@@ -7,13 +7,11 @@ use std::time::{Duration, Instant};
 
 use crate::members::{Cluster, Plan};
 use reeve_testing::differential::{self, Members, Setup};
-use reeve_testing::http1::Http;
 use reeve_testing::rounds;
 use reeve_testing::server::{Launch, Server};
 
 /// Members reject membership changes until they have been connected for 5 s. This adds a margin.
-const RECONFIGURATION_DELAY: Duration = Duration::from_millis(5500);
-const VERSION_TIMEOUT: Duration = Duration::from_secs(60);
+const RECONFIGURATION_DELAY: Duration = Duration::from_secs(8);
 
 /// A cluster whose first member is the leader.
 struct ThreeMembers {
@@ -68,17 +66,6 @@ impl Members for ThreeMembers {
 
     fn settle(&mut self) {
         thread::sleep(RECONFIGURATION_DELAY.saturating_sub(self.started.elapsed()));
-        for server in &self.cluster.members {
-            let mut http = Http::connect(&server.endpoint());
-            loop {
-                let versions = http.request("GET", "/version", &[], "").body;
-                if versions.matches("\"3.7.0\"").count() == 2 {
-                    break;
-                }
-                assert!(self.started.elapsed() < VERSION_TIMEOUT, "{versions}");
-                thread::sleep(Duration::from_millis(50));
-            }
-        }
     }
 }
 

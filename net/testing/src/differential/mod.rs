@@ -48,10 +48,12 @@ pub trait Members {
 
 /// Panics with `timed out` if either server timed out. The request's outcome is then unknown, so the comparison cannot continue.
 fn assert_not_timed_out<T, Code>(results: [&Result<T, (Code, String)>; 2]) {
-    for (_, text) in results.iter().filter_map(|result| result.as_ref().err()) {
-        assert!(
-            !crate::timeouts::is_timeout_error(text),
-            "timed out: {text}"
-        );
+    for (server, result) in ["etcd", "under test"].into_iter().zip(results) {
+        if let Err((_, text)) = result {
+            assert!(
+                !crate::timeouts::is_timeout_error(text),
+                "timed out: {server}: {text}"
+            );
+        }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::mem::replace;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use super::{Members, Routes, Setup};
 use crate::http1::Http;
@@ -43,6 +44,22 @@ impl Servers {
         }
         self.members.restart();
         Servers::connect(self.members, self.routes)
+    }
+
+    /// Waits until administrative requests have stable results. etcd sets its cluster and storage versions in the background.
+    pub(super) fn settle(&mut self) {
+        self.members.settle();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        for http in &mut self.http_connections {
+            loop {
+                let versions = http.request("GET", "/version", &[], "").body;
+                if versions.matches("\"3.7.0\"").count() == 2 {
+                    break;
+                }
+                assert!(Instant::now() < deadline, "{versions}");
+                std::thread::sleep(Duration::from_millis(50));
+            }
+        }
     }
 
     /// The index of the selected member.

@@ -119,7 +119,9 @@ fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> 
         .to_vec();
     all.extend(["put", "k", "v"].map(String::from));
     all.extend_from_slice(arguments);
-    etcdctl(oracle, server, scheme).run(&all, "")
+    let output = etcdctl(oracle, server, scheme).run(&all, "");
+    reeve_testing::timeouts::assert_no_timeout(output.code, &output.stderr);
+    output
 }
 
 /// Runs a put that may be rejected. The timeouts are short, because etcdctl retries a rejected handshake until they expire.

@@ -256,8 +256,8 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
         random: Random::new(random.next()),
         tally: Tally::new("differential::administration"),
     };
-    pair.etcd.servers.members.settle();
-    pair.own.servers.members.settle();
+    pair.etcd.servers.settle();
+    pair.own.servers.settle();
     let members = pair.own.anonymous_clients.len();
     let mut requests = Requests::new(random.next(), members);
     for _ in 0..count {
