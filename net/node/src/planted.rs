@@ -170,7 +170,6 @@ impl Planted {
     }
 
     /// Does nothing in this build.
-    #[expect(clippy::unused_self, reason = "used with the `planted-bugs` feature")]
     pub fn plant_in_engine(self) {}
 
     #[expect(clippy::unused_self, reason = "used with the `planted-bugs` feature")]
