@@ -42,7 +42,7 @@ pub trait Members {
     /// Restarts the members after all have exited.
     fn restart(&mut self);
 
-    /// Waits until membership changes are accepted and all members know the cluster version.
+    /// Waits until membership changes are accepted.
     fn settle(&mut self) {}
 }
 

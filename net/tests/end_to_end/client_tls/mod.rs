@@ -114,14 +114,8 @@ fn etcdctl(oracle: &Oracle, server: &Server, scheme: &str) -> Etcdctl {
 
 /// Runs a put that must succeed, using the URL scheme `scheme`.
 fn put(oracle: &Oracle, server: &Server, scheme: &str, arguments: &[String]) -> CommandOutput {
-    let mut all = reeve_testing::timeouts::CLIENT_FLAGS
-        .map(String::from)
-        .to_vec();
-    all.extend(["put", "k", "v"].map(String::from));
-    all.extend_from_slice(arguments);
-    let output = etcdctl(oracle, server, scheme).run(&all, "");
-    reeve_testing::timeouts::assert_no_timeout(output.code, &output.stderr);
-    output
+    let command = ["put", "k", "v"].map(String::from);
+    etcdctl(oracle, server, scheme).request(&[&command[..], arguments].concat())
 }
 
 /// Runs a put that may be rejected. The timeouts are short, because etcdctl retries a rejected handshake until they expire.
