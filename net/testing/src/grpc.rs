@@ -11,6 +11,9 @@ use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
+/// Time limit for a unary request. It only detects hangs.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// One connection to a server.
 #[derive(Clone)]
 pub struct Client {
@@ -75,12 +78,15 @@ impl Client {
             .map_err(|error| Status::unavailable(format!("not connected: {error}")))
     }
 
-    /// Sends a unary request as raw bytes.
+    /// Sends a unary request as raw bytes. Panics if the server never responds.
     pub async fn call_raw(&mut self, path: &str, request: Bytes) -> Result<Bytes, Status> {
         self.ready().await?;
-        let path = PathAndQuery::try_from(path).expect("invalid path");
+        let method = PathAndQuery::try_from(path).expect("invalid path");
         let request = self.request(request);
-        let response = self.grpc.unary(request, path, Raw).await?;
+        let exchange = self.grpc.unary(request, method, Raw);
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, exchange)
+            .await
+            .unwrap_or_else(|_| panic!("timed out: no response to {path}"))?;
         Ok(response.into_inner())
     }
 

@@ -18,6 +18,8 @@ use reeve_testing::{env_number, notice, ports, process, programs, run};
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for one Status request.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time limit for one MoveLeader request. If Raft aborts the transfer, etcd waits until the client cancels the request.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether the server under test supports multi-member clusters. Prints a skip notice if not.
@@ -337,9 +339,8 @@ async fn move_leader(endpoints: &[String], from: usize, to: usize) {
     let mut client = Client::connect(&endpoints[from]).await;
     let request = MoveLeaderRequest { target_id: target };
     // This can fail if the leader has just changed. The caller checks and retries.
-    let _moved: Result<MoveLeaderResponse, _> = client
-        .call(maintenance_methods::MOVE_LEADER, &request)
-        .await;
+    let transfer = client.call::<MoveLeaderResponse>(maintenance_methods::MOVE_LEADER, &request);
+    let _moved = tokio::time::timeout(TRANSFER_TIMEOUT, transfer).await;
 }
 
 async fn status(endpoint: &str) -> Option<StatusResponse> {

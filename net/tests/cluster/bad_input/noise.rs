@@ -122,7 +122,8 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
     let flood = std::thread::spawn(move || {
         let mut flood = VecDeque::new();
         let mut number = 0;
-        while !stopped.load(Ordering::Relaxed) {
+        // If the test panics, it drops its reference without setting the flag.
+        while !stopped.load(Ordering::Relaxed) && Arc::strong_count(&stopped) > 1 {
             let Ok(mut one) = TcpStream::connect(("127.0.0.1", ports[number % 2])) else {
                 continue;
             };

@@ -20,6 +20,9 @@ const UNKNOWN_MEMBER: u64 = 0xbad;
 /// The response of `/health`.
 fn health(endpoint: &str) -> String {
     let mut stream = TcpStream::connect(endpoint).expect("failed to connect");
+    stream
+        .set_read_timeout(Some(ALARM_TIMEOUT))
+        .expect("failed to set the read timeout");
     let request = format!("GET /health HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).expect("write failed");
     let mut response = String::new();

@@ -56,12 +56,7 @@ fn fill_one_disk(test: &str, of_leader: bool) {
         _ => launch,
     });
     // The first member has the small disk, so make it the leader or a follower as required.
-    while (cluster.leader() == 0) != of_leader {
-        let leader = cluster.leader();
-        cluster.pause(leader);
-        cluster.leader_other_than(Some(leader));
-        cluster.resume(leader);
-    }
+    cluster.make_leader(usize::from(!of_leader));
     disk.fill_until_free(FREE_MEGABYTES);
     let written = run(overfill(&cluster.endpoints(), 0));
     let workload = start_workload(&cluster, &mut random);

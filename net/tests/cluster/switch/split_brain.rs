@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
+use std::time::Duration;
 
 use reeve_import::election::Stage;
 use reeve_import::layout::Layout;
@@ -35,6 +36,7 @@ fn await_success(oracle: &Oracle, server: &Server, command: &str) {
 /// The response to `GET /members` on the peer port, which may not be open yet.
 fn get_members(server: &Server) -> io::Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", server.peer_port()))?;
+    stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     stream.write_all(b"GET /members HTTP/1.0\r\n\r\n")?;
     io::read_to_string(stream)
 }
