@@ -130,6 +130,7 @@ impl Network {
             let (port, listener) = runtime.block_on(listen());
             let proxy = MemberProxy {
                 member,
+                port,
                 target: SocketAddr::from(([127, 0, 0, 1], *target)),
                 rules: followed.clone(),
                 processes: Arc::clone(&processes),
@@ -200,6 +201,7 @@ impl Network {
 #[derive(Clone)]
 struct MemberProxy {
     member: usize,
+    port: u16,
     target: SocketAddr,
     rules: watch::Receiver<Rules>,
     processes: Arc<Mutex<Vec<Option<u32>>>>,
@@ -220,7 +222,7 @@ impl MemberProxy {
             processes.unwrap_or_else(PoisonError::into_inner).clone()
         };
         let direction = Direction {
-            from: owner::find(from.port(), processes).await,
+            from: owner::find(from.port(), self.port, processes).await,
             to: Some(self.member),
         };
         let mut rules = self.rules.clone();

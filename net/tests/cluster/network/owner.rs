@@ -7,10 +7,16 @@ use std::time::Duration;
 const ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// The index in `processes` of the process that opened a connection from local port `port`, or `None` if none of them did.
-pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option<usize> {
+/// The index in `processes` of the process that opened a connection from `port` to `proxy_port`, or `None` if none of them did.
+pub async fn find(
+    port: u16,
+    proxy_port: u16,
+    processes: impl Fn() -> Vec<Option<u32>>,
+) -> Option<usize> {
     // Reading the socket table is slow when tests have left thousands of sockets, and must not block other connections.
-    let inode = tokio::task::spawn_blocking(move || inode(port)).await;
+    // A read can miss an entry while other sockets are closing, so a miss is retried once.
+    let lookup = move || inode(port, proxy_port).or_else(|| inode(port, proxy_port));
+    let inode = tokio::task::spawn_blocking(lookup).await;
     // Without an inode, the connection is already closed.
     let inode = inode.ok()??;
     for _ in 0..ATTEMPTS {
@@ -23,16 +29,15 @@ pub async fn find(port: u16, processes: impl Fn() -> Vec<Option<u32>>) -> Option
     None
 }
 
-/// The inode of the connected (not listening) socket on 127.0.0.1 with this local port.
-fn inode(port: u16) -> Option<String> {
+/// The inode of the socket on 127.0.0.1 with these ports. Connections to different destinations can share a local port.
+fn inode(port: u16, remote_port: u16) -> Option<String> {
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let local = format!("0100007F:{port:04X}");
+    let remote = format!("0100007F:{remote_port:04X}");
     table.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let listens = fields.get(3) == Some(&"0A");
         let inode = *fields.get(9)?;
-        (fields.get(1) == Some(&local.as_str()) && !listens && inode != "0")
-            .then(|| inode.to_string())
+        (fields[1] == local && fields[2] == remote && inode != "0").then(|| inode.to_string())
     })
 }
 
