@@ -8,11 +8,12 @@ use reeve_api::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, StatusRequest, StatusResponse, maintenance_methods,
 };
 use rustix::process::Signal;
+use tonic::{Code, Status};
 
 use crate::network::Network;
 use reeve_testing::grpc::Client;
 use reeve_testing::server::{Launch, Membership, Server};
-use reeve_testing::{env_number, notice, ports, process, programs, run};
+use reeve_testing::{env_number, notice, ports, process, programs, run, timeouts};
 
 /// Time limit for electing a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,6 +22,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time limit for one MoveLeader request. If Raft aborts the transfer, etcd waits until the client cancels the request.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// An election timeout that outlasts a stall on a busy machine. Members shorten their first timeout, so three members still elect a
+/// leader after about 1 s on average.
+pub const LONG_ELECTION_TIMEOUT: &str = "--election-timeout=4000";
 
 /// Whether the server under test supports multi-member clusters. Prints a skip notice if not.
 pub fn server_supports_clustering(test: &str) -> bool {
@@ -55,6 +59,8 @@ pub struct Plan {
     pub latency: Duration,
     /// Fixed client and peer ports. If empty, free ports are used.
     pub ports: Vec<(u16, u16)>,
+    /// Whether the members use [`LONG_ELECTION_TIMEOUT`].
+    pub has_stable_leader: bool,
 }
 
 impl Plan {
@@ -68,6 +74,7 @@ impl Plan {
             ports: (0..members)
                 .map(|_| (ports::free(), ports::free()))
                 .collect(),
+            has_stable_leader: false,
         }
     }
 
@@ -95,6 +102,12 @@ impl Plan {
         self.without_proxies()
     }
 
+    /// Keeps a stall from causing an election, for tests that depend on the leader or the term.
+    pub fn stable_leader(mut self) -> Plan {
+        self.has_stable_leader = true;
+        self
+    }
+
     /// Starts all members.
     pub fn start(self) -> Cluster {
         self.start_with(|_, launch| launch)
@@ -116,7 +129,7 @@ impl Plan {
             .collect::<Vec<_>>()
             .join(",");
         let launches = (0..self.members).map(|member| {
-            let launch = Launch::program(self.program.clone())
+            let mut launch = Launch::program(self.program.clone())
                 .io_of_member(member)
                 .client_port(self.ports[member].0)
                 .peer_port(listening[member])
@@ -125,6 +138,9 @@ impl Plan {
                     peer_url: url(advertised_port(member)),
                     initial_cluster: initial_cluster.clone(),
                 });
+            if self.has_stable_leader {
+                launch = launch.argument(LONG_ELECTION_TIMEOUT);
+            }
             change(member, launch)
         });
         Cluster::start(self.program.clone(), launches.collect(), network)
@@ -293,6 +309,21 @@ impl Cluster {
         }
     }
 
+    /// Waits until every member serves a linearizable read, and has therefore applied all entries committed so far.
+    pub fn await_caught_up(&self) {
+        let end = Instant::now() + LEADER_TIMEOUT;
+        for endpoint in self.endpoints() {
+            while let Err(error) = run(linearizable_read(&endpoint)) {
+                let is_retryable = error.code() == Code::Unavailable
+                    || timeouts::is_timeout_error(error.message())
+                    || error.message().contains("not supported for learner");
+                assert!(is_retryable, "{endpoint}: {error}");
+                assert!(Instant::now() < end, "timed out: {endpoint}: {error}");
+                std::thread::sleep(POLL_INTERVAL);
+            }
+        }
+    }
+
     /// The index of a follower.
     pub fn follower(&mut self) -> usize {
         (self.leader() + 1) % self.members.len()
@@ -326,6 +357,12 @@ pub async fn statuses(endpoints: &[String]) -> Vec<Option<StatusResponse>> {
         responses.push(query.await.ok().flatten());
     }
     responses
+}
+
+async fn linearizable_read(endpoint: &str) -> Result<(), Status> {
+    let connected = Client::try_connect(endpoint, STATUS_TIMEOUT).await;
+    let mut client = connected.map_err(|error| Status::unavailable(error.to_string()))?;
+    client.get(b"any").await.map(drop)
 }
 
 async fn move_leader(endpoints: &[String], from: usize, to: usize) {

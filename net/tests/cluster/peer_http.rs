@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::etcdctl::Etcdctl;
@@ -73,6 +73,19 @@ fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
     compared.join("\n")
 }
 
+/// Waits for the cluster and storage versions, which etcd sets in the background.
+fn await_versions(port: u16) {
+    let end = Instant::now() + RESPONSE_TIMEOUT;
+    loop {
+        let versions = fetch(port, ("GET", "/version", ""));
+        if !versions.contains("not_decided") && !versions.contains("unknown") {
+            return;
+        }
+        assert!(Instant::now() < end, "timed out: {versions}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
 /// The responses from a cluster of one program, in which the first member is the leader and the second a follower.
 fn responses(
     program: std::path::PathBuf,
@@ -82,6 +95,7 @@ fn responses(
     let mut cluster = Plan::new(ports.len())
         .program(program)
         .on_ports(ports)
+        .stable_leader()
         .start();
     cluster.make_leader(0);
     let etcdctl = Etcdctl {
@@ -90,7 +104,7 @@ fn responses(
     };
     for value in ["one", "two"] {
         let words = ["put", "key", value].map(String::from);
-        assert_eq!(etcdctl.run(&words, "").code, Some(0));
+        assert_eq!(etcdctl.request(&words).code, Some(0));
     }
     // Wait until the second member has applied the last write too.
     let words = ["get", "key"].map(String::from);
@@ -98,9 +112,9 @@ fn responses(
         program: oracle.etcdctl(),
         endpoint: cluster.endpoints()[1].clone(),
     };
-    assert_eq!(second_alone.run(&words, "").code, Some(0));
+    assert_eq!(second_alone.request(&words).code, Some(0));
     let words = ["member", "list"].map(String::from);
-    let list = String::from_utf8(etcdctl.run(&words, "").stdout).expect("invalid UTF-8");
+    let list = String::from_utf8(etcdctl.request(&words).stdout).expect("invalid UTF-8");
     let line = list.lines().find(|line| line.contains(", m2,"));
     let second = line.and_then(|line| line.split(", ").next());
     let second =
@@ -108,6 +122,7 @@ fn responses(
 
     let mut responses = Vec::new();
     for (_, peer_port) in &ports[..2] {
+        await_versions(*peer_port);
         for (method, path, body) in REQUESTS {
             let path = path.replace("{SECOND}", &second.to_string());
             let role = if *peer_port == ports[0].1 {

@@ -19,6 +19,7 @@ async fn is_learner(client: &mut Client, id: u64) -> bool {
 fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
     let _permit = scheduler::shared();
     let mut cluster = Plan::new(2)
+        .stable_leader()
         .without_proxies()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
     let follower = cluster.follower();

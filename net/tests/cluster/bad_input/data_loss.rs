@@ -50,6 +50,7 @@ fn assert_cannot_rejoin(cluster: &mut Cluster, emptied: usize) {
         .filter(|member| *member != emptied)
         .collect();
     cluster.make_leader(others[0]);
+    cluster.await_caught_up();
     cluster.kill(emptied);
     let folder = cluster.members[emptied].data_dir().to_path_buf();
     fs::remove_dir_all(folder).expect("failed to remove the directory");
@@ -76,9 +77,11 @@ fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
     }
     // Disable the check that members must be connected for five seconds before a membership change.
     let mut cluster = Plan::new(3)
+        .stable_leader()
         .without_proxies()
         .start_with(|_, launch| launch.argument("--strict-reconfig-check=false"));
-    let launch = members::new_member(&cluster, &name(3), ports::free(), ports::free());
+    let launch = members::new_member(&cluster, &name(3), ports::free(), ports::free())
+        .argument(members::LONG_ELECTION_TIMEOUT);
     let added = add(&cluster, launch.peer_listen_port());
     let new_member = cluster.start_member(launch);
     assert_eq!(identifiers(&cluster).1[new_member], added);

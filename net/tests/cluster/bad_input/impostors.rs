@@ -19,9 +19,7 @@ use super::{LeaderView, assert_logs, identifiers};
 
 /// Starts three directly connected members and kills the last one.
 fn two_of_three() -> (Cluster, Launch) {
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
@@ -31,9 +29,7 @@ fn two_of_three() -> (Cluster, Launch) {
 
 /// Like [`two_of_three`], but returns the ID of the third member.
 fn two_of_three_with_missing_id() -> (Cluster, u64) {
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     let (_, members) = identifiers(&cluster);
     cluster.kill(2);
@@ -170,9 +166,7 @@ fn invalid_handshakes_are_rejected() {
     {
         return;
     }
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     let (id, members) = identifiers(&cluster);
     let before = LeaderView::of(&cluster, &[0, 1, 2]);

@@ -31,9 +31,7 @@ fn assert_clients_unaffected_by(test: &str, noise: impl FnOnce(&mut Cluster, &mu
         return;
     }
     let mut random = Random::with_logged_seed(test);
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     let workload = Workload::start(cluster.endpoints(), CLIENTS, &mut random);
     assert!(workload.await_writes(20, super::LOG_TIMEOUT));
@@ -108,9 +106,7 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
         return;
     }
     process::raise_open_file_limit();
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     cluster.kill(2);
     cluster.leader_other_than(Some(2));
@@ -174,9 +170,7 @@ fn protocol_violations_close_the_peer_connection() {
         return;
     }
     let mut random = Random::with_logged_seed(test);
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     let (id, members) = identifiers(&cluster);
     cluster.kill(2);

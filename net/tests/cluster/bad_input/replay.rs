@@ -59,9 +59,7 @@ fn messages_of_old_terms() {
         return;
     }
     let mut random = Random::with_logged_seed(test);
-    let mut plan = Plan::new(3);
-    plan.through_network = false;
-    let mut cluster = plan.start();
+    let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
     cluster.leader();
     let (id, members) = identifiers(&cluster);
     cluster.kill(2);

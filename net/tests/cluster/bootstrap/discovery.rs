@@ -218,17 +218,14 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
         program: oracle.etcdctl(),
         endpoint: format!("https://{}", registry.endpoint()),
     }
-    .run(
-        &[
-            format!("--cacert={}", trusted_ca.display()),
-            format!("--cert={}", files.certificate.display()),
-            format!("--key={}", files.key.display()),
-            "put".to_owned(),
-            size_key("secret"),
-            "1".to_owned(),
-        ],
-        "",
-    );
+    .request(&[
+        format!("--cacert={}", trusted_ca.display()),
+        format!("--cert={}", files.certificate.display()),
+        format!("--key={}", files.key.display()),
+        "put".to_owned(),
+        size_key("secret"),
+        "1".to_owned(),
+    ]);
     assert_eq!(put.code, Some(0), "{put:?}");
     let member = |ca: String| {
         let at = (ports::free(), ports::free());

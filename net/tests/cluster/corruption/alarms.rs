@@ -131,7 +131,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         program: oracle.etcdctl(),
         endpoint: endpoints[0].clone(),
     }
-    .run(&["alarm".to_owned(), "disarm".to_owned()], "");
+    .request(&["alarm".to_owned(), "disarm".to_owned()]);
     let printed = String::from_utf8_lossy(&disarmed.stdout).replace("  ", " ");
     let expected = format!("memberID:{UNKNOWN_MEMBER} alarm:CORRUPT");
     let mut lines = printed.lines();

@@ -13,6 +13,7 @@ use reeve_engine::mvcc::{Budget, Events, ResponseMode, State, Step};
 use reeve_engine::pages::{MappedSource, WritePlan, blocking};
 
 use super::{await_listed, run};
+use crate::bad_input::assert_logs;
 use crate::members::{Cluster, Plan, name};
 use crate::rebuild::{await_three_voters, members, write};
 use reeve_testing::server::{EXIT_CORRUPT, Launch};
@@ -125,8 +126,7 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
     await_listed(&mut cluster, &healthy, &[old]);
     let named = format!("member {old:x} differs from the majority of the members");
     for member in healthy {
-        let lines = cluster.members[member].stderr.lines_so_far().concat();
-        assert!(lines.contains(&named), "{lines}");
+        assert_logs(&cluster.members[member], &[named.as_str()]);
     }
     // The other members keep serving, even after a restart.
     for member in healthy {
@@ -173,7 +173,7 @@ fn the_initial_corruption_check_stops_a_diverged_member() {
         return;
     }
     // Keep the periodic check from detecting the divergence first.
-    let mut cluster = Plan::new(3).start_with(|_, launch| {
+    let mut cluster = Plan::new(3).stable_leader().start_with(|_, launch| {
         launch
             .argument("--feature-gates=InitialCorruptCheck=true")
             .argument("--corrupt-check-time=1h")
@@ -224,7 +224,10 @@ fn corruption_checks_follow_the_configured_interval() {
         return;
     }
     let hourly = |_, launch: Launch| launch.argument("--corrupt-check-time=1h");
-    let mut cluster = Plan::new(3).without_proxies().start_with(hourly);
+    let mut cluster = Plan::new(3)
+        .stable_leader()
+        .without_proxies()
+        .start_with(hourly);
     let leader = cluster.leader();
     let (differing, next) = ((leader + 1) % 3, (leader + 2) % 3);
     let endpoints = cluster.endpoints();

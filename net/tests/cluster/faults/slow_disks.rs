@@ -66,7 +66,7 @@ fn a_follower_with_a_slow_disk_does_not_block_commits() {
         return;
     }
     let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3).start();
+    let mut cluster = Plan::new(3).stable_leader().start();
     let workload = start_workload(&cluster, &mut random);
     let follower = cluster.follower();
     let leader = cluster.leader();

@@ -39,6 +39,8 @@ pub fn assert_consistent(test: &str, history: &[Operation], cluster: &Cluster) {
     if let Err(reason) = revisions::check(history) {
         panic!("{test}: {reason}");
     }
+    // Writes resume with a quorum, so a member may still be starting or reconnecting.
+    cluster.await_caught_up();
     let found = run(recorded::check(history, &cluster.endpoints()));
     let events = found.unwrap_or_else(|reason| panic!("{test}: {reason}"));
     notice(&format!(

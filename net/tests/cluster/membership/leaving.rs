@@ -5,6 +5,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use reeve_api::etcdserverpb::maintenance_methods;
 use rustix::process::Signal;
 
 use super::{CHANGE_TIMEOUT, RETRY_DELAY, id_of, list, remove};
@@ -25,7 +27,7 @@ fn a_stopping_leader_transfers_leadership() {
         return;
     }
     let mut random = Random::with_logged_seed(test);
-    let mut cluster = Plan::new(3).without_proxies().start();
+    let mut cluster = Plan::new(3).stable_leader().without_proxies().start();
     let workload = start_workload(&cluster, &mut random);
     for stop in 1..=3 {
         workload.next_round();
@@ -64,9 +66,13 @@ fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
     let stopped = &mut cluster.members[2];
     run(async {
         let mut client = Client::connect(&stopped.endpoint()).await;
+        let mut same_connection = client.clone();
         let mut put = pin!(client.put(b"key", b"value"));
         let early_result = tokio::time::timeout(Duration::from_millis(300), &mut put).await;
         assert!(early_result.is_err(), "{early_result:?}");
+        // A response to a later request shows that the member has received the put.
+        let status = same_connection.call_raw(maintenance_methods::STATUS, Bytes::new());
+        status.await.expect("status failed");
         stopped.terminate();
     });
     let printed = stopped.stderr.finished();

@@ -114,7 +114,7 @@ fn secured(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>)
 
 /// Starts three members, and returns the cluster and its peer ports.
 fn start(arguments: impl Fn(usize) -> Vec<String>) -> (Cluster, Vec<u16>) {
-    let mut plan = Plan::new(3);
+    let mut plan = Plan::new(3).stable_leader();
     plan.through_network = false;
     let ports: Vec<u16> = plan.ports.iter().map(|(_, peer)| *peer).collect();
     let cluster =

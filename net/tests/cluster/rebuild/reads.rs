@@ -91,6 +91,7 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
             put.expect("put failed");
         }
     });
+    cluster.await_caught_up();
     let file = cluster.members[1].data_dir().join("member/reeve.pages");
     // The first value is corrupted while the member is stopped, and the second while it runs.
     for (number, runs) in CORRUPTED.into_iter().zip([false, true]) {

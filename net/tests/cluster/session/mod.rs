@@ -5,6 +5,7 @@
 //! % kill          kills this run's victim, and waits for the others to agree on a leader
 //! % start         restarts it
 //! % lead 2        makes the second member the leader
+//! % sync          waits until every member has applied all committed entries
 //! % join m4       starts a previously added member with this name on the spare ports
 //! % gone 3        waits until the third member has exited; later members move up
 //! % gone last     the same for the newest member
@@ -19,14 +20,20 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::members::{Cluster, Plan, new_member, server_supports_clustering};
+use crate::members::{
+    Cluster, LONG_ELECTION_TIMEOUT, Plan, new_member, server_supports_clustering,
+};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
 use reeve_testing::session::mask::Mask;
 use reeve_testing::session::run::{self, Subject, Transcript};
 use reeve_testing::session::script::Script;
-use reeve_testing::{ports, rounds, scheduler};
+use reeve_testing::{ports, rounds, scheduler, timeouts};
+
+/// The scripts that run with a long election timeout. The others wait for etcd to replace a killed leader, or must send their first
+/// request within five seconds of the start.
+const STABLE_LEADER_SCRIPTS: [&str; 3] = ["members", "changes", "learner"];
 
 /// A cluster that a script controls.
 struct ScriptedCluster {
@@ -62,6 +69,14 @@ impl Subject for ScriptedCluster {
         BTreeMap::from(named)
     }
 
+    fn client_flags(&self, arguments: &[String]) -> &'static [&'static str] {
+        // etcdctl may retry a request that a learner rejects until its timeout expires.
+        if self.selected_endpoint == format!("127.0.0.1:{}", self.spare.0) {
+            return &[];
+        }
+        timeouts::client_flags(arguments)
+    }
+
     fn perform(&mut self, what: &str) {
         match what.split_once(' ').unwrap_or((what, "")) {
             ("kill", "") => {
@@ -71,7 +86,8 @@ impl Subject for ScriptedCluster {
             ("join", name) => {
                 let (client, peer) = self.spare;
                 let launch = new_member(&self.cluster, name, client, peer);
-                self.cluster.start_member(launch);
+                self.cluster
+                    .start_member(launch.argument(LONG_ELECTION_TIMEOUT));
             }
             ("gone", number) => {
                 let number = match number {
@@ -86,6 +102,7 @@ impl Subject for ScriptedCluster {
                 let number: usize = number.parse().expect("invalid member number");
                 self.selected_endpoint = self.cluster.members[number - 1].endpoint();
             }
+            ("sync", "") => self.cluster.await_caught_up(),
             ("start", "") => self.cluster.restart(self.victim),
             ("lead", number) => {
                 let number: usize = number.parse().expect("invalid member number");
@@ -115,11 +132,12 @@ impl Ports {
         }
     }
 
-    fn start(&self, program: PathBuf) -> Cluster {
-        Plan::new(self.members.len())
+    fn start(&self, program: PathBuf, script_name: &str) -> Cluster {
+        let mut plan = Plan::new(self.members.len())
             .program(program)
-            .on_ports(&self.members)
-            .start()
+            .on_ports(&self.members);
+        plan.has_stable_leader = STABLE_LEADER_SCRIPTS.contains(&script_name);
+        plan.start()
     }
 }
 
@@ -163,7 +181,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     let script = script(name);
     let ports = Ports::free(members);
     let run_script = |program: PathBuf, victim: usize| {
-        let cluster = ports.start(program);
+        let cluster = ports.start(program, name);
         let first = cluster.endpoints().join(",");
         let scripted = ScriptedCluster {
             cluster,
