@@ -1,7 +1,7 @@
 //! Live migration from an etcd under write load, with interruptions on both sides.
 
 use crate::populate;
-use crate::servers::{Oracle, Program, Server, reeveutl, spawn_reeveutl};
+use crate::servers::{Background, Oracle, Program, Server, TIMEOUT, reeveutl};
 use prost::Message as _;
 use reeve_api::etcdserverpb::{
     self as pb, kv_methods, lease_methods, request_op::Request, watch_methods,
@@ -9,14 +9,9 @@ use reeve_api::etcdserverpb::{
 };
 use reeve_api::mvccpb::Event;
 use reeve_cli::client::{Client, Connection};
-use reeve_testing::timeouts;
-use std::io::Read as _;
-use std::process::Child;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{Scope, scope, sleep};
 use std::time::{Duration, Instant};
-
-use rustix::process::{Pid, Signal, kill_process};
 
 /// The duration of the writes in each stage of the test. Set it to several minutes to search for rare failures.
 pub fn stage() -> Duration {
@@ -138,7 +133,7 @@ pub fn spawn_writers<'scope, 'env>(
 
 /// All watch events between two revisions.
 fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
-    block_on(async {
+    let watch = async {
         let client = client(url);
         let request = pb::WatchCreateRequest {
             key: vec![0].into(),
@@ -162,46 +157,15 @@ fn changes(url: &str, from: i64, to: i64) -> Vec<Event> {
             events.extend(response.events);
         }
         events
-    })
-}
-
-/// Reads a command's output up to the line that contains `text`.
-fn wait_for(process: &mut Child, text: &str) {
-    let (mut message, mut character) = (Vec::new(), [0]);
-    while !message.ends_with(text.as_bytes()) {
-        let output = process.stderr.as_mut().unwrap();
-        let length = output.read(&mut character).unwrap();
-        let output_so_far = String::from_utf8_lossy(&message);
-        if length == 0 {
-            timeouts::assert_no_timeout(process.wait().unwrap().code(), &message);
-            panic!("exited before {text:?}: {output_so_far}");
-        }
-        message.push(character[0]);
-    }
+    };
+    let events = block_on(async { tokio::time::timeout(TIMEOUT, watch).await });
+    events.expect("timed out waiting for watch events")
 }
 
 fn number(text: &str, name: &str) -> i64 {
     let rest = text.split(&format!("\"{name}\":")).nth(1).unwrap();
     let digits = rest.find(|character: char| !character.is_ascii_digit() && character != '-');
     rest[..digits.unwrap_or(rest.len())].parse().unwrap()
-}
-
-/// Waits for the process to exit and returns its remaining output.
-fn end(mut process: Child) -> String {
-    let (mut message, mut complaints) = (String::new(), String::new());
-    let output = process.stdout.as_mut().unwrap();
-    output.read_to_string(&mut message).unwrap();
-    let errors = process.stderr.as_mut().unwrap();
-    errors.read_to_string(&mut complaints).unwrap();
-    let status = process.wait().unwrap();
-    timeouts::assert_no_timeout(status.code(), &complaints);
-    assert!(status.success(), "{message}{complaints}");
-    message
-}
-
-fn interrupt(process: &Child) {
-    let process = Pid::from_raw(process.id() as i32).unwrap();
-    kill_process(process, Signal::INT).unwrap();
 }
 
 /// Stops the writers on drop, even if the test panics.
@@ -217,31 +181,32 @@ impl Drop for Stop<'_> {
 fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str], written: &AtomicU64) {
     let follow = |more: &[&str]| {
         let arguments: Vec<&str> = arguments.iter().chain(more).copied().collect();
-        spawn_reeveutl(&arguments)
+        Background::spawn(&arguments)
     };
     let revision = |etcd: &Server| number(&etcd.ctl("endpoint status -w json"), "revision");
     sleep(stage());
     await_writes(written);
     let started = revision(etcd);
     let mut killed = follow(&[]);
-    wait_for(&mut killed, "following etcd");
+    killed.wait_for(&["following etcd"]);
     sleep(stage());
     await_writes(written);
-    killed.kill().unwrap();
-    killed.wait().unwrap();
+    drop(killed);
     // Compact a revision that the copy already has, so the migration can resume.
     etcd.ctl(&format!("compaction {started}"));
     let mut second = follow(&[]);
-    wait_for(&mut second, "resuming from revision");
+    second.wait_for(&["resuming from revision"]);
+    // The first progress line shows that the watch is open. Before that, the client would reconnect without reporting an error.
+    second.wait_for(&["behind etcd", "up to date with etcd"]);
     etcd.restart(&[]);
-    wait_for(&mut second, "retrying");
+    second.wait_for(&["retrying"]);
     sleep(stage());
     await_writes(written);
-    interrupt(&second);
-    let output = end(second);
+    let output = second.interrupt();
+    assert_eq!(output.code, Some(0), "{output:#?}");
     assert!(
-        output.contains("Run the same command to resume"),
-        "{output}"
+        output.stdout.contains("Run the same command to resume"),
+        "{output:#?}"
     );
     // Changes that a watch does not deliver.
     for command in [
@@ -256,11 +221,10 @@ fn follow_with_interruptions(etcd: &mut Server, arguments: &[&str], written: &At
     // Compact a revision that the copy does not have, so the migration needs another snapshot.
     etcd.ctl(&format!("compaction {}", revision(etcd)));
     let mut too_early = follow(&["--cut-over"]);
-    wait_for(&mut too_early, "another snapshot is needed");
-    wait_for(&mut too_early, "still receiving writes");
-    interrupt(&too_early);
+    too_early.wait_for(&["another snapshot is needed"]);
+    too_early.wait_for(&["still receiving writes"]);
     // An interrupted cut-over must fail, so that a script does not go on to stop etcd.
-    assert_eq!(too_early.wait().unwrap().code(), Some(1));
+    assert_eq!(too_early.interrupt().code, Some(1));
 }
 
 #[test]
@@ -281,7 +245,12 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
         follow_with_interruptions(&mut etcd, &migrate, &written);
     });
     // Wait until only the two long-lived leases remain; the others would expire during the comparison.
+    let end = Instant::now() + TIMEOUT;
     while etcd.ctl("lease list").lines().count() > 3 {
+        assert!(
+            Instant::now() < end,
+            "timed out waiting for leases to expire"
+        );
         sleep(Duration::from_millis(100));
     }
     // The copy's snapshot predates these changes.

@@ -5,10 +5,11 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use reeve_testing::{ports, timeouts};
+use reeve_testing::server::Log;
+use reeve_testing::{etcdctl, ports, timeouts};
 use rustix::process::{Pid, Signal, kill_process};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A command's output and exit code.
 #[derive(Debug)]
@@ -18,12 +19,17 @@ pub struct CommandOutput {
     pub code: Option<i32>,
 }
 
-fn run(command: &mut Command) -> CommandOutput {
+/// Keeps the test's own environment variables from configuring a command.
+fn remove_etcd_variables(command: &mut Command) {
     for (name, _) in std::env::vars() {
         if name.starts_with("ETCD") {
             command.env_remove(name);
         }
     }
+}
+
+fn run(command: &mut Command) -> CommandOutput {
+    remove_etcd_variables(command);
     let output = command.output().expect("the program must start");
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     CommandOutput {
@@ -34,16 +40,79 @@ fn run(command: &mut Command) -> CommandOutput {
 }
 
 pub fn reeveutl(arguments: &[&str]) -> CommandOutput {
-    let output = run(Command::new(env!("CARGO_BIN_EXE_reeveutl")).args(arguments));
-    timeouts::assert_no_timeout(output.code, &output.stderr);
-    output
+    Background::spawn(arguments).finish()
 }
 
-/// Spawns a long-running command with stdout and stderr piped.
-pub fn spawn_reeveutl(arguments: &[&str]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_reeveutl"));
-    command.args(arguments).stdout(Stdio::piped());
-    command.stderr(Stdio::piped()).spawn().unwrap()
+/// A running `reeveutl` command; killed when dropped.
+pub struct Background {
+    process: Child,
+    stdout: Log,
+    stderr: Log,
+    /// The number of stderr lines that earlier waits have consumed.
+    consumed: usize,
+}
+
+impl Background {
+    pub fn spawn(arguments: &[&str]) -> Background {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_reeveutl"));
+        remove_etcd_variables(&mut command);
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
+        let mut process = command.stderr(Stdio::piped()).spawn().unwrap();
+        Background {
+            stdout: Log::read(process.stdout.take().unwrap()),
+            stderr: Log::read(process.stderr.take().unwrap()),
+            process,
+            consumed: 0,
+        }
+    }
+
+    /// Consumes stderr up to the next line that contains one of `texts`.
+    pub fn wait_for(&mut self, texts: &[&str]) {
+        let (start, end) = (self.consumed, Instant::now() + TIMEOUT);
+        let is_match = |line: &String| texts.iter().any(|text| line.contains(*text));
+        let find = |lines: &[String]| lines[start..].iter().position(is_match);
+        self.stderr.wait(TIMEOUT, |lines| find(lines).is_some());
+        let lines = self.stderr.lines_so_far();
+        let Some(index) = find(&lines) else {
+            assert!(
+                Instant::now() < end,
+                "timed out waiting for {texts:?}: {lines:?}"
+            );
+            panic!("exited before {texts:?}: {:?}", self.finish());
+        };
+        self.consumed += index + 1;
+    }
+
+    /// Sends SIGINT and waits for the command to exit.
+    pub fn interrupt(mut self) -> CommandOutput {
+        kill_process(Pid::from_child(&self.process), Signal::INT).unwrap();
+        self.finish()
+    }
+
+    fn finish(&mut self) -> CommandOutput {
+        let status = etcdctl::wait(&mut self.process, TIMEOUT);
+        let (stdout, stderr) = (self.stdout.finished(), self.stderr.finished());
+        let Some(status) = status else {
+            panic!("timed out waiting for reeveutl to exit: {stderr}");
+        };
+        let code = status.code();
+        timeouts::assert_no_timeout(code, &stderr);
+        CommandOutput {
+            stdout,
+            stderr,
+            code,
+        }
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
 }
 
 /// The binaries of etcd and its tools, and the Reeve server built with these tests.
@@ -208,7 +277,8 @@ impl Server {
     pub fn terminate(&mut self) {
         let process = Pid::from_raw(self.process.id() as i32).unwrap();
         kill_process(process, Signal::TERM).unwrap();
-        self.process.wait().unwrap();
+        etcdctl::wait(&mut self.process, TIMEOUT)
+            .expect("timed out waiting for the server to exit");
     }
 }
 
