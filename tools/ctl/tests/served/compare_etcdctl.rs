@@ -1,10 +1,12 @@
 //! Runs every etcdctl command with both clients against the same server, and compares output and exit codes. The commands are
 //! listed in `commands.txt`.
 
-use crate::servers::{CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command};
+use crate::servers::{
+    CommandOutput, Server, TIMEOUT, command, oracle, programs, run_command, wait_with_output,
+};
 use prost::Message as _;
 use reeve_api::etcdserverpb::ResponseHeader;
-use reeve_testing::timeouts;
+use reeve_testing::{ports, timeouts};
 use regex::Regex;
 use std::io::Read as _;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -184,6 +186,8 @@ struct Pair<'a> {
     server: &'a Server,
     etcdctl: &'a Path,
     mask: Mask,
+    /// An address that is reserved for this test and has no listener.
+    closed: String,
     /// The last lease or member ID printed, and the pattern that finds it.
     id: String,
     ids: Regex,
@@ -211,6 +215,7 @@ impl Pair<'_> {
             let word = word.replace("$next", &self.number.to_string());
             let word = word.replace("$server", self.server.client.trim_start_matches("http://"));
             let word = word.replace("$port", self.server.client.rsplit(':').next().unwrap());
+            let word = word.replace("$closed", &self.closed);
             command.arg(word.replace("$id", &self.id));
         }
         let response = if case.runs_until_interrupted {
@@ -342,7 +347,7 @@ fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> Comm
     let id = i32::try_from(process.id()).unwrap();
     let id = rustix::process::Pid::from_raw(id).unwrap();
     let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
-    let output = process.wait_with_output().unwrap();
+    let output = wait_with_output(process, &command);
     reading.join().unwrap();
     bytes.extend(chunks.try_iter().flatten());
     CommandOutput {
@@ -369,6 +374,7 @@ fn every_command_matches_etcdctl() {
         server: &server,
         etcdctl: &etcdctl,
         mask: Mask::new(),
+        closed: format!("127.0.0.1:{}", ports::free()),
         id: String::new(),
         ids: Regex::new(r"^(?:lease|Member) +([0-9a-f]{8,16}) (?:granted|added)").unwrap(),
         number: 10,

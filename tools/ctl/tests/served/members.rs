@@ -1,17 +1,9 @@
 //! Tests of `member replace` and `doctor`.
 
-use crate::servers::{Program, Server, command, free_url, programs, with_each};
+use crate::servers::{Background, Program, Server, command, free_url, programs, with_each};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{ChildStdout, Stdio};
 use std::time::{Duration, SystemTime};
-
-/// Reads lines until one contains `text`.
-fn line(lines: &mut std::io::Lines<BufReader<ChildStdout>>, text: &str) -> String {
-    let found = lines.map(Result::unwrap).find(|line| line.contains(text));
-    found.unwrap_or_else(|| panic!("no line contains {text}"))
-}
 
 fn check_replacement(program: &Program) {
     let old = Server::start(program, &[]);
@@ -19,15 +11,12 @@ fn check_replacement(program: &Program) {
     let peer = free_url();
     let urls = format!("--peer-urls={peer}");
     let args = ["member", "replace", "m1", "m2", &urls];
-    let mut first = old.command(&args).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(first.stdout.take().unwrap()).lines();
-    let cluster = line(&mut lines, "ETCD_INITIAL_CLUSTER=");
-    // Interrupt the command before the new member starts.
-    first.kill().unwrap();
-    first.wait().unwrap();
-    let mut again = old.command(&args).stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(again.stdout.take().unwrap()).lines();
-    line(&mut lines, "was already added");
+    let first = Background::spawn(old.command(&args));
+    let cluster = first.find_line(|line| line.contains("ETCD_INITIAL_CLUSTER="));
+    // Kill the command before the new member starts.
+    drop(first);
+    let again = Background::spawn(old.command(&args));
+    again.find_line(|line| line.contains("was already added"));
     let cluster = cluster.split('"').nth(1).unwrap();
     let new = Server::spawn(
         program,
@@ -36,9 +25,9 @@ fn check_replacement(program: &Program) {
         cluster,
         &["--initial-cluster-state=existing"],
     );
-    line(&mut lines, "was promoted");
-    line(&mut lines, "replacement complete");
-    assert!(again.wait().unwrap().success());
+    again.find_line(|line| line.contains("was promoted"));
+    again.find_line(|line| line.contains("replacement complete"));
+    assert!(again.finish().success());
     new.wait();
     let members = new.ctl("member list");
     assert!(

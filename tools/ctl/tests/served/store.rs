@@ -1,8 +1,6 @@
 //! Tests of `du`, `top` and `history`.
 
-use crate::servers::with_each;
-use std::io::{BufRead as _, BufReader};
-use std::process::Stdio;
+use crate::servers::{Background, with_each};
 
 #[test]
 fn usage_is_shown_by_prefix() {
@@ -35,19 +33,13 @@ fn usage_is_shown_by_prefix() {
 #[test]
 fn top_counts_live_writes() {
     with_each(|server, _| {
-        let mut top = server.command(&["top", "a/", "--interval=300ms", "-w", "json"]);
-        let mut process = top.stdout(Stdio::piped()).spawn().unwrap();
-        let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let empty = lines.next().unwrap().unwrap();
+        let command = server.command(&["top", "a/", "--interval=300ms", "-w", "json"]);
+        let top = Background::spawn(command);
+        let empty = top.find_line(|_| true);
         assert!(empty.starts_with(r#"{"prefixes":[],"#), "{empty}");
         server.ctl("put a/b/1 1");
         server.ctl("put other/b/1 1");
-        let busy = lines
-            .map(Result::unwrap)
-            .find(|line| !line.contains("[]"))
-            .unwrap();
-        process.kill().unwrap();
-        process.wait().unwrap();
+        let busy = top.find_line(|line| !line.contains("[]"));
         assert!(
             busy.contains(r#""prefix":"a/b/""#) && !busy.contains("other/"),
             "{busy}"
