@@ -22,8 +22,10 @@ use crate::target::{Endpoint, Target};
 
 /// Delay before a client reconnects.
 const RECONNECT_DELAY: Duration = Duration::from_millis(50);
-/// How long the watcher may take to catch up at the end.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the final reads and the watcher try to reconnect at the end.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a connected watcher may take to catch up at the end.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `verify` and prints its verdict.
 ///
@@ -314,7 +316,7 @@ fn final_reads(shared: &Shared<'_>) {
     let mut recorder = Recorder::new(shared, shared.options.clients);
     for index in 0..shared.options.keys {
         let key = recorder.key(index);
-        let deadline = now() + nanos(CATCH_UP_TIMEOUT);
+        let deadline = now() + nanos(RECONNECT_TIMEOUT);
         while !recorder.perform(
             &key,
             Call::Get {
@@ -404,7 +406,9 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
         let endpoint = &shared.target.endpoints[0];
         let Ok(mut client) = Client::connect(shared.target, endpoint, Duration::from_millis(200))
         else {
-            if shared.clients_done.load(Ordering::Relaxed) && catch_up_timed_out(&mut done_at) {
+            if shared.clients_done.load(Ordering::Relaxed)
+                && timed_out(&mut done_at, RECONNECT_TIMEOUT)
+            {
                 break;
             }
             std::thread::sleep(RECONNECT_DELAY);
@@ -418,10 +422,10 @@ fn watch(shared: &Shared<'_>, start: i64) -> (Vec<Change>, bool) {
                     return true;
                 }
                 caught_up = expected_writes_seen(shared, events);
-                !caught_up && !catch_up_timed_out(&mut done_at)
+                !caught_up && !timed_out(&mut done_at, CATCH_UP_TIMEOUT)
             },
         );
-        if ended.is_ok() || catch_up_deadline_passed(done_at) {
+        if ended.is_ok() || reconnect_deadline_passed(done_at) {
             break;
         }
     }
@@ -454,11 +458,11 @@ fn expected_writes_seen(shared: &Shared<'_>, newest_event: i64) -> bool {
     newest_write.is_none_or(|newest| newest_event >= newest)
 }
 
-fn catch_up_timed_out(done_at: &mut Option<Nanos>) -> bool {
+fn timed_out(done_at: &mut Option<Nanos>, timeout: Duration) -> bool {
     let since = *done_at.get_or_insert_with(now);
-    now() - since > nanos(CATCH_UP_TIMEOUT)
+    now() - since > nanos(timeout)
 }
 
-fn catch_up_deadline_passed(done_at: Option<Nanos>) -> bool {
-    done_at.is_some_and(|since| now() - since > nanos(CATCH_UP_TIMEOUT))
+fn reconnect_deadline_passed(done_at: Option<Nanos>) -> bool {
+    done_at.is_some_and(|since| now() - since > nanos(RECONNECT_TIMEOUT))
 }

@@ -123,7 +123,7 @@ impl Files {
     }
 }
 
-/// Runs against etcd with TLS, client certificates and authentication, with a token TTL of 2 s.
+/// Runs against etcd with TLS, client certificates and authentication, with a token TTL of 5 s, which outlasts a stall.
 #[test]
 #[allow(clippy::too_many_lines, reason = "a single scenario")]
 fn etcd_with_tls_certificates_and_short_tokens_is_served() {
@@ -134,7 +134,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
     let text = |path: &Path| path.to_str().unwrap().to_owned();
     let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(|path| text(path));
     let secret = text(&secret);
-    let token = format!("jwt,pub-key={secret},priv-key={secret},sign-method=HS256,ttl=2s");
+    let token = format!("jwt,pub-key={secret},priv-key={secret},sign-method=HS256,ttl=5s");
     let flags = [
         "--client-cert-auth",
         "--trusted-ca-file",
@@ -188,8 +188,8 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         "60s",
     ];
     for workload in [
-        &["put", "--clients", "5", "--duration", "6s"][..],
-        &["kubernetes", "--clients", "5", "--duration", "4s"],
+        &["put", "--clients", "5", "--duration", "7s"][..],
+        &["kubernetes", "--clients", "5", "--duration", "7s"],
     ] {
         let output = bench(&[workload, &reach, &user].concat());
         assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
