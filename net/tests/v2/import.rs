@@ -83,7 +83,8 @@ fn import(etcd: Launch, filler: usize) {
     }
     write(&mut client, "/new");
     let expected = contents(&etcd);
-    let last_index = index(&client.keys("PUT", "/_short", "value=x&ttl=3"));
+    // The TTL must outlast a stall, because an expiry before etcd stops would raise its index.
+    let last_index = index(&client.keys("PUT", "/_short", "value=x&ttl=6"));
     etcd.terminate();
     let files = std::fs::read_dir(etcd.data_dir().join("member/snap")).unwrap();
     let mut names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
