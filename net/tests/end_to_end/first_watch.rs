@@ -1,6 +1,8 @@
 //! Creates watches one at a time during writes, so that each is the server's only watch. No event may be lost between a watch's
 //! creation revision and its first event.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
 use reeve_api::etcdserverpb::watch_request::RequestUnion;
@@ -38,7 +40,9 @@ fn a_watch_created_during_writes_misses_no_event() {
         }
         for _ in 0..rounds {
             // Use a new connection each time, to cover every reactor.
-            watch_for_a_while(Client::connect(&server.endpoint()).await).await;
+            let watch = watch_for_a_while(Client::connect(&server.endpoint()).await);
+            let watched = tokio::time::timeout(Duration::from_secs(60), watch).await;
+            watched.expect("timed out waiting for events");
         }
     });
 }

@@ -2,7 +2,6 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use flate2::read::GzDecoder;
@@ -15,6 +14,9 @@ use reeve_testing::{run, scheduler};
 /// Sends a request. Returns the status line and the body, which may be binary.
 pub fn fetch(endpoint: &str, method: &str, path: &str, body: &str) -> (String, Vec<u8>) {
     let mut socket = TcpStream::connect(endpoint).expect("failed to connect");
+    socket
+        .set_read_timeout(Some(Duration::from_secs(120)))
+        .expect("failed to set the read timeout");
     let length = body.len();
     let request = format!(
         "{method} {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
@@ -54,20 +56,16 @@ fn a_cpu_profile_names_the_servers_functions() {
         (0..60).any(is_free),
         "the abandoned profile is still running"
     );
-    let is_done = AtomicBool::new(false);
     let request = || fetch(&endpoint, "GET", "/debug/pprof/profile?seconds=4", "");
     let [profile, other] = std::thread::scope(|scope| {
-        scope.spawn(|| {
-            run(async {
-                let mut client = Client::connect(&endpoint).await;
-                while !is_done.load(Ordering::Relaxed) {
-                    client.put(b"key", b"value").await.expect("put failed");
-                }
-            });
+        let requests = [scope.spawn(request), scope.spawn(request)];
+        run(async {
+            let mut client = Client::connect(&endpoint).await;
+            while !requests.iter().all(|thread| thread.is_finished()) {
+                client.put(b"key", b"value").await.expect("put failed");
+            }
         });
-        let first = scope.spawn(request);
-        let mut responses = [request(), first.join().expect("the thread panicked")];
-        is_done.store(true, Ordering::Relaxed);
+        let mut responses = requests.map(|thread| thread.join().expect("the thread panicked"));
         // Either request may get the profiler. Its status sorts first.
         responses.sort();
         responses

@@ -2,7 +2,7 @@
 
 use reeve_testing::http1::Http;
 use reeve_testing::server::{Launch, Log};
-use reeve_testing::{ports, process, programs, scheduler};
+use reeve_testing::{etcdctl, ports, process, programs, scheduler};
 use rustix::process::Signal;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -50,6 +50,8 @@ fn the_binary_has_both_proxies() {
     assert_eq!(health.body, r#"{"health":"true","reason":""}"#);
     for mut proxy in proxies.into_iter().rev() {
         process::signal(proxy.0.id(), Signal::TERM);
-        assert!(proxy.0.wait().expect("wait failed").success());
+        let status = etcdctl::wait(&mut proxy.0, Duration::from_secs(60));
+        let status = status.expect("timed out waiting for the proxy to exit");
+        assert!(status.success());
     }
 }

@@ -1,7 +1,7 @@
 //! Distributed tracing: the collector receives a span for each sampled request.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -82,6 +82,10 @@ fn sampled_calls_reach_the_collector() {
     });
     // The server flushes the remaining spans at shutdown, and then closes the connection.
     server.terminate();
+    // If the server never connected, this ends the collector's `accept`.
+    if !collector.is_finished() {
+        let _ = TcpStream::connect(address);
+    }
     // The connection may be reset rather than closed.
     let _ = collector.join().expect("the thread panicked");
     let received_bytes = received_bytes.lock().expect("poisoned mutex");

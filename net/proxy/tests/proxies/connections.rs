@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixDatagram;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Starts a server that reads until EOF and replies with the number of bytes.
 fn counting_server() -> u16 {
@@ -37,6 +37,29 @@ fn round_trip(address: &str, length: usize) -> String {
     response
 }
 
+/// Sends one byte at a time, often enough that a gateway that is shutting down must keep the connection open.
+fn slow_round_trip(mut stream: TcpStream, mut last_write: Instant, length: usize) -> String {
+    const GATEWAY_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+    let (mut response, mut longest_pause) = (String::new(), Duration::ZERO);
+    let sent: std::io::Result<()> = (0..length).try_for_each(|_| {
+        thread::sleep(Duration::from_millis(15));
+        let now = Instant::now();
+        longest_pause = longest_pause.max(now - last_write);
+        last_write = now;
+        stream.write_all(b"x")
+    });
+    let received = sent
+        .and_then(|()| stream.shutdown(Shutdown::Write))
+        .and_then(|()| stream.read_to_string(&mut response));
+    // If this thread stalled, the connection was idle and the gateway was right to close it.
+    assert!(
+        !response.is_empty() || longest_pause < GATEWAY_IDLE_TIMEOUT,
+        "timed out: the client sent nothing for {longest_pause:?}"
+    );
+    received.unwrap();
+    response
+}
+
 #[test]
 fn clients_are_unaffected_by_a_dead_member() {
     let directory = tempfile::tempdir().unwrap();
@@ -57,6 +80,9 @@ fn clients_are_unaffected_by_a_dead_member() {
     ]);
     command.env("NOTIFY_SOCKET", &ready);
     let mut gateway = Process::start(command, directory.path());
+    notify_socket
+        .set_read_timeout(Some(Duration::from_secs(60)))
+        .unwrap();
     let mut output = [0; 16];
     let length = notify_socket.recv(&mut output).unwrap();
     assert_eq!(&output[..length], b"READY=1");
@@ -71,25 +97,14 @@ fn clients_are_unaffected_by_a_dead_member() {
     drop(listener);
     // An idle connection does not delay shutdown, and an active one may finish.
     let _silent = TcpStream::connect(&address).unwrap();
-    let busy = thread::spawn({
-        let mut stream = TcpStream::connect(&address).unwrap();
-        stream.write_all(b"x").unwrap();
-        move || {
-            for _ in 0..50 {
-                thread::sleep(Duration::from_millis(15));
-                stream.write_all(b"x").unwrap();
-            }
-            stream.shutdown(Shutdown::Write).unwrap();
-            let mut response = String::new();
-            stream.read_to_string(&mut response).unwrap();
-            response
-        }
-    });
+    let stream = TcpStream::connect(&address).unwrap();
+    let connected_at = Instant::now();
+    let busy = thread::spawn(move || slow_round_trip(stream, connected_at, 51));
     // Connections are accepted in order, so after this one the gateway has accepted both.
     assert_eq!(round_trip(&address, 1), "1");
     gateway.terminate();
     assert_eq!(busy.join().unwrap(), "51");
-    assert!(gateway.child.wait().unwrap().success());
+    assert!(gateway.wait_for_exit().success());
 }
 
 #[test]

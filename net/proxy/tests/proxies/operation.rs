@@ -177,7 +177,7 @@ fn proxies_register_and_deregister_on_shutdown() {
         "{keys}"
     );
     second.terminate();
-    assert!(second.child.wait().unwrap().success());
+    assert!(second.wait_for_exit().success());
     assert_eq!(members(), std::slice::from_ref(&address));
     drop(first);
 }

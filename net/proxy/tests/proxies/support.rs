@@ -5,7 +5,7 @@ use prost::Message;
 use reeve_testing::{ports, timeouts};
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use tokio_stream::Stream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -76,6 +76,10 @@ impl Process {
             assert!(Instant::now() < end, "timed out: {text}: {}", self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
+    }
+
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        wait_for("the process must exit", || self.child.try_wait().unwrap())
     }
 
     pub fn terminate(&self) {

@@ -187,7 +187,8 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
         // Shutting down the proxy ends the stream, so that the client can reconnect elsewhere.
         let (mut watching, _) = WatchStream::begin(&client, all()).await;
         proxy.terminate();
-        let ended = watching.responses.message().await.unwrap_err();
+        let ended = timeout(Duration::from_secs(60), watching.responses.message()).await;
+        let ended = ended.expect("timed out waiting for shutdown").unwrap_err();
         assert_eq!(ended.message(), "the proxy is shutting down");
     });
 }

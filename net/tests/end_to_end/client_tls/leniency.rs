@@ -61,6 +61,8 @@ fn handshakes_time_out_after_ten_seconds() {
         for (which, server) in &servers {
             for said in [&b""[..], b"\x16\x03\x01\x02\x00\x01"] {
                 scope.spawn(move || {
+                    // Start before the server's timer does, so that a stall cannot shorten the measured time.
+                    let started_at = Instant::now();
                     let mut socket =
                         TcpStream::connect(server.endpoint()).expect("failed to connect");
                     let timeout = Some(Duration::from_secs(60));
@@ -68,7 +70,6 @@ fn handshakes_time_out_after_ten_seconds() {
                         .set_read_timeout(timeout)
                         .expect("failed to set the read timeout");
                     socket.write_all(said).expect("write failed");
-                    let started_at = Instant::now();
                     let ended = socket.read_to_end(&mut Vec::new());
                     let took = started_at.elapsed();
                     assert!(
