@@ -1,6 +1,7 @@
 //! Tests of `du`, `top` and `history`.
 
-use crate::servers::{Background, with_each};
+use crate::servers::{Background, TIMEOUT, with_each};
+use std::time::Instant;
 
 #[test]
 fn usage_is_shown_by_prefix() {
@@ -37,9 +38,20 @@ fn top_counts_live_writes() {
         let top = Background::spawn(command);
         let empty = top.find_line(|_| true);
         assert!(empty.starts_with(r#"{"prefixes":[],"#), "{empty}");
-        server.ctl("put a/b/1 1");
-        server.ctl("put other/b/1 1");
-        let busy = top.find_line(|line| !line.contains("[]"));
+        // `top` prints even before its watch is open, so write until a write is counted.
+        let end = Instant::now() + TIMEOUT;
+        let busy = loop {
+            server.ctl("put a/b/1 1");
+            server.ctl("put other/b/1 1");
+            let line = top.find_line(|_| true);
+            if !line.contains("[]") {
+                break line;
+            }
+            assert!(
+                Instant::now() < end,
+                "timed out waiting for a counted write"
+            );
+        };
         assert!(
             busy.contains(r#""prefix":"a/b/""#) && !busy.contains("other/"),
             "{busy}"
