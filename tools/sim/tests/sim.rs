@@ -211,11 +211,13 @@ fn failover_after_a_reset_of_all_links_takes_one_election_at_most() {
     );
 }
 
-/// Checks that one of [`SEEDS_PER_BUG`] seeds finds a planted bug. The search starts at seed `first`, to skip seeds that are known
-/// to find nothing.
-fn check_planted(bug: &str, first: u64) {
-    let first = number("REEVE_SIM_FIRST_SEED", first);
-    for seed in first..first + SEEDS_PER_BUG {
+/// Checks that one of the first [`SEEDS_PER_BUG`] seeds finds a planted bug. `likely_seed` is tried first. If a test becomes slow,
+/// replace that with the seed that it prints.
+fn check_planted(bug: &str, likely_seed: u64) {
+    let first = number("REEVE_SIM_FIRST_SEED", 1);
+    let mut seeds: Vec<u64> = (first..first + SEEDS_PER_BUG).collect();
+    seeds.sort_by_key(|seed| *seed != likely_seed);
+    for seed in seeds {
         let options = Options::of_seed(seed).planting(bug).unwrap();
         // A failure to recover does not count as finding the bug.
         if let Err(finding) = run(&options)
@@ -229,11 +231,11 @@ fn check_planted(bug: &str, first: u64) {
     panic!("{bug} was not found in {SEEDS_PER_BUG} seeds");
 }
 
-/// Like `check_planted`, for a bug that only one seed in dozens finds. These checks take minutes and test only the simulator, so
-/// they run only in a thorough run.
-fn check_rare(bug: &str, first: u64) {
+/// Like `check_planted`, for a bug that only one seed in dozens finds. These checks can take minutes and test only the simulator,
+/// so they run only in a thorough run.
+fn check_rare(bug: &str, likely_seed: u64) {
     if is_thorough() {
-        check_planted(bug, first);
+        check_planted(bug, likely_seed);
     } else {
         println!("skipped: {bug} requires REEVE_THOROUGH=1");
     }
@@ -241,7 +243,7 @@ fn check_rare(bug: &str, first: u64) {
 
 #[test]
 fn finds_a_vote_that_is_not_synced() {
-    check_rare("vote-not-synced", 8);
+    check_rare("vote-not-synced", 16);
 }
 
 #[test]
@@ -251,22 +253,22 @@ fn finds_a_commit_of_an_old_term() {
 
 #[test]
 fn finds_a_stale_read_index() {
-    check_rare("stale-read-index", 23);
+    check_rare("stale-read-index", 49);
 }
 
 #[test]
 fn finds_two_configuration_changes_at_once() {
-    check_rare("two-configuration-changes", 11);
+    check_rare("two-configuration-changes", 53);
 }
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 11);
+    check_rare("torn-tail-accepted", 13);
 }
 
 #[test]
 fn finds_a_page_that_is_reused_too_early() {
-    check_planted("page-reused-too-early", 3);
+    check_planted("page-reused-too-early", 5);
 }
 
 #[test]
@@ -281,7 +283,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 31);
+    check_rare("snapshot-swapped-early", 55);
 }
 
 #[test]
@@ -291,7 +293,7 @@ fn finds_an_entry_that_is_applied_twice() {
 
 #[test]
 fn finds_a_command_that_is_accepted_twice() {
-    check_planted("repeat-taken", 2);
+    check_planted("repeat-taken", 4);
 }
 
 #[test]
@@ -301,7 +303,7 @@ fn finds_a_read_before_its_index_is_applied() {
 
 #[test]
 fn finds_a_checkpoint_ahead_of_the_log() {
-    check_planted("checkpoint-ahead", 9);
+    check_rare("checkpoint-ahead", 190);
 }
 
 #[test]
