@@ -13,7 +13,7 @@ const VALUE: [u8; 256] = [b'v'; 256];
 /// Approximately the size of the metadata that a row stores with its key and value.
 const METADATA: [u8; 24] = [7; 24];
 
-struct Loaded {
+struct LoadedStore {
     store: Store,
     reader: Reader,
     keys: u64,
@@ -29,7 +29,7 @@ fn key(number: u64) -> [u8; 64] {
     key
 }
 
-impl Loaded {
+impl LoadedStore {
     fn new() -> Self {
         let keys =
             std::env::var("REEVE_BENCH_KEYS").map_or(1_000_000, |keys| keys.parse().unwrap());
@@ -63,7 +63,7 @@ impl Loaded {
             .unwrap();
     }
 
-    fn any(&mut self) -> u64 {
+    fn random_key_number(&mut self) -> u64 {
         self.random = self
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -73,7 +73,7 @@ impl Loaded {
 
     fn batch(&mut self, puts: u64) {
         for _ in 0..puts {
-            let number = self.any();
+            let number = self.random_key_number();
             self.put(number);
         }
         self.store.publish();
@@ -91,8 +91,8 @@ impl Loaded {
         let mut entry = cursor.seek(&key(number)).unwrap();
         let mut bytes = 0;
         for _ in 0..500 {
-            let Some(here) = entry else { break };
-            bytes += here.key().unwrap().len() + here.record().inline().len();
+            let Some(current_entry) = entry else { break };
+            bytes += current_entry.key().unwrap().len() + current_entry.record().inline().len();
             entry = cursor.next().unwrap();
         }
         bytes
@@ -106,7 +106,7 @@ impl Loaded {
 }
 
 fn trees(criterion: &mut Criterion) {
-    let mut loaded = Loaded::new();
+    let mut loaded = LoadedStore::new();
     let mut group = criterion.benchmark_group("btree");
     for puts in [1, 32, 256] {
         group.throughput(Throughput::Elements(puts));
@@ -117,20 +117,20 @@ fn trees(criterion: &mut Criterion) {
     group.throughput(Throughput::Elements(1));
     group.bench_function("lookup", |bencher| {
         bencher.iter(|| {
-            let number = loaded.any();
+            let number = loaded.random_key_number();
             black_box(loaded.lookup(number))
         });
     });
     group.bench_function("count", |bencher| {
         bencher.iter(|| {
-            let (from, to) = (loaded.any(), loaded.any());
+            let (from, to) = (loaded.random_key_number(), loaded.random_key_number());
             black_box(loaded.count(from, to))
         });
     });
     group.throughput(Throughput::Elements(500));
     group.bench_function("page of 500", |bencher| {
         bencher.iter(|| {
-            let number = loaded.any();
+            let number = loaded.random_key_number();
             black_box(loaded.page(number))
         });
     });

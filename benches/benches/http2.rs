@@ -13,11 +13,11 @@ use reeve_http2::{Config, Connection, Event, PREFACE, StreamHandle};
 /// Calls per connection.
 const CALLS: u32 = 2_000;
 /// Maximum message size in bytes.
-const LIMIT: usize = 1 << 20;
+const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
 /// How a client encodes its request headers.
 #[derive(Clone, Copy, PartialEq)]
-enum Style {
+enum HeaderStyle {
     /// Every field is indexed, as grpc-go and h2load do.
     Indexed,
     /// The path is a literal in every request, as with Rust's h2.
@@ -28,11 +28,11 @@ enum Style {
     Literals,
 }
 
-const STYLES: [(&str, Style); 4] = [
-    ("indexed", Style::Indexed),
-    ("literal path", Style::LiteralPath),
-    ("timeouts", Style::Timeouts),
-    ("literals", Style::Literals),
+const STYLES: [(&str, HeaderStyle); 4] = [
+    ("indexed", HeaderStyle::Indexed),
+    ("literal path", HeaderStyle::LiteralPath),
+    ("timeouts", HeaderStyle::Timeouts),
+    ("literals", HeaderStyle::Literals),
 ];
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -43,12 +43,12 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn block(encoder: &mut Encoder<'_>, style: Style, call: u32) -> Vec<u8> {
+fn block(encoder: &mut Encoder<'_>, style: HeaderStyle, call: u32) -> Vec<u8> {
     const HUFFMAN: u8 = Encoder::HUFFMAN_NAME | Encoder::HUFFMAN_VALUE;
     const INDEXED: u8 = Encoder::BEST_FORMAT | Encoder::WITH_INDEXING | HUFFMAN;
     let (all, path) = match style {
-        Style::LiteralPath => (INDEXED, INDEXED & !Encoder::WITH_INDEXING),
-        Style::Literals => (HUFFMAN, HUFFMAN),
+        HeaderStyle::LiteralPath => (INDEXED, INDEXED & !Encoder::WITH_INDEXING),
+        HeaderStyle::Literals => (HUFFMAN, HUFFMAN),
         _ => (INDEXED, INDEXED),
     };
     let timeout = format!("{}u", 1_000_000 - call);
@@ -61,7 +61,7 @@ fn block(encoder: &mut Encoder<'_>, style: Style, call: u32) -> Vec<u8> {
         ("user-agent", "grpc-go/1.79.0", all),
         ("te", "trailers", all),
     ];
-    if style == Style::Timeouts {
+    if style == HeaderStyle::Timeouts {
         fields.push(("grpc-timeout", &timeout, INDEXED));
     }
     let mut block = Vec::new();
@@ -85,7 +85,7 @@ fn preface() -> Vec<u8> {
 }
 
 /// The client's bytes, split into socket reads of `per_read` calls with `payload`-byte messages.
-fn calls(style: Style, payload: usize, per_read: u32) -> Vec<Vec<u8>> {
+fn calls(style: HeaderStyle, payload: usize, per_read: u32) -> Vec<Vec<u8>> {
     let mut encoder = Encoder::with_dynamic_size(4_096);
     let message = [&[0][..], &(payload as u32).to_be_bytes(), &vec![7; payload]].concat();
     let read = |first: u32| {
@@ -100,7 +100,7 @@ fn calls(style: Style, payload: usize, per_read: u32) -> Vec<Vec<u8>> {
     (0..CALLS).step_by(per_read as usize).map(read).collect()
 }
 
-fn connected() -> Connection {
+fn open_connection() -> Connection {
     let mut connection = Connection::new(Config::default(), Duration::ZERO);
     let received = connection.receive(Duration::ZERO, &preface(), &mut Vec::new());
     assert_eq!(received, Ok(()));
@@ -117,7 +117,11 @@ fn drain(connection: &mut Connection) {
 
 /// Extracts the message of every request whose final DATA frame is in `input`, and calls `each` with its stream. Returns the number
 /// of requests.
-fn complete(events: &mut Vec<Event>, input: &[u8], mut each: impl FnMut(StreamHandle)) -> u32 {
+fn handle_requests(
+    events: &mut Vec<Event>,
+    input: &[u8],
+    mut each: impl FnMut(StreamHandle),
+) -> u32 {
     let mut count = 0;
     for event in events.drain(..) {
         if let Event::Data {
@@ -127,7 +131,7 @@ fn complete(events: &mut Vec<Event>, input: &[u8], mut each: impl FnMut(StreamHa
         } = event
         {
             let mut body = &input[piece.range()];
-            let message = Messages::default().next(&mut body, LIMIT);
+            let message = Messages::default().next(&mut body, MAX_MESSAGE_BYTES);
             black_box(message.unwrap().unwrap().as_slice());
             each(stream);
             count += 1;
@@ -144,7 +148,7 @@ fn unary(criterion: &mut Criterion) {
     for (name, style) in STYLES {
         for (payload, per_read) in shapes {
             // Vary the calls per read for only one style, because that number has little effect on header decoding.
-            if style != Style::Indexed && per_read != 10 {
+            if style != HeaderStyle::Indexed && per_read != 10 {
                 continue;
             }
             let reads = calls(style, payload, per_read);
@@ -153,19 +157,19 @@ fn unary(criterion: &mut Criterion) {
             let name = format!("{name}, {payload} B, {per_read} requests per read");
             group.bench_function(name, |bencher| {
                 bencher.iter_batched(
-                    connected,
+                    open_connection,
                     |mut connection| {
-                        let mut answered = 0;
+                        let mut response_count = 0;
                         for read in &reads {
                             let received = connection.receive(Duration::ZERO, read, &mut events);
                             assert_eq!(received, Ok(()));
-                            answered += complete(&mut events, read, |stream| {
+                            response_count += handle_requests(&mut events, read, |stream| {
                                 let sent = connection.respond_unary(stream, &[&response]);
                                 assert_eq!(sent, Ok(true));
                             });
                             drain(&mut connection);
                         }
-                        assert_eq!(answered, CALLS);
+                        assert_eq!(response_count, CALLS);
                         connection
                     },
                     BatchSize::SmallInput,
@@ -185,15 +189,15 @@ fn requests(criterion: &mut Criterion) {
         let mut events = Vec::new();
         group.bench_function(format!("{name}, 256 B"), |bencher| {
             bencher.iter_batched(
-                connected,
+                open_connection,
                 |mut connection| {
-                    let mut taken = 0;
+                    let mut request_count = 0;
                     for read in &reads {
                         let received = connection.receive(Duration::ZERO, read, &mut events);
                         assert_eq!(received, Ok(()));
-                        taken += complete(&mut events, read, |_| {});
+                        request_count += handle_requests(&mut events, read, |_| {});
                     }
-                    assert_eq!(taken, CALLS);
+                    assert_eq!(request_count, CALLS);
                     connection
                 },
                 BatchSize::SmallInput,
@@ -204,12 +208,12 @@ fn requests(criterion: &mut Criterion) {
 }
 
 /// A connection with one open streaming call.
-fn watching() -> (Connection, StreamHandle) {
-    let mut connection = connected();
+fn open_watch_stream() -> (Connection, StreamHandle) {
+    let mut connection = open_connection();
     let mut encoder = Encoder::with_dynamic_size(4_096);
     let message = [0, 0, 0, 0, 1, 7];
     let request = [
-        frame(1, 4, 1, &block(&mut encoder, Style::Indexed, 0)),
+        frame(1, 4, 1, &block(&mut encoder, HeaderStyle::Indexed, 0)),
         frame(0, 0, 1, &message),
     ];
     let mut events = Vec::new();
@@ -231,7 +235,7 @@ fn stream(criterion: &mut Criterion) {
         let message = vec![1; payload];
         group.bench_function(format!("{payload} B"), |bencher| {
             bencher.iter_batched(
-                watching,
+                open_watch_stream,
                 |(mut connection, stream)| {
                     for number in 0..CALLS {
                         assert_eq!(connection.send_message(stream, &[&message]), Ok(true));

@@ -15,9 +15,9 @@ use std::hint::black_box;
 
 const VALUE: [u8; 256] = [b'v'; 256];
 const BATCH: u64 = 100;
-const OLD: u64 = 10_000;
+const HISTORY_REVISIONS: u64 = 10_000;
 
-struct Loaded {
+struct LoadedStore {
     store: Store,
     reader: Reader,
     applier: Applier,
@@ -36,7 +36,7 @@ fn key(number: u64) -> [u8; 64] {
     key
 }
 
-impl Loaded {
+impl LoadedStore {
     fn new() -> Self {
         let keys =
             std::env::var("REEVE_BENCH_KEYS").map_or(1_000_000, |keys| keys.parse().unwrap());
@@ -58,7 +58,7 @@ impl Loaded {
                 loaded.publish();
             }
         }
-        for _ in 0..OLD {
+        for _ in 0..HISTORY_REVISIONS {
             let command = loaded.random_put();
             loaded.apply(&command);
         }
@@ -128,12 +128,12 @@ fn commands(criterion: &mut Criterion) {
     });
 }
 
-fn puts(criterion: &mut Criterion, loaded: &mut Loaded) {
+fn puts(criterion: &mut Criterion, loaded: &mut LoadedStore) {
     let mut group = criterion.benchmark_group("apply");
     group.throughput(Throughput::Elements(BATCH));
     group.bench_function("batch of 100 random puts", |bencher| {
         let commands =
-            |loaded: &mut Loaded| (0..BATCH).map(|_| loaded.random_put()).collect::<Vec<_>>();
+            |loaded: &mut LoadedStore| (0..BATCH).map(|_| loaded.random_put()).collect::<Vec<_>>();
         let loaded = std::cell::RefCell::new(&mut *loaded);
         bencher.iter_batched(
             || commands(&mut loaded.borrow_mut()),
@@ -155,7 +155,7 @@ fn puts(criterion: &mut Criterion, loaded: &mut Loaded) {
     group.finish();
 }
 
-fn reads(criterion: &mut Criterion, loaded: &Loaded) {
+fn reads(criterion: &mut Criterion, loaded: &LoadedStore) {
     let everything = RangeRequest {
         key: b"\0",
         range_end: b"\0",
@@ -166,7 +166,7 @@ fn reads(criterion: &mut Criterion, loaded: &Loaded) {
         limit: 500,
         ..everything
     };
-    let old = loaded.applier.state().revision - OLD as i64;
+    let old = loaded.applier.state().revision - HISTORY_REVISIONS as i64;
     let single = key(loaded.keys / 2);
     let requests = [
         (
@@ -209,7 +209,7 @@ fn reads(criterion: &mut Criterion, loaded: &Loaded) {
 
 fn all(criterion: &mut Criterion) {
     commands(criterion);
-    let mut loaded = Loaded::new();
+    let mut loaded = LoadedStore::new();
     reads(criterion, &loaded);
     puts(criterion, &mut loaded);
 }

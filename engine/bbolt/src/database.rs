@@ -1,6 +1,6 @@
 //! Reads a bbolt file.
 
-use crate::meta::{Found, HEAD_BYTES, Meta};
+use crate::meta::{DecodedMeta, HEAD_BYTES, Meta};
 use crate::page::{Header, Page};
 use crate::records::Records;
 use crate::{BUCKET_BYTES, FileError, KIND_BRANCH, bytes::u64_at};
@@ -80,12 +80,12 @@ impl<S: Source> Database<S> {
     pub fn open(source: S) -> Result<Self, FileError> {
         let first = read_meta(&source, 0)?;
         let second = match first {
-            Found::Meta(meta) => read_meta(&source, u64::from(meta.page_bytes))?,
+            DecodedMeta::Meta(meta) => read_meta(&source, u64::from(meta.page_bytes))?,
             // Without a valid first meta page the page size is unknown, so the second must be searched for.
             _ => find_second_meta(&source)?,
         };
         let meta = match (first, second) {
-            (Found::Meta(first), Found::Meta(second)) => {
+            (DecodedMeta::Meta(first), DecodedMeta::Meta(second)) => {
                 // Between transactions both meta pages are valid. Use the one with the higher transaction ID.
                 if first.transaction > second.transaction {
                     first
@@ -93,9 +93,11 @@ impl<S: Source> Database<S> {
                     second
                 }
             }
-            (Found::Meta(meta), _) | (_, Found::Meta(meta)) => meta,
-            (Found::OtherVersion(version), _) => return Err(FileError::Version(version)),
-            (Found::Corrupt, _) | (_, Found::Corrupt) => return Err(FileError::MetaDamaged),
+            (DecodedMeta::Meta(meta), _) | (_, DecodedMeta::Meta(meta)) => meta,
+            (DecodedMeta::OtherVersion(version), _) => return Err(FileError::Version(version)),
+            (DecodedMeta::Corrupt, _) | (_, DecodedMeta::Corrupt) => {
+                return Err(FileError::MetaDamaged);
+            }
             _ => return Err(FileError::Foreign),
         };
         let database = Database { source, meta };
@@ -213,24 +215,24 @@ impl<S: Source> Database<S> {
 }
 
 /// Decodes a possible meta page at `offset`, which may be past the end of the file.
-fn read_meta(source: &impl Source, offset: u64) -> Result<Found, FileError> {
+fn read_meta(source: &impl Source, offset: u64) -> Result<DecodedMeta, FileError> {
     let mut bytes = [0; HEAD_BYTES];
     if offset.saturating_add(HEAD_BYTES as u64) > source.length() {
-        return Ok(Found::Foreign);
+        return Ok(DecodedMeta::Foreign);
     }
     source.read(offset, &mut bytes)?;
     Ok(Meta::decode(&bytes))
 }
 
 /// Searches for the second meta page by trying each page size.
-fn find_second_meta(source: &impl Source) -> Result<Found, FileError> {
+fn find_second_meta(source: &impl Source) -> Result<DecodedMeta, FileError> {
     let mut size = *PAGE_SIZES.start();
     while PAGE_SIZES.contains(&size) {
         let found = read_meta(source, u64::from(size))?;
-        if matches!(found, Found::Meta(meta) if meta.page_bytes == size) {
+        if matches!(found, DecodedMeta::Meta(meta) if meta.page_bytes == size) {
             return Ok(found);
         }
         size *= 2;
     }
-    Ok(Found::Foreign)
+    Ok(DecodedMeta::Foreign)
 }

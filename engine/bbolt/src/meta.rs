@@ -25,7 +25,7 @@ pub(crate) struct Meta {
 
 /// The result of decoding a possible meta page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum DecodedMeta {
     Meta(Meta),
     Corrupt,
     OtherVersion(u32),
@@ -50,20 +50,20 @@ impl Meta {
     }
 
     /// Decodes a meta page from its first bytes.
-    pub(crate) fn decode(page: &[u8]) -> Found {
+    pub(crate) fn decode(page: &[u8]) -> DecodedMeta {
         let meta = page.get(PAGE_HEADER_BYTES..HEAD_BYTES).unwrap_or_default();
         let read_u32 = |at| u32_at(meta, at).unwrap_or(0);
         let read_u64 = |at| u64_at(meta, at).unwrap_or(0);
         if read_u32(0) != MAGIC {
-            return Found::Foreign;
+            return DecodedMeta::Foreign;
         }
         if read_u32(4) != VERSION {
-            return Found::OtherVersion(read_u32(4));
+            return DecodedMeta::OtherVersion(read_u32(4));
         }
         if read_u64(CHECKSUMMED_BYTES) != fnv(&meta[..CHECKSUMMED_BYTES]) {
-            return Found::Corrupt;
+            return DecodedMeta::Corrupt;
         }
-        Found::Meta(Meta {
+        DecodedMeta::Meta(Meta {
             page_bytes: read_u32(8),
             root: read_u64(16),
             free: read_u64(32),
@@ -96,17 +96,17 @@ mod tests {
         let mut page = Vec::new();
         meta.encode(1, &mut page);
         assert_eq!(page.len(), HEAD_BYTES);
-        assert_eq!(Meta::decode(&page), Found::Meta(meta));
+        assert_eq!(Meta::decode(&page), DecodedMeta::Meta(meta));
         for (at, found) in [
-            (16, Found::Foreign),
-            (20, Found::OtherVersion(3)),
-            (32, Found::Corrupt),
+            (16, DecodedMeta::Foreign),
+            (20, DecodedMeta::OtherVersion(3)),
+            (32, DecodedMeta::Corrupt),
         ] {
             let mut corrupt = page.clone();
             corrupt[at] ^= 1;
             assert_eq!(Meta::decode(&corrupt), found);
         }
-        assert_eq!(Meta::decode(&page[..20]), Found::Foreign);
+        assert_eq!(Meta::decode(&page[..20]), DecodedMeta::Foreign);
     }
 
     #[test]

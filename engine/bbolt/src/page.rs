@@ -75,11 +75,13 @@ impl Page {
         let mut available = self.bytes.len() - PAGE_HEADER_BYTES - self.count * ELEMENT_BYTES;
         for index in 0..self.count {
             let element = self.leaf_element(index)?;
-            let taken = element.key.len() + element.value.len();
-            available = available.checked_sub(taken).ok_or(FileError::Damaged {
-                page: self.number,
-                what: "has elements that overlap",
-            })?;
+            let element_bytes = element.key.len() + element.value.len();
+            available = available
+                .checked_sub(element_bytes)
+                .ok_or(FileError::Damaged {
+                    page: self.number,
+                    what: "has elements that overlap",
+                })?;
         }
         Ok(())
     }

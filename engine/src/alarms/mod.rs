@@ -90,8 +90,8 @@ impl AlarmTable {
                 [FORMAT, 0] => AlarmCause::Request,
                 [FORMAT, 1] => AlarmCause::Comparison,
                 _ => {
-                    let why = "the alarm is malformed or was written by a newer release";
-                    return bad_record(TreeId::Meta, key, why);
+                    let reason = "the alarm is malformed or was written by a newer release";
+                    return bad_record(TreeId::Meta, key, reason);
                 }
             };
             table.raised.insert(alarm, cause);
@@ -170,22 +170,22 @@ impl AlarmTable {
     /// # Errors
     /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded, the file must grow or data is corrupt. The
     /// store is unchanged.
-    pub(crate) fn end(
+    pub(crate) fn clear(
         &mut self,
         store: &mut impl Writer,
         alarm: Alarm,
         by: AlarmCause,
     ) -> Outcome<bool> {
-        let may_end = match self.cause(alarm) {
+        let may_clear = match self.cause(alarm) {
             None => false,
             Some(AlarmCause::Comparison) => true,
             Some(AlarmCause::Request) => by == AlarmCause::Request,
         };
-        if may_end {
+        if may_clear {
             store.remove(TreeId::Meta, &key_of(alarm))?;
             self.raised.remove(&alarm);
         }
-        Ok(may_end)
+        Ok(may_clear)
     }
 }
 
@@ -236,8 +236,8 @@ mod tests {
         }
         assert_eq!(table.iter().count(), all.len());
         for one in all {
-            assert!(table.end(&mut store, one, AlarmCause::Request).unwrap());
-            assert!(!table.end(&mut store, one, AlarmCause::Request).unwrap());
+            assert!(table.clear(&mut store, one, AlarmCause::Request).unwrap());
+            assert!(!table.clear(&mut store, one, AlarmCause::Request).unwrap());
             assert_eq!(AlarmTable::load(&store).unwrap(), table);
         }
         assert_eq!(table, AlarmTable::default());
@@ -254,7 +254,7 @@ mod tests {
         }
         assert!(!table.can_raise(alarm(CORRUPT, 0)));
         assert!(table.can_raise(alarm(77, 5)));
-        let ended = table.end(&mut store, alarm(77, 5), AlarmCause::Request);
+        let ended = table.clear(&mut store, alarm(77, 5), AlarmCause::Request);
         assert!(ended.unwrap());
         assert!(table.can_raise(alarm(CORRUPT, 0)));
     }
@@ -267,8 +267,10 @@ mod tests {
         for (raised_by, ended) in CAUSES.into_iter().zip([false, true]) {
             table.raise(&mut store, unknown, raised_by).unwrap();
             let by = AlarmCause::Comparison;
-            assert_eq!(table.end(&mut store, unknown, by).unwrap(), ended);
-            table.end(&mut store, unknown, AlarmCause::Request).unwrap();
+            assert_eq!(table.clear(&mut store, unknown, by).unwrap(), ended);
+            table
+                .clear(&mut store, unknown, AlarmCause::Request)
+                .unwrap();
         }
         // A corruption check does not override a client's alarm.
         for cause in CAUSES {
@@ -287,9 +289,9 @@ mod tests {
             table.raise(&mut store, alarm(kind, member), cause).unwrap();
             table.refusal(Effect::of(body))
         };
-        let [request, comparison] = CAUSES;
-        assert_eq!(refused(CORRUPT, 7, comparison, &put), None);
-        for (member, cause) in [(7, request), (0, request), (0, comparison)] {
+        let [request, corruption_check] = CAUSES;
+        assert_eq!(refused(CORRUPT, 7, corruption_check, &put), None);
+        for (member, cause) in [(7, request), (0, request), (0, corruption_check)] {
             for body in [&put, &grant, &Body::Compact(Default::default())] {
                 let expected = Some(Refusal::Corrupt);
                 assert_eq!(refused(CORRUPT, member, cause, body), expected);

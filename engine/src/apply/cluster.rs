@@ -42,8 +42,8 @@ impl<W: Writer> Context<'_, W> {
             return Ok(Step::Refused(Refusal::NoSpace));
         }
         Ok(Step::Done(if disarm {
-            let has_ended = alarms.end(self.store, alarm, cause)?;
-            Applied::AlarmEnded(has_ended.then_some(alarm))
+            let was_cleared = alarms.clear(self.store, alarm, cause)?;
+            Applied::AlarmEnded(was_cleared.then_some(alarm))
         } else {
             alarms.raise(self.store, alarm, cause)?;
             Applied::AlarmRaised(alarm)

@@ -160,8 +160,8 @@ impl<W: Writer> Context<'_, W> {
     /// the response.
     pub(crate) fn put(&mut self, put: &Put<'_>) -> Outcome<(i64, Option<KeyValues>)> {
         let revision = self.next_revision();
-        let wanted = put.prev_kv && self.response.is_wanted();
-        let mut previous = wanted.then(KeyValues::default);
+        let wants_previous = put.prev_kv && self.response.is_wanted();
+        let mut previous = wants_previous.then(KeyValues::default);
         let value = if self.has_packed_values {
             let value = StoredValue::from_packed(put.value);
             value.unwrap_or_else(|| unreachable!("invalid packed value header in a parsed command"))
@@ -178,8 +178,9 @@ impl<W: Writer> Context<'_, W> {
         self.applier.put_bytes += (put.key.len() + value.length()) as u64;
         self.response.take(bytes_of(previous.as_ref()));
         // Charge the budget for the old value. It may have been decompressed, which the command's length does not account for.
-        let kept = self.applier.scratch.kept_value_bytes();
-        self.budget.take_bytes(kept + bytes_of(previous.as_ref()));
+        let kept_bytes = self.applier.scratch.kept_value_bytes();
+        self.budget
+            .take_bytes(kept_bytes + bytes_of(previous.as_ref()));
         Ok((revision.main, previous))
     }
 

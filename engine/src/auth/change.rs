@@ -16,14 +16,14 @@ const RECORD_BYTES: usize = 8 << 20;
 
 /// The result of an auth change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Changed {
+pub(crate) struct AppliedChange {
     /// The new auth state.
     pub(crate) state: AuthState,
     /// The key and contents of the last row written or removed, for the state digest.
     pub(crate) row: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Changed {
+impl AppliedChange {
     /// The command's effect on tokens. `index` is the Raft index of its entry, which makes each token unique.
     pub(crate) fn tokens(&self, command: &AuthCommand<'_>, index: u64) -> Option<TokenChange> {
         match *command {
@@ -54,7 +54,7 @@ pub(crate) struct AuthChange {
     resume: Vec<u8>,
 }
 
-type ChangeOutcome = Outcome<Step<Changed>>;
+type ChangeOutcome = Outcome<Step<AppliedChange>>;
 
 /// The context in which an auth change is applied.
 struct Changer<'a, W> {
@@ -110,21 +110,21 @@ fn refused(refusal: AuthRefusal) -> ChangeOutcome {
 
 impl<W: Writer> Changer<'_, W> {
     fn unchanged(&self) -> ChangeOutcome {
-        Ok(Step::Done(Changed {
+        Ok(Step::Done(AppliedChange {
             state: self.state,
             row: None,
         }))
     }
 
     fn changed(state: AuthState, key: Vec<u8>, row: Vec<u8>) -> ChangeOutcome {
-        Ok(Step::Done(Changed {
+        Ok(Step::Done(AppliedChange {
             state,
             row: Some((key, row)),
         }))
     }
 
     /// The state after a change of users or roles.
-    fn next(&self) -> AuthState {
+    fn next_state(&self) -> AuthState {
         AuthState {
             revision: self.state.revision + 1,
             ..self.state
@@ -141,7 +141,7 @@ impl<W: Writer> Changer<'_, W> {
         if !root.has_role(ROOT) {
             return refused(AuthRefusal::NoRootRole);
         }
-        self.switch(AuthState {
+        self.set_state(AuthState {
             enabled: true,
             ..self.state
         })
@@ -151,13 +151,13 @@ impl<W: Writer> Changer<'_, W> {
         if !self.state.enabled {
             return self.unchanged();
         }
-        self.switch(AuthState {
+        self.set_state(AuthState {
             enabled: false,
-            ..self.next()
+            ..self.next_state()
         })
     }
 
-    fn switch(&mut self, state: AuthState) -> ChangeOutcome {
+    fn set_state(&mut self, state: AuthState) -> ChangeOutcome {
         state.save(self.store)?;
         Self::changed(state, Vec::new(), state.to_bytes().to_vec())
     }
@@ -185,7 +185,7 @@ impl<W: Writer> Changer<'_, W> {
         if row.len() + key.len() > RECORD_BYTES {
             return refused(AuthRefusal::TooLarge);
         }
-        let state = self.next();
+        let state = self.next_state();
         state.save(self.store)?;
         self.store
             .insert(TreeId::Auth, &key, &[], Some(&row), true)?;
@@ -193,7 +193,7 @@ impl<W: Writer> Changer<'_, W> {
     }
 
     fn remove(&mut self, key: Vec<u8>) -> ChangeOutcome {
-        let state = self.next();
+        let state = self.next_state();
         state.save(self.store)?;
         self.store.remove(TreeId::Auth, &key)?;
         Self::changed(state, key, Vec::new())
@@ -342,11 +342,11 @@ impl<W: Writer> Changer<'_, W> {
             return refused(AuthRefusal::RoleNotFound);
         };
         let all = &mut record.permissions;
-        let known = all
+        let existing = all
             .iter_mut()
             .find(|granted| granted.key == key && granted.range_end == range_end);
-        match known {
-            Some(known) => known.access = access,
+        match existing {
+            Some(existing) => existing.access = access,
             None => {
                 let index = all.partition_point(|granted| granted.key.as_slice() <= key);
                 all.insert(

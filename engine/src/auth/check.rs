@@ -32,7 +32,7 @@ impl<'a> Need<'a> {
     /// The permissions that a command requires when it is applied. Every new kind of command must be listed here.
     #[must_use]
     pub fn of(body: &'a Body<'a>) -> Vec<Self> {
-        let mut needs = Needs::default();
+        let mut needs = Requirements::default();
         match body {
             Body::Put(put) => needs.put(put),
             Body::DeleteRange(delete) => needs.delete_range(delete),
@@ -59,20 +59,20 @@ impl<'a> Need<'a> {
     /// The permissions that a transaction requires, for both branches and all nested transactions.
     #[must_use]
     pub fn of_txn(txn: &'a Txn<'a>) -> Vec<Self> {
-        let mut needs = Needs::default();
+        let mut needs = Requirements::default();
         needs.txn(txn);
         needs.all
     }
 }
 
 #[derive(Default)]
-struct Needs<'a> {
+struct Requirements<'a> {
     all: Vec<Need<'a>>,
     /// The leases already in `all`. Many puts of one transaction may use the same lease.
     leases: BTreeSet<i64>,
 }
 
-impl<'a> Needs<'a> {
+impl<'a> Requirements<'a> {
     fn put(&mut self, put: &Put<'a>) {
         let key = Interval::Key(put.key);
         self.all.push(Need::Write(key));
@@ -121,7 +121,7 @@ impl<'a> Needs<'a> {
 #[derive(Debug, Default)]
 pub struct PermissionCheck {
     /// The number of requirements that have passed.
-    met: usize,
+    passed_count: usize,
     /// Where the scan of a lease's keys resumes. Empty before it starts.
     resume: Vec<u8>,
 }
@@ -146,7 +146,7 @@ impl PermissionCheck {
             state,
             caller,
         };
-        while let Some(need) = needs.get(self.met) {
+        while let Some(need) = needs.get(self.passed_count) {
             if !budget.take() {
                 return Ok(Step::Yield);
             }
@@ -171,7 +171,7 @@ impl PermissionCheck {
             if let Err(refusal) = result {
                 return Ok(Step::Refused(refusal.into()));
             }
-            self.met += 1;
+            self.passed_count += 1;
             self.resume.clear();
         }
         Ok(Step::Done(()))

@@ -62,8 +62,8 @@ struct LeafMoveResult {
 #[derive(Debug, Default)]
 struct Runs {
     /// Runs to be moved.
-    high: Vec<(ReferenceLocation, Reference)>,
-    /// Whether more runs need to move than `high` holds.
+    to_move: Vec<(ReferenceLocation, Reference)>,
+    /// Whether more runs need to move than `to_move` holds.
     has_more: bool,
     /// See [`LeafMoveResult::run_pages`].
     in_leaf: u32,
@@ -110,14 +110,14 @@ impl DefragmentTask {
             };
             let mut editor = store.editor(*tree);
             let next = editor.next_leaf(&self.key)?;
-            let lowered = editor.move_down(&self.key, self.limits, &mut search_cache)?;
-            self.moved += u64::from(lowered.has_moved);
-            left = left.saturating_sub(1 + lowered.moved_run_pages);
-            if !lowered.has_more {
-                self.run_pages += u64::from(lowered.run_pages);
+            let leaf_result = editor.move_down(&self.key, self.limits, &mut search_cache)?;
+            self.moved += u64::from(leaf_result.has_moved);
+            left = left.saturating_sub(1 + leaf_result.moved_run_pages);
+            if !leaf_result.has_more {
+                self.run_pages += u64::from(leaf_result.run_pages);
             }
             match next {
-                _ if lowered.has_more => {}
+                _ if leaf_result.has_more => {}
                 Some(key) => self.key = key,
                 None => {
                     self.tree += 1;
@@ -160,7 +160,7 @@ impl Editor<'_> {
         }
         let mut path = find_path(self.workspace, self.root, self.tree, key)?;
         let found = self.runs_to_move(&path, limits, search_cache)?;
-        let runs = self.copies(&found.high)?;
+        let runs = self.copy_runs(&found.to_move)?;
         let mut steps = path.steps[..=path.top].iter();
         let mut is_high = |page| {
             self.workspace
@@ -200,7 +200,7 @@ impl Editor<'_> {
     }
 
     /// Copies the contents of these runs.
-    fn copies(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<RunToMove>> {
+    fn copy_runs(&self, runs: &[(ReferenceLocation, Reference)]) -> Outcome<Vec<RunToMove>> {
         let (mut copies, mut missing) = (Vec::with_capacity(runs.len()), Vec::new());
         for (location, reference) in runs {
             let count = RunShape::of(reference).pages;
@@ -250,7 +250,7 @@ impl Editor<'_> {
                     runs.has_more = true;
                     return Ok(runs);
                 }
-                runs.high.push(((level, at), reference));
+                runs.to_move.push(((level, at), reference));
                 found += pages;
             }
         }

@@ -71,11 +71,11 @@ impl Editor<'_> {
             change(&mut self.root.reference);
             return;
         }
-        let above = path.steps[level + 1];
-        let mut parent = self.edit(above.page);
-        let mut reference = parent.child(above.index);
+        let parent_step = path.steps[level + 1];
+        let mut parent = self.edit(parent_step.page);
+        let mut reference = parent.child(parent_step.index);
         change(&mut reference);
-        parent.set_child(above.index, &reference);
+        parent.set_child(parent_step.index, &reference);
     }
 
     /// Adds `delta` to the count of live records in each reference on `path`, from the page at `level` up to the root.

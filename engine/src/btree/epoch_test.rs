@@ -11,9 +11,9 @@ fn is_reclaimed(store: &Store) -> bool {
     let participant = store.space().participant();
     // Each call advances the global epoch by one.
     for _ in 0..8 {
-        participant.mark(1);
+        participant.start_grace_period(1);
     }
-    participant.passed() == 1
+    participant.expired_ticket() == 1
 }
 
 fn open() -> (SimulatedDisk, Store, WritePlan) {

@@ -6,7 +6,7 @@
 
 use super::descent::{TreePath, open_staged};
 use super::editor::Editor;
-use super::split::separate;
+use super::split::shortest_separator;
 use crate::pages::cell::{CAPACITY, CellKey, InnerCell};
 use crate::pages::node::Node;
 use crate::pages::{PageBytes, Reference};
@@ -25,12 +25,12 @@ impl Editor<'_> {
     /// Moves records between the two leaves that precede the leaf of `path`. The pages on `path` must be writable. At most those
     /// two leaves are copied.
     pub(super) fn fill_up(&mut self, path: &TreePath) {
-        let above = path.steps[1];
-        if path.top == 0 || above.index < 2 {
+        let parent_step = path.steps[1];
+        if path.top == 0 || parent_step.index < 2 {
             return;
         }
-        let right = above.index - 1;
-        let parent = self.edit(above.page);
+        let right = parent_step.index - 1;
+        let parent = self.edit(parent_step.page);
         let children = [parent.child(right - 1), parent.child(right)];
         let Some(old) = parent.node().inner_cell(right) else {
             unreachable!("malformed cell in a validated page")
@@ -50,7 +50,7 @@ impl Editor<'_> {
         };
         let mut cell = Vec::new();
         InnerCell { child, key }.encode(&mut cell);
-        let mut parent = self.edit(above.page);
+        let mut parent = self.edit(parent_step.page);
         parent.set_child(right - 1, &left_child);
         parent.remove(right);
         parent.insert(right, key.stored, &cell, false);
@@ -71,7 +71,7 @@ impl Editor<'_> {
             return None;
         }
         let mut separator = right.key_prefix().to_vec();
-        separate(&self.workspace.pages(), &low, &high, &mut separator).ok()?;
+        shortest_separator(&self.workspace.pages(), &low, &high, &mut separator).ok()?;
         Some(Move {
             pages: [*left.page(), *right.page()],
             count,
@@ -89,7 +89,7 @@ impl Editor<'_> {
             whole += cell.size_with_prefix(0);
             let key_prefix = self.key_prefix_for(first, cell.key());
             // In a corrupt file the two leaves may be out of order.
-            inner.iter().all(|cell| key_prefix.begins(cell.key()))
+            inner.iter().all(|cell| key_prefix.is_prefix_of(cell.key()))
                 && key_prefix.leaf_bytes(left.count() + at + 1, whole) <= CAPACITY
         };
         (0..right.count() - 1).take_while(fits).count()

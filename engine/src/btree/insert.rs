@@ -26,7 +26,7 @@ pub(crate) struct NewRecord<'a> {
 
 impl NewRecord<'_> {
     /// Bytes of the cell without its blob.
-    fn bare_bytes(&self) -> usize {
+    fn bytes_without_blob(&self) -> usize {
         let key = if self.key.len() > KEY_INLINE_LIMIT {
             LONG_KEY_STORED_BYTES + REFERENCE_BYTES
         } else {
@@ -38,7 +38,7 @@ impl NewRecord<'_> {
     /// Whether the blob needs a run.
     fn blob_in_run(&self) -> bool {
         self.blob
-            .is_some_and(|blob| self.bare_bytes() + blob.len() > CELL_LIMIT)
+            .is_some_and(|blob| self.bytes_without_blob() + blob.len() > CELL_LIMIT)
     }
 
     fn cell_bytes(&self) -> usize {
@@ -47,7 +47,7 @@ impl NewRecord<'_> {
             Some(blob) => blob.len(),
             None => 0,
         };
-        self.bare_bytes() + blob
+        self.bytes_without_blob() + blob
     }
 
     /// The part of the key that the cell will store.
@@ -63,14 +63,14 @@ impl NewRecord<'_> {
 
 /// The parts of a replaced record that must be reused or freed.
 #[derive(Clone, Copy, Debug, Default)]
-struct Replaced {
+struct ReplacedRecord {
     key_run: Option<Reference>,
     blob_run: Option<Reference>,
     live: bool,
 }
 
-impl Replaced {
-    fn of(leaf: &Node<'_>, index: usize) -> Outcome<Replaced> {
+impl ReplacedRecord {
+    fn of(leaf: &Node<'_>, index: usize) -> Outcome<ReplacedRecord> {
         let (cell, slot) = (leaf.leaf_cell(index), leaf.slot(index));
         let (Some(cell), Some(slot)) = (cell, slot) else {
             return Err(malformed(leaf, "a cell is malformed").into());
@@ -79,7 +79,7 @@ impl Replaced {
             CellBlob::Run(run) => Some(run),
             _ => None,
         };
-        Ok(Replaced {
+        Ok(ReplacedRecord {
             key_run: cell.key.run,
             blob_run,
             live: slot.is_live(),
@@ -91,10 +91,10 @@ impl Replaced {
 #[derive(Debug)]
 struct Plan {
     index: usize,
-    replaced: Option<Replaced>,
+    replaced: Option<ReplacedRecord>,
     /// `Some` if the leaf must be rebuilt, with the number of cells that stay in it. All cells stay if they fit with a different
     /// key prefix. Otherwise the leaf is split, and the separator key is in the scratch buffer.
-    left: Option<usize>,
+    left_count: Option<usize>,
 }
 
 /// A quick check of whether `key` sorts after all keys of a leaf. It may return false negatives.
@@ -151,7 +151,7 @@ impl Editor<'_> {
             Plan {
                 index: 0,
                 replaced: None,
-                left: None,
+                left_count: None,
             },
         );
         Ok(())
@@ -167,7 +167,7 @@ impl Editor<'_> {
         };
         let index = found.unwrap_or_else(|index| index);
         let replaced = if found.is_ok() {
-            Some(Replaced::of(&leaf, index)?)
+            Some(ReplacedRecord::of(&leaf, index)?)
         } else {
             None
         };
@@ -178,13 +178,13 @@ impl Editor<'_> {
             length: record.cell_bytes(),
             key: record.key,
         };
-        let mut left = None;
+        let mut left_count = None;
         let mut needed = path.top as u64 + 1;
         let mut separator_run = 0;
         if cells.keeps_key_prefix() && cells.bytes() <= CAPACITY {
             // The cell fits without rebuilding the leaf.
         } else if self.fits_with_new_prefix(&cells) {
-            left = Some(cells.count());
+            left_count = Some(cells.count());
         } else {
             let appends = found.is_err() && index == leaf.count();
             let last = LastInsert {
@@ -193,7 +193,7 @@ impl Editor<'_> {
             };
             let is_ascending = appends && (path.is_rightmost || last == *self.last_insert);
             let separator = &mut self.scratch.separator;
-            left = Some(plan_split(&pages, &cells, is_ascending, separator)?);
+            left_count = Some(plan_split(&pages, &cells, is_ascending, separator)?);
             needed += path.top as u64 + 2;
             separator_run = self.key_pages(&self.scratch.separator);
         }
@@ -203,7 +203,7 @@ impl Editor<'_> {
         Ok(Plan {
             index,
             replaced,
-            left,
+            left_count,
         })
     }
 
@@ -220,12 +220,12 @@ impl Editor<'_> {
         let Plan {
             index,
             replaced,
-            left,
+            left_count,
         } = plan;
         self.make_writable(path);
         let mut cell = std::mem::take(&mut self.scratch.cell);
         let page = path.steps[0].page;
-        let key_prefix = match left {
+        let key_prefix = match left_count {
             Some(_) => 0,
             None => self.edit(page).node().key_prefix().len(),
         };
@@ -234,11 +234,11 @@ impl Editor<'_> {
         *self.last_insert = LastInsert { leaf: page, index };
         let was_live = replaced.is_some_and(|replaced| replaced.live);
         let added_live = i64::from(record.live) - i64::from(was_live);
-        match left {
-            Some(left) => {
-                let place = (index, replaced.is_some());
+        match left_count {
+            Some(left_count) => {
+                let position = (index, replaced.is_some());
                 let new = MovedCell::whole(&cell, record.live);
-                self.redistribute(path, place, new, left, added_live);
+                self.redistribute(path, position, new, left_count, added_live);
             }
             None => {
                 let (mut leaf, key) = (self.edit(page), &record.stored_key()[key_prefix..]);
@@ -271,7 +271,7 @@ impl Editor<'_> {
         key.stored = &key.stored[key_prefix..];
         let blob = match record.blob {
             Some(blob) if record.blob_in_run() => CellBlob::Run(self.create_blob(record.key, blob)),
-            Some(blob) => CellBlob::Here(blob),
+            Some(blob) => CellBlob::InCell(blob),
             None => CellBlob::None,
         };
         let new = LeafCell {

@@ -33,7 +33,7 @@ pub struct InspectedPage {
 pub struct TreeInspector {
     tree: TreeId,
     /// A stack of the pages still to visit, with their levels.
-    waiting: Vec<(Reference, u8)>,
+    pages_to_visit: Vec<(Reference, u8)>,
 }
 
 impl TreeInspector {
@@ -41,12 +41,15 @@ impl TreeInspector {
     #[must_use]
     pub fn new(store: &Store, tree: TreeId) -> Self {
         let root = store.tree_root(tree);
-        let waiting = if root.is_empty() {
+        let pages_to_visit = if root.is_empty() {
             Vec::new()
         } else {
             vec![(root.reference, root.level)]
         };
-        TreeInspector { tree, waiting }
+        TreeInspector {
+            tree,
+            pages_to_visit,
+        }
     }
 
     /// Inspects the next page and, if it is a leaf, passes its records to `record`. Returns `None` after the last page. May block
@@ -58,7 +61,7 @@ impl TreeInspector {
     ) -> Option<InspectedPage> {
         // Allow the pages visited so far to be evicted.
         store.unpin();
-        let (reference, level) = self.waiting.pop()?;
+        let (reference, level) = self.pages_to_visit.pop()?;
         let mut seen = InspectedPage {
             page: reference.page,
             level,
@@ -93,7 +96,7 @@ impl TreeInspector {
         }
         for index in (0..node.count()).rev() {
             let child = node.inner_cell(index).ok_or_else(corrupt)?.child;
-            self.waiting.push((child, seen.level - 1));
+            self.pages_to_visit.push((child, seen.level - 1));
         }
         Ok(())
     }

@@ -43,7 +43,7 @@ impl<'a> Record<'a> {
     pub fn blob_length(&self) -> Option<u64> {
         match &self.cell.blob {
             CellBlob::None => None,
-            CellBlob::Here(bytes) => Some(bytes.len() as u64),
+            CellBlob::InCell(bytes) => Some(bytes.len() as u64),
             CellBlob::Run(reference) => Some(u64::from(RunShape::of(reference).length)),
         }
     }
@@ -55,7 +55,7 @@ impl<'a> Record<'a> {
     pub fn blob(&self) -> Outcome<Option<&'a [u8]>> {
         match &self.cell.blob {
             CellBlob::None => Ok(None),
-            CellBlob::Here(bytes) => Ok(Some(bytes)),
+            CellBlob::InCell(bytes) => Ok(Some(bytes)),
             CellBlob::Run(reference) => run::read(&self.pages, reference, KIND_BLOB).map(Some),
         }
     }

@@ -18,13 +18,13 @@ struct MergeThresholds {
 }
 
 /// The thresholds for most trees. They leave free space, so that the merged page does not split again soon.
-const LOOSE: MergeThresholds = MergeThresholds {
+const DEFAULT_THRESHOLDS: MergeThresholds = MergeThresholds {
     small: CAPACITY / 4,
     merged: CAPACITY / 4 * 3,
 };
 
 /// The thresholds for append-only trees. They fill pages completely, because free space would never be used.
-const TIGHT: MergeThresholds = MergeThresholds {
+const APPEND_ONLY_THRESHOLDS: MergeThresholds = MergeThresholds {
     small: CAPACITY,
     merged: CAPACITY,
 };
@@ -100,7 +100,7 @@ impl Editor<'_> {
                 self.drop_child(path, level + 1, path.steps[level + 1].index);
                 true
             } else {
-                used < self.merging().small && self.merge(path, level)
+                used < self.merge_thresholds().small && self.merge(path, level)
             };
             if !shrinks {
                 return;
@@ -108,11 +108,11 @@ impl Editor<'_> {
         }
     }
 
-    fn merging(&self) -> MergeThresholds {
+    fn merge_thresholds(&self) -> MergeThresholds {
         if TreeId::is_append_only(self.tree) {
-            TIGHT
+            APPEND_ONLY_THRESHOLDS
         } else {
-            LOOSE
+            DEFAULT_THRESHOLDS
         }
     }
 
@@ -190,9 +190,9 @@ impl Editor<'_> {
         };
         // Allow for the separator, which may move down into the merged page.
         let key_bytes = separator.stored.len() + separator.run.map_or(0, |_| REFERENCE_BYTES);
-        let limit = self.merging().merged - SLOT_BYTES - key_bytes;
+        let limit = self.merge_thresholds().merged - SLOT_BYTES - key_bytes;
         let Some((left_page, right_page)) =
-            self.pair(&left_child, &right_child, level as u8, limit)
+            self.copy_siblings(&left_child, &right_child, level as u8, limit)
         else {
             return false;
         };
@@ -233,7 +233,7 @@ impl Editor<'_> {
     }
 
     /// Copies two sibling pages if both are in memory and their cells take at most `limit` bytes together.
-    fn pair(
+    fn copy_siblings(
         &mut self,
         left: &Reference,
         right: &Reference,
@@ -254,7 +254,7 @@ impl Editor<'_> {
             let key_prefix = self.key_prefix_for(first.key(), last.key());
             // In a corrupt file the two pages may be out of order.
             let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
-            if !inner.iter().all(|cell| key_prefix.begins(cell.key())) {
+            if !inner.iter().all(|cell| key_prefix.is_prefix_of(cell.key())) {
                 return None;
             }
             bytes = key_prefix.leaf_bytes(left.count() + right.count(), bytes);

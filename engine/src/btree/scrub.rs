@@ -25,7 +25,7 @@ pub struct Scrub {
     cells: [usize; DEPTH_LIMIT],
     /// Budget overrun of an earlier step, which is charged to later steps. A step can overrun because a long value is always
     /// verified as a whole.
-    excess: usize,
+    budget_overrun: usize,
 }
 
 /// One step of the walk.
@@ -33,8 +33,8 @@ struct Step<'a> {
     pages: Pages<'a>,
     cells: &'a mut [usize; DEPTH_LIMIT],
     /// The remaining budget. Verifying one page costs [`SKIPS_PER_PAGE`].
-    left: usize,
-    excess: &'a mut usize,
+    budget: usize,
+    budget_overrun: &'a mut usize,
 }
 
 impl Scrub {
@@ -45,7 +45,7 @@ impl Scrub {
             reader,
             tree: 0,
             cells: [0; DEPTH_LIMIT],
-            excess: 0,
+            budget_overrun: 0,
         }
     }
 
@@ -54,14 +54,14 @@ impl Scrub {
     /// # Errors
     /// A page is corrupt. The member must stop.
     pub fn step(&mut self, limit: usize) -> Result<bool, Corruption> {
-        let allowed = limit.max(1) * SKIPS_PER_PAGE;
-        let left = allowed.saturating_sub(self.excess);
-        self.excess = self.excess.saturating_sub(allowed);
-        if left == 0 {
+        let step_budget = limit.max(1) * SKIPS_PER_PAGE;
+        let budget = step_budget.saturating_sub(self.budget_overrun);
+        self.budget_overrun = self.budget_overrun.saturating_sub(step_budget);
+        if budget == 0 {
             return Ok(false);
         }
         loop {
-            match self.walk(left) {
+            match self.walk(budget) {
                 Ok(is_round) => return Ok(is_round),
                 Err(PageAccessError::NeedPages(faults)) => {
                     self.reader.space().find_corruption(&faults)?
@@ -72,20 +72,20 @@ impl Scrub {
         }
     }
 
-    fn walk(&mut self, mut left: usize) -> Outcome<bool> {
+    fn walk(&mut self, mut budget: usize) -> Outcome<bool> {
         let view = self.reader.view();
         while let Some(tree) = TreeId::ALL.get(self.tree) {
             let root = view.tree_root(*tree);
             let mut step = Step {
                 pages: view.pages(),
                 cells: &mut self.cells,
-                left,
-                excess: &mut self.excess,
+                budget,
+                budget_overrun: &mut self.budget_overrun,
             };
             if !root.is_empty() && !step.page(&root.reference, usize::from(root.level))? {
                 return Ok(false);
             }
-            left = step.left;
+            budget = step.budget;
             self.tree += 1;
             self.cells = [0; DEPTH_LIMIT];
         }
@@ -111,7 +111,7 @@ impl Step<'_> {
             .into());
         };
         while self.cells[level] < node.count() {
-            if self.left == 0 {
+            if self.budget == 0 {
                 return Ok(false);
             }
             if level == 0 {
@@ -129,8 +129,8 @@ impl Step<'_> {
     }
 
     fn spend(&mut self, amount: usize) {
-        *self.excess += amount.saturating_sub(self.left);
-        self.left = self.left.saturating_sub(amount);
+        *self.budget_overrun += amount.saturating_sub(self.budget);
+        self.budget = self.budget.saturating_sub(amount);
     }
 
     fn child(&mut self, node: &Node<'_>, level: usize) -> Outcome<bool> {

@@ -13,7 +13,7 @@ use std::cmp::Ordering;
 const FEW_SLOTS: usize = 60;
 
 /// A larger slot array is divided into this many parts for searching.
-const PARTS: usize = 8;
+const SEARCH_FAN_OUT: usize = 8;
 
 /// Reports corruption in the page of `node`.
 #[cold]
@@ -33,10 +33,10 @@ fn compare_long(key: &[u8], node: &Node<'_>, index: usize, pages: &Pages<'_>) ->
     else {
         return Err(malformed(node, "a cell is malformed").into());
     };
-    let known = key.get(..cell.stored.len());
-    match known.unwrap_or(key).cmp(cell.stored) {
+    let key_start = key.get(..cell.stored.len());
+    match key_start.unwrap_or(key).cmp(cell.stored) {
         // `key` starts with the part stored in the cell, so the whole long key is needed.
-        Ordering::Equal if known.is_some() => {
+        Ordering::Equal if key_start.is_some() => {
             let whole = run::read(pages, long, KIND_KEY)?;
             Ok(key.cmp(whole.get(node.key_prefix().len()..).unwrap_or_default()))
         }
@@ -68,8 +68,8 @@ pub(crate) fn find(
     };
     let head = head_of(key, prefix);
     let mut low = first + heads_below(slots, head);
-    let same = node.slots().get(low..).unwrap_or(&[]);
-    let mut high = low + equal_heads(same, head);
+    let remaining_slots = node.slots().get(low..).unwrap_or(&[]);
+    let mut high = low + equal_heads(remaining_slots, head);
     if low < high && node.level() == 0 {
         prefetch_lines(node.cell(low).unwrap_or_default());
         if node.short_key(low) == Some(key) {
@@ -119,12 +119,12 @@ fn heads_below(slots: &[[u8; 8]], head: u32) -> usize {
         return slots.partition_point(is_below);
     }
     // These loads are independent, so the CPU overlaps their cache misses.
-    let stride = slots.len().div_ceil(PARTS);
+    let stride = slots.len().div_ceil(SEARCH_FAN_OUT);
     let pivots = slots.iter().step_by(stride).skip(1);
     let start = stride * pivots.filter(|slot| is_below(slot)).count();
-    let near = &slots[start..slots.len().min(start + stride)];
-    prefetch_lines(near.as_flattened());
-    start + near.partition_point(is_below)
+    let candidates = &slots[start..slots.len().min(start + stride)];
+    prefetch_lines(candidates.as_flattened());
+    start + candidates.partition_point(is_below)
 }
 
 /// The number of leading slots with this head, usually 0 or 1.

@@ -10,7 +10,7 @@ use crate::pages::node::Node;
 use crate::pages::{Outcome, PageBytes, PageNumber, Pages, Reference};
 
 /// A split point may be this many bytes from the middle, if that gives a shorter separator.
-const WINDOW: usize = CAPACITY / 10;
+const SPLIT_WINDOW_BYTES: usize = CAPACITY / 10;
 
 /// The cells of a leaf as they will be after an insertion.
 #[derive(Clone, Copy, Debug)]
@@ -105,7 +105,7 @@ pub(crate) fn plan_split(
     into.extend_from_slice(key_prefix);
     if cells.keeps_key_prefix() {
         let left = choose_split(cells, is_ascending);
-        separate(pages, &cells.key(left - 1), &cells.key(left), into)?;
+        shortest_separator(pages, &cells.key(left - 1), &cells.key(left), into)?;
         return Ok(left);
     }
     // The new key does not share the page's prefix. With a shorter prefix the existing cells might need many pages, so the new key
@@ -135,12 +135,16 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
         left += cells.cell_bytes(index - 1);
         let fits = left <= capacity && total - left <= capacity;
         let distance = (total / 2).abs_diff(left);
-        if !fits || (distance > WINDOW && best.0 < usize::MAX) {
+        if !fits || (distance > SPLIT_WINDOW_BYTES && best.0 < usize::MAX) {
             continue;
         }
         let (low, high) = (cells.key(index - 1).stored, cells.key(index).stored);
         let common = low.iter().zip(high).take_while(|(a, b)| a == b).count();
-        let class = if distance > WINDOW { distance } else { 0 };
+        let class = if distance > SPLIT_WINDOW_BYTES {
+            distance
+        } else {
+            0
+        };
         best = best.min((class + common, distance, index));
     }
     assert!(
@@ -151,7 +155,7 @@ fn choose_split(cells: &VirtualLeaf<'_>, is_ascending: bool) -> usize {
 }
 
 /// Extends the key prefix in `into` to the shortest key that is greater than `low` and at most `high`.
-pub(super) fn separate(
+pub(super) fn shortest_separator(
     pages: &Pages<'_>,
     low: &CellKey<'_>,
     high: &CellKey<'_>,
@@ -235,7 +239,7 @@ impl Editor<'_> {
             right: self.new_reference(right),
         };
         self.scratch.separator = separator;
-        self.carry_up(path, carry, added_live);
+        self.propagate_split(path, carry, added_live);
     }
 
     /// A reference to a page that was just created or modified.
@@ -253,7 +257,7 @@ impl Editor<'_> {
 
     /// Inserts the separator into the leaf's parent, splits inner pages as needed, and updates the counts along the path. Only the
     /// pages that were split are recounted.
-    fn carry_up(&mut self, path: &TreePath, mut up: PendingSeparator, added_live: i64) {
+    fn propagate_split(&mut self, path: &TreePath, mut up: PendingSeparator, added_live: i64) {
         for level in 0..=path.top {
             let left = self.new_reference(path.steps[level].page);
             self.change_reference(path, level, |reference| *reference = left);
@@ -271,7 +275,7 @@ impl Editor<'_> {
     fn grow(&mut self, left: Reference, up: &PendingSeparator) {
         let level = self.root.level + 1;
         let page = self.create(level);
-        let none = CellKey {
+        let empty_key = CellKey {
             stored: &[],
             run: None,
         };
@@ -282,7 +286,7 @@ impl Editor<'_> {
         let (mut first, mut second) = (Vec::new(), Vec::new());
         InnerCell {
             child: left,
-            key: none,
+            key: empty_key,
         }
         .encode(&mut first);
         InnerCell {
@@ -359,7 +363,7 @@ impl Editor<'_> {
             unreachable!("malformed cell in a validated page")
         };
         // The key of the right page's first cell moves up.
-        let mut bare = Vec::new();
+        let mut keyless_cell = Vec::new();
         InnerCell {
             child: first.child,
             key: CellKey {
@@ -367,11 +371,13 @@ impl Editor<'_> {
                 run: None,
             },
         }
-        .encode(&mut bare);
+        .encode(&mut keyless_cell);
         let rest = cells[left + 1..].iter().copied();
         let right = self.create(level);
-        self.edit(right)
-            .rebuild(&[], inner_cells(std::iter::once(&bare[..]).chain(rest)));
+        self.edit(right).rebuild(
+            &[],
+            inner_cells(std::iter::once(&keyless_cell[..]).chain(rest)),
+        );
         self.edit(page)
             .rebuild(&[], inner_cells(cells[..left].iter().copied()));
         PendingSeparator {

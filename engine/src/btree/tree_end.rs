@@ -32,19 +32,19 @@ impl TreeEnd {
     /// How many of `wanted` bytes the next record's blob should hold: whole overflow pages if there is enough data, otherwise as
     /// much as fills the leaf. `key` and `inline` are the lengths of the record's other parts.
     pub(crate) fn take(&mut self, key: usize, inline: usize, wanted: usize) -> usize {
-        let bare = LEAF_KEY + key + inline;
+        let bytes_without_blob = LEAF_KEY + key + inline;
         let in_run = run::whole_page_bytes(key, wanted + MIN_PIECE_BYTES).min(wanted);
         if in_run > 0 {
-            self.append(bare + REFERENCE_BYTES);
+            self.append(bytes_without_blob + REFERENCE_BYTES);
             return in_run;
         }
-        let fits = self.free.saturating_sub(SLOT_BYTES + bare);
-        let mut taken = wanted.min(CELL_LIMIT.saturating_sub(bare));
+        let fits = self.free.saturating_sub(SLOT_BYTES + bytes_without_blob);
+        let mut blob_bytes = wanted.min(CELL_LIMIT.saturating_sub(bytes_without_blob));
         if fits >= MIN_PIECE_BYTES {
-            taken = taken.min(fits);
+            blob_bytes = blob_bytes.min(fits);
         }
-        self.append(bare + taken);
-        taken
+        self.append(bytes_without_blob + blob_bytes);
+        blob_bytes
     }
 
     fn append(&mut self, cell: usize) {

@@ -97,17 +97,17 @@ struct Fields<'a> {
 
 impl<'a> AuthCommand<'a> {
     fn fields(&self) -> Fields<'a> {
-        let of = |action| Fields {
+        let with_action = |action| Fields {
             action,
             ..Fields::default()
         };
         match *self {
-            Self::Enable => of(auth::ENABLE),
-            Self::Disable => of(auth::DISABLE),
+            Self::Enable => with_action(auth::ENABLE),
+            Self::Disable => with_action(auth::DISABLE),
             Self::Authenticate { user, token } => Fields {
                 user,
                 secret: token.0,
-                ..of(auth::AUTHENTICATE)
+                ..with_action(auth::AUTHENTICATE)
             },
             Self::UserAdd {
                 user,
@@ -117,41 +117,41 @@ impl<'a> AuthCommand<'a> {
                 user,
                 secret: password.0,
                 flags: if no_password { auth::NO_PASSWORD } else { 0 },
-                ..of(auth::USER_ADD)
+                ..with_action(auth::USER_ADD)
             },
             Self::UserDelete { user } => Fields {
                 user,
-                ..of(auth::USER_DELETE)
+                ..with_action(auth::USER_DELETE)
             },
             Self::UserChangePassword { user, password } => Fields {
                 user,
                 secret: password.0,
-                ..of(auth::USER_CHANGE_PASSWORD)
+                ..with_action(auth::USER_CHANGE_PASSWORD)
             },
             Self::UserGrantRole { user, role } => Fields {
                 user,
                 role,
-                ..of(auth::USER_GRANT_ROLE)
+                ..with_action(auth::USER_GRANT_ROLE)
             },
             Self::UserRevokeRole { user, role } => Fields {
                 user,
                 role,
-                ..of(auth::USER_REVOKE_ROLE)
+                ..with_action(auth::USER_REVOKE_ROLE)
             },
             Self::RoleAdd { role } => Fields {
                 role,
-                ..of(auth::ROLE_ADD)
+                ..with_action(auth::ROLE_ADD)
             },
             Self::RoleDelete { role } => Fields {
                 role,
-                ..of(auth::ROLE_DELETE)
+                ..with_action(auth::ROLE_DELETE)
             },
             Self::RoleGrantPermission { role, permission } => Fields {
                 role,
                 key: permission.key,
                 range_end: permission.range_end,
                 access: permission.access.number(),
-                ..of(auth::ROLE_GRANT_PERMISSION)
+                ..with_action(auth::ROLE_GRANT_PERMISSION)
             },
             Self::RoleRevokePermission {
                 role,
@@ -161,7 +161,7 @@ impl<'a> AuthCommand<'a> {
                 role,
                 key,
                 range_end,
-                ..of(auth::ROLE_REVOKE_PERMISSION)
+                ..with_action(auth::ROLE_REVOKE_PERMISSION)
             },
         }
     }

@@ -147,8 +147,8 @@ impl<'a> Deletes<'a> {
 impl<'a> Writes<'a> {
     /// Adds a put, unless it conflicts with a delete or with an earlier put that is not in `other_branch`.
     fn put(&mut self, key: &'a [u8], other_branch: &BTreeSet<&'a [u8]>) -> Result<(), Refusal> {
-        let again = self.puts.contains(key) && !other_branch.contains(key);
-        if again || self.deletes.contains(key) {
+        let is_duplicate = self.puts.contains(key) && !other_branch.contains(key);
+        if is_duplicate || self.deletes.contains(key) {
             return Err(Refusal::DuplicateKey);
         }
         self.puts.insert(key);

@@ -17,11 +17,11 @@ use super::{
 use crate::value::{MAX_COMPRESSED_BYTES, MIN_PACKED_BYTES, Packer};
 
 /// The size of the buffer that an encoder keeps between commands.
-const KEPT_BYTES: usize = 4 << 10;
+const KEPT_BUFFER_BYTES: usize = 4 << 10;
 
 /// A command of at least this size is returned in the buffer it was built in, because copying it would cost more than allocating a
 /// new buffer.
-const HAND_OUT_BYTES: usize = 16 << 10;
+const MIN_ZERO_COPY_BYTES: usize = 16 << 10;
 
 /// The maximum overhead of a command other than a transaction, excluding its keys and values.
 const FRAME_BYTES: usize = 192;
@@ -56,7 +56,7 @@ impl Encoder {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            builder: FlatBufferBuilder::with_capacity(KEPT_BYTES),
+            builder: FlatBufferBuilder::with_capacity(KEPT_BUFFER_BYTES),
             packer: Packer::default(),
             allowance: None,
         }
@@ -118,12 +118,12 @@ impl Encoder {
     /// Returns the finished command and resets the encoder.
     fn take(&mut self) -> Bytes {
         let finished = self.builder.finished_data();
-        if finished.len() < HAND_OUT_BYTES {
+        if finished.len() < MIN_ZERO_COPY_BYTES {
             let bytes = Bytes::copy_from_slice(finished);
             self.builder.reset();
             return bytes;
         }
-        let fresh = FlatBufferBuilder::with_capacity(KEPT_BYTES);
+        let fresh = FlatBufferBuilder::with_capacity(KEPT_BUFFER_BYTES);
         let (buffer, start) = std::mem::replace(&mut self.builder, fresh).collapse();
         Bytes::from(buffer).slice(start..)
     }
@@ -163,7 +163,7 @@ impl Encoder {
         };
         // Size the buffer for a large first value up front, to avoid repeated doubling.
         let length = put.key.len() + value.len() + FRAME_BYTES;
-        if length >= HAND_OUT_BYTES && self.builder.unfinished_data().is_empty() {
+        if length >= MIN_ZERO_COPY_BYTES && self.builder.unfinished_data().is_empty() {
             self.builder = FlatBufferBuilder::with_capacity(length);
         }
         let written = self.builder.create_byte_string(value);

@@ -18,7 +18,7 @@ const MAX_VISITED_BYTES: usize = 1 << 28;
 struct Input<'a> {
     buffer: &'a [u8],
     /// A check has failed, so the result must be discarded. Failed reads return defaults.
-    is_irregular: Cell<bool>,
+    has_failed: Cell<bool>,
     tables_left: Cell<usize>,
     bytes_left: Cell<usize>,
 }
@@ -49,17 +49,17 @@ impl<'a> Input<'a> {
     fn new(buffer: &'a [u8]) -> Self {
         Input {
             buffer,
-            is_irregular: Cell::new(false),
+            has_failed: Cell::new(false),
             tables_left: Cell::new((buffer.len() / MIN_BYTES_PER_TABLE).min(MAX_TABLES)),
             bytes_left: Cell::new(MAX_VISITED_BYTES),
         }
     }
 
-    /// Unwraps the result of a check. If the check failed, sets `is_irregular` and returns `default`.
+    /// Unwraps the result of a check. If the check failed, sets `has_failed` and returns `default`.
     #[inline]
     fn checked<T>(&self, value: Option<T>, default: T) -> T {
         value.unwrap_or_else(|| {
-            self.is_irregular.set(true);
+            self.has_failed.set(true);
             default
         })
     }
@@ -78,8 +78,8 @@ impl<'a> Input<'a> {
     #[inline]
     fn locate_table(&self, at: usize) -> Option<(usize, &'a [u8])> {
         let start = follow(self.buffer, at)?;
-        let back = i32::from_le_bytes(number(self.buffer, start)?).checked_neg()?;
-        let first = start.checked_add_signed(back as isize)?;
+        let vtable_offset = i32::from_le_bytes(number(self.buffer, start)?).checked_neg()?;
+        let first = start.checked_add_signed(vtable_offset as isize)?;
         let length = usize::from(u16::from_le_bytes(number(self.buffer, first)?));
         let vtable = self.buffer.get(first..first + length)?;
         spend(&self.bytes_left, length)?;
@@ -166,12 +166,12 @@ impl<'a> Fields<'a> for Table<'_, 'a> {
     fn nodes(self, slot: u16) -> impl ExactSizeIterator<Item = Self> {
         let input = self.input;
         // Count all tables now, because the caller allocates memory for all of them.
-        let counted = |at| {
+        let read_vector = |at| {
             let (start, offsets) = input.vector(at, 4)?;
             spend(&input.tables_left, offsets.len() / 4)?;
             Some((start, offsets.len() / 4))
         };
-        let found = self.field_position(slot).map_or(Some((0, 0)), counted);
+        let found = self.field_position(slot).map_or(Some((0, 0)), read_vector);
         let (start, count) = input.checked(found, (0, 0));
         (0..count).map(move |index| input.table(start + 4 * index))
     }
@@ -181,7 +181,7 @@ impl<'a> Fields<'a> for Table<'_, 'a> {
 pub(super) fn must_understand(buffer: &[u8]) -> Option<u64> {
     let input = Input::new(buffer);
     let bits = input.root().unsigned(command::MUST_UNDERSTAND);
-    (!input.is_irregular.get()).then_some(bits)
+    (!input.has_failed.get()).then_some(bits)
 }
 
 /// Parses the command if it is a valid put or transaction, as the encoder writes them.
@@ -198,7 +198,7 @@ pub(super) fn read(buffer: &[u8]) -> Option<Command<'_>> {
         command::TXN => Command::read(root, |_| read_txn(body, 1).map(Body::Txn)),
         _ => return None,
     };
-    parsed.ok().filter(|_| !input.is_irregular.get())
+    parsed.ok().filter(|_| !input.has_failed.get())
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::{
 };
 
 /// The must-understand bits that this release knows. A reader must reject a command with any other bit set.
-const UNDERSTOOD: u64 = command::PACKED_VALUES;
+const UNDERSTOOD_BITS: u64 = command::PACKED_VALUES;
 
 /// Why the bytes are not a command that this release can apply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,7 +79,7 @@ impl<'a> Command<'a> {
         read_body: impl FnOnce(T) -> Result<Body<'a>, CommandError>,
     ) -> Result<Self, CommandError> {
         let must_understand = root.unsigned(command::MUST_UNDERSTAND);
-        let bits = must_understand & !UNDERSTOOD;
+        let bits = must_understand & !UNDERSTOOD_BITS;
         if bits != 0 {
             return Err(CommandError::MustUnderstand { bits });
         }

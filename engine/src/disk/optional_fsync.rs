@@ -113,12 +113,12 @@ mod tests {
 
     /// Completes writes in reverse order, and counts the durable ones.
     #[derive(Default)]
-    struct Counting {
+    struct CountingDisk {
         fsyncs: usize,
         done: Vec<Completion>,
     }
 
-    impl Disk for Counting {
+    impl Disk for CountingDisk {
         fn submit(&mut self, token: u64, operation: Operation) {
             let (outcome, buffer) = match operation {
                 Operation::WriteDurable { buffer, .. } => (Outcome::Durable, buffer),
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_disabled_fsync_is_skipped_and_the_outcomes_stay_the_same() {
-        let mut disk = OptionalFsync::new(Counting::default());
+        let mut disk = OptionalFsync::new(CountingDisk::default());
         for _ in 0..2 {
             let (file, offset, block) = (FileHandle(0), 0, || AlignedBuffer::zeroed(BLOCK_BYTES));
             disk.submit(

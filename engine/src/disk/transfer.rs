@@ -51,7 +51,7 @@ pub(super) struct Transfer {
     direction: Direction,
     /// The file uses direct I/O, so only whole blocks can be transferred.
     direct: bool,
-    moved: usize,
+    transferred: usize,
     /// The data is durable: an fsync that started after the last write has succeeded, or an `RWF_DSYNC` write has.
     flushed: bool,
     /// The next write uses `RWF_DSYNC`.
@@ -70,7 +70,7 @@ impl Transfer {
             offset,
             direction,
             direct,
-            moved: 0,
+            transferred: 0,
             flushed: false,
             dsync: false,
         }
@@ -90,7 +90,9 @@ impl Transfer {
     /// The outcome of a finished transfer. It never reports a write as durable unless it is.
     pub(super) fn outcome(&self) -> Outcome {
         match self.direction {
-            Direction::Read => Outcome::Read { length: self.moved },
+            Direction::Read => Outcome::Read {
+                length: self.transferred,
+            },
             Direction::Write => Outcome::Done,
             Direction::WriteDurable => {
                 self.assert_durable();
@@ -102,18 +104,18 @@ impl Transfer {
     /// The next request for the kernel.
     pub(super) fn request(&self) -> Request {
         Request {
-            from: (self.moved < self.buffer.len()).then_some(self.moved),
+            from: (self.transferred < self.buffer.len()).then_some(self.transferred),
             flush: self.direction == Direction::WriteDurable && !self.dsync,
             dsync: self.dsync,
         }
     }
 
     /// Handles the results of the last request. Each is a byte count, zero, or a negative error number.
-    pub(super) fn on_result(&mut self, moved: Option<i32>, flushed: Option<i32>) -> Progress {
+    pub(super) fn on_result(&mut self, transferred: Option<i32>, flushed: Option<i32>) -> Progress {
         // `RWF_DSYNC` is tried only once. If that write is short or rejected, the rest is written normally and an fsync covers all
         // of it.
-        let dsync = mem::take(&mut self.dsync) && moved.is_some();
-        if let Some(result) = moved {
+        let dsync = mem::take(&mut self.dsync) && transferred.is_some();
+        if let Some(result) = transferred {
             if dsync && [-libc::EOPNOTSUPP, -libc::EINVAL].contains(&result) {
                 return Progress::Again;
             }
@@ -155,43 +157,43 @@ impl Transfer {
                 Progress::Failed(action, -result)
             };
         };
-        if count > self.buffer.len() - self.moved {
+        if count > self.buffer.len() - self.transferred {
             return Progress::Failed(action, libc::EIO);
         }
-        let reached = self.moved + count;
+        let total_bytes = self.transferred + count;
         if self.direction == Direction::Read {
-            self.moved = reached;
+            self.transferred = total_bytes;
             // A direct read stops within a block only at the end of the file.
-            let at_end = count == 0 || (self.direct && !reached.is_multiple_of(BLOCK_BYTES));
-            return if at_end || reached == self.buffer.len() {
+            let at_end = count == 0 || (self.direct && !total_bytes.is_multiple_of(BLOCK_BYTES));
+            return if at_end || total_bytes == self.buffer.len() {
                 Progress::Done
             } else {
                 Progress::Again
             };
         }
-        if reached == self.buffer.len() {
-            self.moved = reached;
+        if total_bytes == self.buffer.len() {
+            self.transferred = total_bytes;
             return Progress::Done;
         }
         let resumable = if self.direct {
-            reached - reached % BLOCK_BYTES
+            total_bytes - total_bytes % BLOCK_BYTES
         } else {
-            reached
+            total_bytes
         };
-        if resumable == self.moved {
+        if resumable == self.transferred {
             return Progress::Failed(action, libc::EIO);
         }
-        self.moved = resumable;
+        self.transferred = resumable;
         Progress::Again
     }
 
     /// Asserts, in release builds too, that this transfer is durable.
     fn assert_durable(&self) {
         assert!(
-            self.flushed && self.moved == self.buffer.len(),
+            self.flushed && self.transferred == self.buffer.len(),
             "a write must not be reported durable before its fsync has succeeded \
              ({} of {} bytes written, flushed: {})",
-            self.moved,
+            self.transferred,
             self.buffer.len(),
             self.flushed
         );

@@ -10,7 +10,7 @@ use crate::pages::Outcome;
 use crate::rows::{Budget, Step};
 
 /// No deadline.
-const FOREVER: u64 = u64::MAX;
+const NO_DEADLINE: u64 = u64::MAX;
 
 /// The settings of a lessor.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ struct Lease {
     ttl: i64,
     remaining: i64,
     deadline_ms: u64,
-    /// The time under which it is queued in `deadlines`, or [`FOREVER`] if it is not queued.
+    /// The time under which it is queued in `deadlines`, or [`NO_DEADLINE`] if it is not queued.
     queued_ms: u64,
 }
 
@@ -142,8 +142,8 @@ impl Lessor {
         let mut lease = Lease {
             ttl: row.ttl.max(self.options.minimum_ttl).min(MAX_TTL),
             remaining: row.remaining,
-            deadline_ms: FOREVER,
-            queued_ms: FOREVER,
+            deadline_ms: NO_DEADLINE,
+            queued_ms: NO_DEADLINE,
         };
         if self.primary {
             lease.deadline_ms = now_ms.saturating_add(lease.lifetime_ms());
@@ -184,7 +184,7 @@ impl Lessor {
     #[must_use]
     pub fn remaining_ttl(&self, id: i64, now_ms: u64) -> Option<i64> {
         let lease = self.leases.get(&id)?;
-        if lease.deadline_ms == FOREVER {
+        if lease.deadline_ms == NO_DEADLINE {
             return Some(FOREVER_SECONDS);
         }
         let seconds = i64::try_from(lease.deadline_ms.abs_diff(now_ms) / 1000).ok()?;
@@ -210,7 +210,7 @@ impl Lessor {
         self.primary = false;
         self.deadlines.clear();
         for lease in self.leases.values_mut() {
-            lease.deadline_ms = FOREVER;
+            lease.deadline_ms = NO_DEADLINE;
         }
     }
 

@@ -52,7 +52,7 @@ impl Count {
         }
         if matches!(self.strategy, Strategy::Undecided) {
             let now = count_now(view, &spec.interval)?;
-            if spec.is_present() {
+            if spec.reads_current() {
                 return Ok(Step::Done(now));
             }
             self.decide(view, spec, now)?;

@@ -5,7 +5,7 @@ use super::hash::{revision_of, survives_compaction};
 use super::history::{changed_key, created_version, decode_revision_row};
 use super::key_value::KeyValue;
 use super::pieces::{next_change, seek_change};
-use super::prefetch::with_blobs_ahead;
+use super::prefetch::with_blob_prefetch;
 use super::revision::Revision;
 use super::state::State;
 use super::superseded_set::SupersededSet;
@@ -88,7 +88,7 @@ impl EtcdRecordsTask {
                     pair = version.key_value(key);
                     if self.reads_values {
                         value = version.value(view).map_err(|error| {
-                            with_blobs_ahead(cursor.clone(), error, &mut |_| true)
+                            with_blob_prefetch(cursor.clone(), error, &mut |_| true)
                         })?;
                         pair.value = &value;
                     }

@@ -181,19 +181,19 @@ pub struct Events {
     locations: Vec<EventLocation>,
     oversized: Vec<i64>,
     /// The start of the events of the main revision being written.
-    revision_start: Mark,
+    revision_start: RevisionStart,
     /// Whether recording is off because there are no watchers.
     is_disabled: bool,
     /// Whether an event was skipped while recording was off.
     has_gap: bool,
     /// Total size of the compressed events after decompression.
     deferred_bytes: usize,
-    decompressed: OnceLock<Decompressed>,
+    decompressed: OnceLock<DecompressedEvents>,
 }
 
 /// The events with compressed values, re-encoded with their values decompressed.
 #[derive(Debug, Default)]
-struct Decompressed {
+struct DecompressedEvents {
     bytes: Vec<u8>,
     /// Positions of each event's key and message in `bytes`, or `None` if its value is corrupt.
     messages: Vec<Option<[Range<usize>; 2]>>,
@@ -202,7 +202,7 @@ struct Decompressed {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Mark {
+struct RevisionStart {
     main: i64,
     bytes: usize,
     locations: usize,
@@ -232,7 +232,7 @@ impl Events {
         self.bytes.clear();
         self.locations.clear();
         self.oversized.clear();
-        self.revision_start = Mark::default();
+        self.revision_start = RevisionStart::default();
         self.has_gap = false;
         self.deferred_bytes = 0;
         self.decompressed.take();
@@ -303,12 +303,12 @@ impl Events {
     }
 
     /// `None` if no value is compressed.
-    fn decompressed(&self) -> Option<&Decompressed> {
+    fn decompressed(&self) -> Option<&DecompressedEvents> {
         (self.deferred_bytes > 0).then(|| self.decompressed.get_or_init(|| self.decompress()))
     }
 
-    fn decompress(&self) -> Decompressed {
-        let mut all = Decompressed {
+    fn decompress(&self) -> DecompressedEvents {
+        let mut all = DecompressedEvents {
             bytes: Vec::with_capacity(self.deferred_bytes),
             messages: Vec::new(),
             omitted: self.oversized.clone(),
@@ -400,7 +400,7 @@ impl Events {
 
     fn begin(&mut self, main: i64) {
         if self.revision_start.main != main {
-            self.revision_start = Mark {
+            self.revision_start = RevisionStart {
                 main,
                 bytes: self.bytes.len(),
                 locations: self.locations.len(),

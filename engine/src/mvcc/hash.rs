@@ -16,7 +16,7 @@ use super::history::{
 use super::import::load_bump;
 use super::key_value::KeyValue;
 use super::pieces::{is_piece, next_change, seek_change};
-use super::prefetch::with_blobs_ahead;
+use super::prefetch::with_blob_prefetch;
 use super::revision::Revision;
 use super::revision_row::{ChangeKind, RevisionRow};
 use super::state::{CompactionProgress, State};
@@ -29,7 +29,7 @@ use crate::rows::{Budget, Refusal, Step, bad_record};
 use std::borrow::Cow;
 
 /// The range of all keys.
-const EVERYTHING: Interval<'static> = Interval::From(&[0]);
+const ALL_KEYS: Interval<'static> = Interval::From(&[0]);
 
 /// A hash over the history up to a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct KvHash {
 pub struct HashKvTask {
     requested: i64,
     crc: u32,
-    live: Live,
+    live: LiveKeyCheck,
     superseded: SupersededSet,
     next: Revision,
     dead: DeadRowLookup,
@@ -61,7 +61,7 @@ pub struct HashKvTask {
 
 /// Whether any key existed at the hashed revision. If none did, etcd's hash includes all stored records, even superseded ones.
 #[derive(Debug)]
-enum Live {
+enum LiveKeyCheck {
     Counting(Count),
     Known { any: bool },
 }
@@ -73,7 +73,7 @@ impl HashKvTask {
         Self {
             requested: revision,
             crc: crc32c(b"key"),
-            live: Live::Counting(Count::default()),
+            live: LiveKeyCheck::Counting(Count::default()),
             superseded: SupersededSet::default(),
             next: Revision::default(),
             dead: DeadRowLookup::default(),
@@ -124,10 +124,10 @@ impl HashKvTask {
             compacted: state.compacted,
         };
         let any_live = match &mut self.live {
-            Live::Known { any } => *any,
-            Live::Counting(count) => {
+            LiveKeyCheck::Known { any } => *any,
+            LiveKeyCheck::Counting(count) => {
                 let spec = WalkSpec {
-                    interval: EVERYTHING,
+                    interval: ALL_KEYS,
                     backward: false,
                     at,
                     point,
@@ -135,7 +135,7 @@ impl HashKvTask {
                 let Step::Done(live) = count.step(view, &spec, budget)? else {
                     return Ok(false);
                 };
-                self.live = Live::Known { any: live > 0 };
+                self.live = LiveKeyCheck::Known { any: live > 0 };
                 live > 0
             }
         };
@@ -170,7 +170,8 @@ impl HashKvTask {
                     && !self.dead.contains(view, key)?);
             if is_included {
                 let written = self.write(view, revision, current_entry.record(), &change);
-                written.map_err(|error| with_blobs_ahead(cursor.clone(), error, &mut |_| true))?;
+                written
+                    .map_err(|error| with_blob_prefetch(cursor.clone(), error, &mut |_| true))?;
                 budget.take_bytes(self.message.len() as u64);
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
@@ -246,7 +247,7 @@ pub struct HashTask {
 }
 
 /// The trees that are hashed row by row. From `meta`, only the two revisions are hashed.
-const HASHED: [TreeId; 6] = [
+const HASHED_TREES: [TreeId; 6] = [
     TreeId::Keys,
     TreeId::Revisions,
     TreeId::Leases,
@@ -285,7 +286,7 @@ impl HashTask {
         if !superseded.gather(view, &state, state.compacted, budget)? {
             return Ok(Step::Yield);
         }
-        while let Some(&tree) = HASHED.get(self.tree) {
+        while let Some(&tree) = HASHED_TREES.get(self.tree) {
             if self.resume.is_none() {
                 self.crc = crc32c_append(self.crc, &[tree as u8]);
                 self.resume = Some(Vec::new());
@@ -329,7 +330,7 @@ impl HashTask {
                     || row_survives_compaction(view, tree, key, record, state, &self.superseded)?)
             {
                 let [inline, blob] = hashed_form(view, tree, key, record)
-                    .map_err(|error| with_blobs_ahead(cursor.clone(), error, &mut |_| true))?;
+                    .map_err(|error| with_blob_prefetch(cursor.clone(), error, &mut |_| true))?;
                 budget.take_bytes(blob.len() as u64);
                 for part in [key, &inline, &blob] {
                     self.crc = crc32c_append(self.crc, &(part.len() as u64).to_le_bytes());

@@ -36,7 +36,7 @@ const LEASED: u8 = 4;
 const HAS_SUB: u8 = 8;
 const HAS_SPINE: u8 = 16;
 const HAS_SLOT: u8 = 32;
-const KNOWN: u8 = DELETED | VALUE_IN_ROW | LEASED | HAS_SUB | HAS_SPINE | HAS_SLOT;
+const KNOWN_FLAGS: u8 = DELETED | VALUE_IN_ROW | LEASED | HAS_SUB | HAS_SPINE | HAS_SLOT;
 
 /// The current state of a key. Create revision, version, lease and value are 0 or empty if deleted.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +89,7 @@ impl<'a> KeyRow<'a> {
     pub(crate) fn decode(row: &'a [u8]) -> Option<Self> {
         let mut reader = RowReader::new(row);
         let flags = reader.byte()?;
-        if flags & !KNOWN != 0 {
+        if flags & !KNOWN_FLAGS != 0 {
             return None;
         }
         let live = flags & DELETED == 0;

@@ -26,7 +26,7 @@ use crate::rows::{Budget, RowReader, Step, Writer, bad_record};
 const PROGRESS_KEY: &[u8] = b"facts";
 
 /// Keys read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
-const BATCH: usize = 64;
+const BATCH_KEYS: usize = 64;
 
 /// The progress of the migration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,7 +185,7 @@ impl LayoutMigrationTask {
         let mut next = || -> Outcome<bool> {
             let mut entry = cursor.seek(last_key)?;
             while let Some(current_entry) = entry
-                && self.keys.len() < BATCH
+                && self.keys.len() < BATCH_KEYS
             {
                 let key = current_entry.key()?;
                 if *key > *last_key {

@@ -78,7 +78,7 @@ pub(crate) use compact::DeadRowLookup;
 pub(crate) use digest::Mixer;
 pub(crate) use history::{ReadPoint, Version, common_key_row};
 pub(crate) use pieces::{append_whole, is_piece, whole_blob};
-pub(crate) use prefetch::with_blobs_ahead;
+pub(crate) use prefetch::with_blob_prefetch;
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{FlatOperation, TxnProgress};
 pub(crate) use write::{Change, NewValue, Scratch, validate_put};

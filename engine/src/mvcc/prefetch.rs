@@ -7,11 +7,11 @@ use crate::lease;
 use crate::pages::{Outcome, PageAccessError, PageFault};
 
 /// After a page fault, a scan checks this many of the following rows for further missing pages.
-pub(crate) const ROWS_AHEAD: u32 = 64;
+pub(crate) const PREFETCH_ROWS: u32 = 64;
 
 /// The limit on the size of the blobs that a scan checks for missing pages. Checking a blob that is in memory may verify its
 /// checksum.
-const BLOB_BYTES_AHEAD: u64 = 2 << 20;
+const PREFETCH_BLOB_BYTES: u64 = 2 << 20;
 
 /// Reports the rows that a command will read first, so that their pages can be loaded during the WAL fsync. Rows that are
 /// discovered only later, such as old values, are not included.
@@ -60,7 +60,7 @@ pub fn missing_pages_of_key(view: &impl View, key: &[u8], faults: &mut Vec<PageF
 }
 
 /// If `error` is a page fault, adds the pages that will be needed next, so that all are loaded together.
-pub(crate) fn also_missing(
+pub(crate) fn add_prefetch_faults(
     error: PageAccessError,
     lookup: impl FnOnce(&mut Vec<PageFault>),
 ) -> PageAccessError {
@@ -97,14 +97,14 @@ pub(crate) fn collect_faults_of<T>(lookup: Outcome<T>, faults: &mut Vec<PageFaul
 
 /// Looks ahead of the cursor and adds missing pages to `error`: leaves, and the overflow pages of records that pass `is_wanted`. A
 /// scan often first needs a leaf for the last piece of a value, and that lookup has no read-ahead of its own.
-pub(crate) fn with_blobs_ahead<'v>(
+pub(crate) fn with_blob_prefetch<'v>(
     mut cursor: Cursor<'v>,
     error: PageAccessError,
     is_wanted: &mut dyn FnMut(&Entry<'v>) -> bool,
 ) -> PageAccessError {
-    also_missing(error, |faults| {
+    add_prefetch_faults(error, |faults| {
         let mut bytes = 0;
-        for _ in 0..ROWS_AHEAD {
+        for _ in 0..PREFETCH_ROWS {
             let next = cursor.next();
             let Ok(Some(entry)) = next else {
                 return collect_faults_of(next, faults);
@@ -113,7 +113,7 @@ pub(crate) fn with_blobs_ahead<'v>(
                 collect_faults_of(entry.record().blob(), faults);
                 bytes += entry.record().blob_length().unwrap_or(0);
             }
-            if has_enough_faults(faults) || bytes >= BLOB_BYTES_AHEAD {
+            if has_enough_faults(faults) || bytes >= PREFETCH_BLOB_BYTES {
                 return;
             }
         }

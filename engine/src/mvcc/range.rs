@@ -3,8 +3,8 @@
 use super::count::Count;
 use super::history::{ReadPoint, Version, version_from};
 use super::key_value::KeyValue;
-use super::prefetch::{ROWS_AHEAD, also_missing, collect_faults_of, has_enough_faults};
-use super::sorted::Sorted;
+use super::prefetch::{PREFETCH_ROWS, add_prefetch_faults, collect_faults_of, has_enough_faults};
+use super::sorted::RangeSorter;
 use super::state::State;
 use super::walk::{Flow, Walk, WalkSpec, single_version};
 use crate::btree::{TreeId, View};
@@ -121,13 +121,13 @@ pub(crate) struct RangeProgress {
     max_value_bytes: u64,
     total: bool,
     known_total: Option<i64>,
-    pinned: Option<Pinned>,
+    pinned: Option<PinnedRevisions>,
     stage: Stage,
 }
 
 /// The current revision and the revision to read at, both fixed by the first slice.
 #[derive(Clone, Copy, Debug)]
-struct Pinned {
+struct PinnedRevisions {
     current: i64,
     at: i64,
 }
@@ -135,12 +135,12 @@ struct Pinned {
 #[derive(Debug)]
 enum Stage {
     /// Emitting key-values in key order.
-    Walk { walk: Walk, found: Found },
+    Walk { walk: Walk, counts: WalkCounts },
     /// Collecting and sorting key-values, then emitting them.
     Sort {
         walk: Walk,
-        found: Found,
-        sorted: Box<Sorted>,
+        counts: WalkCounts,
+        sorted: Box<RangeSorter>,
         collected: bool,
     },
     /// Counting the keys beyond the limit.
@@ -149,13 +149,13 @@ enum Stage {
 
 /// The counters of a walk over the keys of the range.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct WalkCounts {
     /// Keys that existed at the revision.
     pub(crate) visited: i64,
     /// Keys that also passed the filters.
     pub(crate) matched: i64,
     /// Whether the walk stopped before the end of the range.
-    pub(crate) cut: bool,
+    pub(crate) stopped_early: bool,
 }
 
 impl RangeProgress {
@@ -170,7 +170,7 @@ impl RangeProgress {
             pinned: None,
             stage: Stage::Walk {
                 walk: Walk::default(),
-                found: Found::default(),
+                counts: WalkCounts::default(),
             },
         }
     }
@@ -197,8 +197,8 @@ impl RangeProgress {
         };
         let step = match (request.count_only, spec.interval) {
             (true, _) => self.count(view, &spec, false, budget),
-            (false, Interval::Key(key)) => self.single(view, request, &spec, key, sink),
-            (false, _) => self.several(view, request, &spec, budget, sink),
+            (false, Interval::Key(key)) => self.read_single_key(view, request, &spec, key, sink),
+            (false, _) => self.read_key_range(view, request, &spec, budget, sink),
         }?;
         Ok(match step {
             Step::Done(summary) => Step::Done(RangeSummary {
@@ -210,7 +210,11 @@ impl RangeProgress {
     }
 
     /// Fixes the revision in the first slice, and checks in every slice that it has not been compacted.
-    fn pin(&mut self, request: &RangeRequest<'_>, point: ReadPoint) -> Result<Pinned, Refusal> {
+    fn pin(
+        &mut self,
+        request: &RangeRequest<'_>,
+        point: ReadPoint,
+    ) -> Result<PinnedRevisions, Refusal> {
         let pinned = match self.pinned {
             Some(pinned) => pinned,
             None => {
@@ -223,7 +227,7 @@ impl RangeProgress {
                 } else {
                     request.revision
                 };
-                Pinned { current, at }
+                PinnedRevisions { current, at }
             }
         };
         if pinned.at < point.compacted {
@@ -235,7 +239,7 @@ impl RangeProgress {
         Ok(pinned)
     }
 
-    fn single<V: View>(
+    fn read_single_key<V: View>(
         &self,
         view: &V,
         request: &RangeRequest<'_>,
@@ -255,7 +259,7 @@ impl RangeProgress {
         }))
     }
 
-    fn several<V: View>(
+    fn read_key_range<V: View>(
         &mut self,
         view: &V,
         request: &RangeRequest<'_>,
@@ -264,40 +268,40 @@ impl RangeProgress {
         sink: &mut dyn FnMut(KeyValue<'_>),
     ) -> Outcome<Step<RangeSummary>> {
         if request.sort_target != SortTarget::Key
-            && let Stage::Walk { walk, found } = &mut self.stage
+            && let Stage::Walk { walk, counts } = &mut self.stage
         {
             self.stage = Stage::Sort {
                 walk: std::mem::take(walk),
-                found: *found,
-                sorted: Box::new(Sorted::new(request)),
+                counts: *counts,
+                sorted: Box::new(RangeSorter::new(request)),
                 collected: false,
             };
         }
-        let (found, more) = match &mut self.stage {
-            Stage::Walk { walk, found } => {
+        let (counts, more) = match &mut self.stage {
+            Stage::Walk { walk, counts } => {
                 let step = emit(
                     view,
                     request,
                     spec,
                     self.max_value_bytes,
                     walk,
-                    found,
+                    counts,
                     budget,
                     sink,
                 )?;
                 if step == Step::Yield {
                     return Ok(Step::Yield);
                 }
-                (*found, found.cut)
+                (*counts, counts.stopped_early)
             }
             Stage::Sort {
                 walk,
-                found,
+                counts,
                 sorted,
                 collected,
             } => {
                 if !*collected {
-                    if sorted.collect(view, request, spec, walk, found, budget)? == Step::Yield {
+                    if sorted.collect(view, request, spec, walk, counts, budget)? == Step::Yield {
                         return Ok(Step::Yield);
                     }
                     *collected = true;
@@ -308,19 +312,19 @@ impl RangeProgress {
                 {
                     return Ok(Step::Yield);
                 }
-                (*found, sorted.more())
+                (*counts, sorted.more())
             }
             Stage::Count { more, .. } => {
                 let more = *more;
                 return self.count(view, spec, more, budget);
             }
         };
-        if found.cut && self.total && self.known_total.is_none() {
+        if counts.stopped_early && self.total && self.known_total.is_none() {
             return self.count(view, spec, more, budget);
         }
         Ok(Step::Done(RangeSummary {
             revision: 0,
-            count: self.known_total.unwrap_or(found.visited),
+            count: self.known_total.unwrap_or(counts.visited),
             more,
         }))
     }
@@ -362,21 +366,21 @@ fn emit<V: View>(
     spec: &WalkSpec<'_>,
     max_value_bytes: u64,
     walk: &mut Walk,
-    found: &mut Found,
+    counts: &mut WalkCounts,
     budget: &mut Budget,
     sink: &mut dyn FnMut(KeyValue<'_>),
 ) -> Outcome<Step<Flow>> {
     walk.reads_values = !request.keys_only && max_value_bytes > 0;
     let step = walk.step(view, spec, budget, &mut |view, key, version| {
         if request.passes_filters(version.create, version.modified.main) {
-            if request.limit > 0 && found.matched == request.limit {
-                found.cut = true;
+            if request.limit > 0 && counts.matched == request.limit {
+                counts.stopped_early = true;
                 return Ok(Flow::Stop);
             }
             emit_key_value(view, request, max_value_bytes, key, &version, sink)?;
-            found.matched += 1;
+            counts.matched += 1;
         }
-        found.visited += 1;
+        counts.visited += 1;
         Ok(Flow::Continue)
     });
     if !walk.reads_values {
@@ -384,28 +388,27 @@ fn emit<V: View>(
     }
     step.map_err(|error| {
         let left = match request.limit {
-            0 => ROWS_AHEAD,
-            limit => {
-                u32::try_from(limit - found.matched).map_or(ROWS_AHEAD, |left| left.min(ROWS_AHEAD))
-            }
+            0 => PREFETCH_ROWS,
+            limit => u32::try_from(limit - counts.matched)
+                .map_or(PREFETCH_ROWS, |left| left.min(PREFETCH_ROWS)),
         };
-        with_values_ahead(view, spec, walk, left, error)
+        with_value_prefetch(view, spec, walk, left, error)
     })
 }
 
 /// Adds the missing pages of the next values to `error`, so that all are loaded together.
-fn with_values_ahead<V: View>(
+fn with_value_prefetch<V: View>(
     view: &V,
     spec: &WalkSpec<'_>,
     walk: &Walk,
     values: u32,
     error: PageAccessError,
 ) -> PageAccessError {
-    also_missing(error, |faults| {
-        let (mut ahead, mut budget) = (walk.clone(), Budget::new(values));
-        ahead.reads_values = false;
+    add_prefetch_faults(error, |faults| {
+        let (mut prefetch_walk, mut budget) = (walk.clone(), Budget::new(values));
+        prefetch_walk.reads_values = false;
         // The lookahead ends if the walk itself hits a missing page.
-        let _ = ahead.step(view, spec, &mut budget, &mut |view, _, version| {
+        let _ = prefetch_walk.step(view, spec, &mut budget, &mut |view, _, version| {
             collect_faults_of(version.stored(view), faults);
             Ok(if has_enough_faults(faults) {
                 Flow::Stop

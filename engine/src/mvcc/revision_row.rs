@@ -36,7 +36,7 @@ const HAS_PREVIOUS: u8 = 8;
 const HAS_JUMP: u8 = 16;
 const KEY_IN_BLOB: u8 = 32;
 const PACKED: u8 = 64;
-const KNOWN: u8 = KIND | LEASED | HAS_PREVIOUS | HAS_JUMP | KEY_IN_BLOB | PACKED;
+const KNOWN_FLAGS: u8 = KIND | LEASED | HAS_PREVIOUS | HAS_JUMP | KEY_IN_BLOB | PACKED;
 
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +104,7 @@ impl<'a> RevisionRow<'a> {
     pub(crate) fn decode(revision: Revision, row: &'a [u8]) -> Option<Self> {
         let mut reader = RowReader::new(row);
         let flags = reader.byte()?;
-        if flags & !KNOWN != 0 {
+        if flags & !KNOWN_FLAGS != 0 {
             return None;
         }
         let kind = match flags & KIND {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use super::history::Version;
 use super::key_value::KeyValue;
-use super::range::{Found, emit_key_value, found_version};
+use super::range::{WalkCounts, emit_key_value, found_version};
 use super::revision::Revision;
 use super::walk::{Flow, Walk, WalkSpec};
 use crate::btree::View;
@@ -21,23 +21,23 @@ use crate::rows::{Budget, Step};
 const PREFIX_BYTES: usize = 128;
 
 /// Candidates that may accumulate beyond twice the limit before the surplus is dropped.
-const SURPLUS: usize = 1024;
+const SURPLUS_CANDIDATES: usize = 1024;
 
 /// The sort field of a key-value. All key-values of one range use the same variant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SortKey {
-    Up(i64),
-    Down(Reverse<i64>),
-    ValueUp(Box<[u8]>),
-    ValueDown(Reverse<Box<[u8]>>),
+    Ascending(i64),
+    Descending(Reverse<i64>),
+    ValueAscending(Box<[u8]>),
+    ValueDescending(Reverse<Box<[u8]>>),
 }
 
 impl SortKey {
     /// Whether this may be only a prefix of the value.
     fn is_truncated(&self) -> bool {
         match self {
-            SortKey::Up(_) | SortKey::Down(_) => false,
-            SortKey::ValueUp(prefix) | SortKey::ValueDown(Reverse(prefix)) => {
+            SortKey::Ascending(_) | SortKey::Descending(_) => false,
+            SortKey::ValueAscending(prefix) | SortKey::ValueDescending(Reverse(prefix)) => {
                 prefix.len() == PREFIX_BYTES
             }
         }
@@ -46,7 +46,7 @@ impl SortKey {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Candidate {
-    rank: SortKey,
+    sort_key: SortKey,
     key: Box<[u8]>,
     modified: Revision,
 }
@@ -56,12 +56,12 @@ type Run = VecDeque<Candidate>;
 
 /// The state of sorting one range.
 #[derive(Debug)]
-pub(crate) struct Sorted {
+pub(crate) struct RangeSorter {
     /// The sorted runs. The first two are merged into `merged`, which is then appended as a new run.
     runs: VecDeque<Run>,
     merged: Run,
     /// Candidates in `runs` and `merged`.
-    held: usize,
+    candidate_count: usize,
     is_merging: bool,
     is_walk_done: bool,
     /// The maximum number of key-values to return.
@@ -72,7 +72,7 @@ pub(crate) struct Sorted {
     matched: usize,
 }
 
-impl Sorted {
+impl RangeSorter {
     pub(crate) fn new(request: &RangeRequest<'_>) -> Self {
         let limit = match request.limit {
             limit if limit > 0 => usize::try_from(limit).unwrap_or(usize::MAX),
@@ -81,7 +81,7 @@ impl Sorted {
         Self {
             runs: VecDeque::new(),
             merged: Run::new(),
-            held: 0,
+            candidate_count: 0,
             is_merging: false,
             is_walk_done: false,
             limit,
@@ -102,7 +102,7 @@ impl Sorted {
         request: &RangeRequest<'_>,
         spec: &WalkSpec<'_>,
         walk: &mut Walk,
-        found: &mut Found,
+        counts: &mut WalkCounts,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
         loop {
@@ -112,10 +112,10 @@ impl Sorted {
             if self.is_walk_done {
                 return Ok(Step::Done(Flow::Continue));
             }
-            let step = self.walk_slice(view, request, spec, walk, found, budget)?;
+            let step = self.walk_slice(view, request, spec, walk, counts, budget)?;
             self.is_walk_done = matches!(step, Step::Done(_));
-            self.is_merging =
-                self.is_walk_done || self.held.saturating_sub(SURPLUS) / 2 > self.limit;
+            self.is_merging = self.is_walk_done
+                || self.candidate_count.saturating_sub(SURPLUS_CANDIDATES) / 2 > self.limit;
             if !self.is_walk_done {
                 return Ok(step);
             }
@@ -129,38 +129,38 @@ impl Sorted {
         request: &RangeRequest<'_>,
         spec: &WalkSpec<'_>,
         walk: &mut Walk,
-        found: &mut Found,
+        counts: &mut WalkCounts,
         budget: &mut Budget,
     ) -> Outcome<Step<Flow>> {
         let mut run = Vec::new();
         walk.reads_values = request.sort_target == SortTarget::Value;
         let step = walk.step(view, spec, budget, &mut |view, key, version| {
             if self.first_only && self.matched > self.limit {
-                found.cut = true;
+                counts.stopped_early = true;
                 return Ok(Flow::Stop);
             }
             if request.passes_filters(version.create, version.modified.main) {
                 let candidate = Candidate {
-                    rank: rank(view, request, &version)?,
+                    sort_key: sort_key(view, request, &version)?,
                     key: key.into(),
                     modified: version.modified,
                 };
-                if candidate.rank.is_truncated() {
+                if candidate.sort_key.is_truncated() {
                     self.runs.push_back([candidate].into());
-                    self.held += 1;
+                    self.candidate_count += 1;
                 } else {
                     run.push(candidate);
                 }
                 self.matched += 1;
             }
-            found.visited += 1;
+            counts.visited += 1;
             Ok(Flow::Continue)
         });
         // Keep the collected candidates even after a page fault, because the walk does not revisit their keys.
         if !run.is_empty() {
             run.sort_unstable();
             run.truncate(self.limit);
-            self.held += run.len();
+            self.candidate_count += run.len();
             self.runs.push_back(run.into());
         }
         step
@@ -183,7 +183,7 @@ impl Sorted {
             if let Some(source) = source {
                 self.merged.extend(self.runs[source].pop_front());
             } else {
-                self.held -= self.runs.drain(..2).map(|run| run.len()).sum::<usize>();
+                self.candidate_count -= self.runs.drain(..2).map(|run| run.len()).sum::<usize>();
                 self.runs.push_back(std::mem::take(&mut self.merged));
             }
         }
@@ -239,20 +239,20 @@ fn compare<V: View>(
     compacted: i64,
     budget: &mut Budget,
 ) -> Outcome<Ordering> {
-    if !first.rank.is_truncated() || first.rank != second.rank {
+    if !first.sort_key.is_truncated() || first.sort_key != second.sort_key {
         return Ok(first.cmp(second));
     }
     let first_value = found_version(view, first.modified, compacted)?.value(view)?;
     let second_value = found_version(view, second.modified, compacted)?.value(view)?;
     budget.take_bytes((first_value.len() + second_value.len()) as u64);
-    let order = match first.rank {
-        SortKey::ValueDown(_) => second_value.cmp(&first_value),
+    let order = match first.sort_key {
+        SortKey::ValueDescending(_) => second_value.cmp(&first_value),
         _ => first_value.cmp(&second_value),
     };
     Ok(order.then_with(|| first.key.cmp(&second.key)))
 }
 
-fn rank<'v, V: View>(
+fn sort_key<'v, V: View>(
     view: &'v V,
     request: &RangeRequest<'_>,
     version: &Version<'v>,
@@ -265,14 +265,14 @@ fn rank<'v, V: View>(
             let value = version.value(view)?;
             let value = value.get(..PREFIX_BYTES).unwrap_or(&value).into();
             return Ok(match request.sort_order {
-                SortOrder::Descend => SortKey::ValueDown(Reverse(value)),
-                _ => SortKey::ValueUp(value),
+                SortOrder::Descend => SortKey::ValueDescending(Reverse(value)),
+                _ => SortKey::ValueAscending(value),
             });
         }
         SortTarget::Key | SortTarget::Unknown => 0,
     };
     Ok(match request.sort_order {
-        SortOrder::Descend => SortKey::Down(Reverse(number)),
-        _ => SortKey::Up(number),
+        SortOrder::Descend => SortKey::Descending(Reverse(number)),
+        _ => SortKey::Ascending(number),
     })
 }

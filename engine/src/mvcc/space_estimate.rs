@@ -38,7 +38,7 @@ const LONG_KEY_COPIES: u32 = 4;
 
 /// Deleting up to this many keys is estimated as that many single-key deletes. Their page copies are not counted, because the next
 /// checkpoints reclaim them.
-const FEW_KEYS: u64 = 8;
+const SMALL_DELETE_KEYS: u64 = 8;
 
 /// Approximate upper bound on the pages that one change copies: the leaves with its key and leases, and their ancestors.
 const COPIES_PER_CHANGE: u64 = 8;
@@ -54,10 +54,10 @@ const MAX_SCATTERED_KEYS: u64 = 256;
 const MAX_COUNTED_LEAVES: u64 = 1 << 17;
 
 /// A deletion that touches at most this many leaves is considered small.
-const FEW_LEAVES: u64 = 64;
+const SMALL_DELETE_LEAVES: u64 = 64;
 
 /// For a key and a value of these lengths, returns the bytes needed in leaves and the number of overflow pages.
-fn stored(key: usize, value: usize) -> (u64, u32) {
+fn stored_size(key: usize, value: usize) -> (u64, u32) {
     let is_large = value >= LARGE_VALUE_BYTES;
     let in_rows = if is_large {
         VALUE_INLINE_LIMIT
@@ -105,7 +105,7 @@ impl Demand {
 
     /// Adds the space for a key and value of these lengths.
     fn add_put(&mut self, key: usize, value: usize) {
-        let (bytes, pages) = stored(key, value);
+        let (bytes, pages) = stored_size(key, value);
         self.bytes += bytes;
         self.changed += 1;
         self.add_runs(1, pages);
@@ -200,9 +200,9 @@ impl SpaceEstimate {
     ) -> Outcome<SpaceEstimate> {
         let mut estimate = SpaceEstimate::default();
         for command in commands {
-            let most = std::mem::take(&mut estimate.changed);
+            let max_changed = std::mem::take(&mut estimate.changed);
             estimate.add_command(view, command)?;
-            estimate.changed = estimate.changed.max(most);
+            estimate.changed = estimate.changed.max(max_changed);
         }
         estimate.pages += std::mem::take(&mut estimate.bytes).div_ceil(PAGE_BYTES as u64);
         Ok(estimate)
@@ -222,7 +222,12 @@ impl SpaceEstimate {
             Body::LeaseRevoke(revoke) => {
                 let (from, to) = keys_of_lease(revoke.id);
                 let to = to.as_ref().map(|to| &to[..]);
-                is_many_leaves(view.count_leaves(TreeId::LeaseKeys, &from, to, FEW_LEAVES + 1))
+                is_many_leaves(view.count_leaves(
+                    TreeId::LeaseKeys,
+                    &from,
+                    to,
+                    SMALL_DELETE_LEAVES + 1,
+                ))
             }
             _ => false,
         })
@@ -234,7 +239,7 @@ impl SpaceEstimate {
             Ok(Body::Put(put)) => self.add_put(view, &put)?,
             Ok(Body::DeleteRange(delete)) => self.add_delete(view, &delete)?,
             Ok(Body::Txn(txn)) => self.add(SpaceEstimate::of_txn(view, &txn)?),
-            Ok(Body::LeaseGrant(_)) => self.store(PUT_BYTES),
+            Ok(Body::LeaseGrant(_)) => self.add_stored_bytes(PUT_BYTES),
             Ok(Body::LeaseRevoke(revoke)) => self.add_revoke(view, revoke.id)?,
             Ok(Body::Auth(change)) => {
                 if grows_store(&change) {
@@ -285,7 +290,7 @@ impl SpaceEstimate {
         }
     }
 
-    fn store(&mut self, bytes: u64) {
+    fn add_stored_bytes(&mut self, bytes: u64) {
         self.set_purpose(SpacePurpose::Growth);
         self.bytes += bytes;
     }
@@ -303,8 +308,8 @@ impl SpaceEstimate {
         } else {
             0
         };
-        let (bytes, pages) = stored(put.key.len(), put.value.len() + kept as usize);
-        self.store(bytes);
+        let (bytes, pages) = stored_size(put.key.len(), put.value.len() + kept as usize);
+        self.add_stored_bytes(bytes);
         self.changed += 1;
         self.add_run(pages);
         self.add_long_key(put.key);
@@ -331,8 +336,8 @@ impl SpaceEstimate {
             Interval::From(from) => (from, None),
         };
         let keys = view.count_live(TreeId::Keys, from, to)?;
-        if keys <= FEW_KEYS {
-            self.add_few(keys);
+        if keys <= SMALL_DELETE_KEYS {
+            self.add_small_delete(keys);
         } else {
             let leaves = view.count_leaves(TreeId::Keys, from, to, MAX_COUNTED_LEAVES)?;
             let attached =
@@ -351,8 +356,8 @@ impl SpaceEstimate {
         let (from, to) = keys_of_lease(lease);
         let to = to.as_ref().map(|to| &to[..]);
         let keys = view.count_live(TreeId::LeaseKeys, &from, to)?;
-        if keys <= FEW_KEYS {
-            self.add_few(keys);
+        if keys <= SMALL_DELETE_KEYS {
+            self.add_small_delete(keys);
         } else {
             let attached = view.count_leaves(TreeId::LeaseKeys, &from, to, MAX_COUNTED_LEAVES)?;
             let leaves =
@@ -367,7 +372,7 @@ impl SpaceEstimate {
         Ok(())
     }
 
-    fn add_few(&mut self, keys: u64) {
+    fn add_small_delete(&mut self, keys: u64) {
         self.bytes += keys * (KEY_INLINE_LIMIT as u64 + PUT_BYTES);
         self.changed += keys;
         self.deleted += keys;
@@ -404,7 +409,7 @@ fn grows_store(change: &AuthCommand<'_>) -> bool {
 
 fn is_many_leaves(leaves: Outcome<u64>) -> bool {
     match leaves {
-        Ok(leaves) => leaves > FEW_LEAVES,
+        Ok(leaves) => leaves > SMALL_DELETE_LEAVES,
         Err(error) => matches!(error, PageAccessError::NeedPages(_)),
     }
 }
@@ -416,7 +421,7 @@ fn is_large_delete(view: &impl View, delete: &DeleteRange<'_>) -> bool {
         Interval::From(from) => (from, None),
     };
     let is_empty = to.is_some_and(|to| to <= from);
-    !is_empty && is_many_leaves(view.count_leaves(TreeId::Keys, from, to, FEW_LEAVES + 1))
+    !is_empty && is_many_leaves(view.count_leaves(TreeId::Keys, from, to, SMALL_DELETE_LEAVES + 1))
 }
 
 fn txn_has_large_delete(view: &impl View, txn: &Txn<'_>) -> bool {

@@ -27,9 +27,9 @@ pub(super) struct SupersededSet {
     next: Option<Revision>,
     is_complete: bool,
     /// Ordered by sub revision first, so that consecutive main revisions map to adjacent bits.
-    marks: RoaringTreemap,
+    bitmap: RoaringTreemap,
     /// The few revisions that do not fit in the bitmap.
-    others: BTreeSet<Revision>,
+    overflow: BTreeSet<Revision>,
 }
 
 impl SupersededSet {
@@ -78,21 +78,21 @@ impl SupersededSet {
 
     /// Whether the scan found a later change of the same key.
     pub(super) fn contains(&self, revision: Revision) -> bool {
-        match mark(revision) {
-            Some(mark) => self.marks.contains(mark),
-            None => self.others.contains(&revision),
+        match bit_index(revision) {
+            Some(bit) => self.bitmap.contains(bit),
+            None => self.overflow.contains(&revision),
         }
     }
 
     fn insert(&mut self, revision: Revision) {
-        match mark(revision) {
-            Some(mark) => self.marks.insert(mark),
-            None => self.others.insert(revision),
+        match bit_index(revision) {
+            Some(bit) => self.bitmap.insert(bit),
+            None => self.overflow.insert(revision),
         };
     }
 }
 
-fn mark(revision: Revision) -> Option<u64> {
+fn bit_index(revision: Revision) -> Option<u64> {
     let fits = (0..MAIN_LIMIT).contains(&revision.main) && (0..SUB_LIMIT).contains(&revision.sub);
     fits.then(|| {
         revision.sub.cast_unsigned() * MAIN_LIMIT.cast_unsigned() + revision.main.cast_unsigned()

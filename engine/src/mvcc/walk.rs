@@ -30,7 +30,7 @@ pub(crate) struct WalkSpec<'r> {
 
 impl WalkSpec<'_> {
     /// Whether the walk reads the current revision, in which case subtree counts let it skip deleted keys.
-    pub(crate) fn is_present(&self) -> bool {
+    pub(crate) fn reads_current(&self) -> bool {
         self.at == self.point.current
     }
 }
@@ -83,13 +83,13 @@ impl Walk {
         let mut entry = self.begin(&mut cursor, spec)?;
         while let Some(current_entry) = entry {
             let key = current_entry.key()?;
-            if is_past(spec, &key) {
+            if is_past_range(spec, &key) {
                 break;
             }
             if !budget.take() {
                 return Ok(Step::Yield);
             }
-            if let Some(version) = version_here(view, spec, &key, &current_entry)? {
+            if let Some(version) = version_of_entry(view, spec, &key, &current_entry)? {
                 let mut bytes = key.len() as u64;
                 if self.reads_values {
                     bytes += version.value_length();
@@ -113,12 +113,14 @@ impl Walk {
         spec: &WalkSpec<'_>,
     ) -> Outcome<Option<Entry<'v>>> {
         let first = match (self.started, spec.backward, spec.interval) {
-            (true, false, _) if spec.is_present() => cursor.seek_live(&self.resume)?,
+            (true, false, _) if spec.reads_current() => cursor.seek_live(&self.resume)?,
             (true, false, _) => cursor.seek(&self.resume)?,
             (true, true, _) => at_or_before(cursor, spec, &self.resume)?,
-            (false, false, interval) if spec.is_present() => cursor.seek_live(interval.start())?,
+            (false, false, interval) if spec.reads_current() => {
+                cursor.seek_live(interval.start())?
+            }
             (false, false, interval) => cursor.seek(interval.start())?,
-            (false, true, Interval::From(_)) if spec.is_present() => cursor.previous_live()?,
+            (false, true, Interval::From(_)) if spec.reads_current() => cursor.previous_live()?,
             (false, true, Interval::From(_)) => cursor.last()?,
             (false, true, Interval::Range(_, to)) => {
                 // The range end is exclusive.
@@ -138,7 +140,7 @@ impl Walk {
 }
 
 fn advance<'v>(cursor: &mut Cursor<'v>, spec: &WalkSpec<'_>) -> Outcome<Option<Entry<'v>>> {
-    match (spec.backward, spec.is_present()) {
+    match (spec.backward, spec.reads_current()) {
         (true, true) => cursor.previous_live(),
         (true, false) => cursor.previous(),
         (false, true) => cursor.next_live(),
@@ -151,7 +153,7 @@ fn at_or_before<'v>(
     spec: &WalkSpec<'_>,
     key: &[u8],
 ) -> Outcome<Option<Entry<'v>>> {
-    if spec.is_present() {
+    if spec.reads_current() {
         cursor.seek_live_at_or_before(key)
     } else {
         cursor.seek_at_or_before(key)
@@ -159,7 +161,7 @@ fn at_or_before<'v>(
 }
 
 /// Whether the key is past the end of the range, in the direction of the walk.
-fn is_past(spec: &WalkSpec<'_>, key: &[u8]) -> bool {
+fn is_past_range(spec: &WalkSpec<'_>, key: &[u8]) -> bool {
     if spec.backward {
         key < spec.interval.start()
     } else {
@@ -167,14 +169,14 @@ fn is_past(spec: &WalkSpec<'_>, key: &[u8]) -> bool {
     }
 }
 
-fn version_here<'v, V: View>(
+fn version_of_entry<'v, V: View>(
     view: &'v V,
     spec: &WalkSpec<'_>,
     key: &[u8],
     entry: &Entry<'v>,
 ) -> Outcome<Option<Version<'v>>> {
     let row = decode_key_row(view, key, entry.record())?;
-    if spec.is_present() {
+    if spec.reads_current() {
         return Ok(current_version(&row));
     }
     version_at(view, key, &row, spec.at, spec.point.compacted)

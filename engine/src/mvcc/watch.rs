@@ -4,7 +4,7 @@ use super::events::{Event, encode_event};
 use super::history::{changed_key, created_version, decode_revision_row};
 use super::key_value::KeyValue;
 use super::pieces::{next_change, seek_change};
-use super::prefetch::with_blobs_ahead;
+use super::prefetch::with_blob_prefetch;
 use super::revision::Revision;
 use super::state::State;
 use crate::btree::{Entry, TreeId, View};
@@ -145,7 +145,7 @@ impl<'r> WatchScan<'r> {
             }
             let visited = self.visit(view, revision, current_entry.record(), observer);
             visited.map_err(|error| {
-                with_blobs_ahead(cursor.clone(), error, &mut |next| {
+                with_blob_prefetch(cursor.clone(), error, &mut |next| {
                     self.wants(next, observer)
                 })
             })?;

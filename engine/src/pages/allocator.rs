@@ -45,19 +45,19 @@ pub(crate) struct Allocator {
     /// Where the search for multi-page runs starts while `lowest_first` is set.
     runs_from: u32,
     /// Growing the file has failed before, so a run allocation searches the whole bitmap before it fails.
-    was_refused: bool,
+    has_growth_failed: bool,
 }
 
 impl Allocator {
     /// An empty allocator for pages below `limit`, with file space for those below `allocated`.
     pub(crate) fn new(limit: u32, allocated: u32) -> Allocator {
-        let none = Arc::new(Bitmap::default());
+        let empty_image = Arc::new(Bitmap::default());
         let mut allocator = Allocator {
             free: Bitmap::default(),
             used: Bitmap::default(),
             owned: Bitmap::default(),
-            current: Arc::clone(&none),
-            previous: none,
+            current: Arc::clone(&empty_image),
+            previous: empty_image,
             in_flight: None,
             end: 0,
             allocated: allocated.min(limit),
@@ -66,7 +66,7 @@ impl Allocator {
             cursor: 0,
             lowest_first: false,
             runs_from: 0,
-            was_refused: false,
+            has_growth_failed: false,
         };
         allocator.recount_fixed_pages();
         allocator
@@ -105,8 +105,8 @@ impl Allocator {
 
     /// Marks as free those `candidates` in bitmap word `index` that are not used, in limbo or kept by a checkpoint.
     fn refresh_word(&mut self, index: usize, candidates: u64) {
-        let flight = self.in_flight.as_ref().map_or(0, |image| image.word(index));
-        let mut kept = self.current.word(index) | self.previous.word(index) | flight;
+        let in_flight_word = self.in_flight.as_ref().map_or(0, |image| image.word(index));
+        let mut kept = self.current.word(index) | self.previous.word(index) | in_flight_word;
         if is_planted(PlantedBug::PageReusedTooEarly) {
             kept = 0;
         }
@@ -153,7 +153,7 @@ impl Allocator {
         self.used.clone()
     }
 
-    /// High-water mark: pages from here on were never allocated, or were released by [`Allocator::cut`].
+    /// High-water mark: pages from here on were never allocated, or were released by [`Allocator::trim_free_tail`].
     pub(crate) fn end(&self) -> u32 {
         self.end
     }
@@ -222,7 +222,7 @@ impl Allocator {
             .next_run(from, count, RUN_SEARCH_LIMIT)
             .or_else(|| self.free.next_run(0, count, RUN_SEARCH_LIMIT));
         let mut first = found.or_else(|| self.extend(count));
-        if first.is_none() && self.was_refused {
+        if first.is_none() && self.has_growth_failed {
             first = self.free.next_run(0, count, u32::MAX);
         }
         let first = first?;
@@ -237,12 +237,12 @@ impl Allocator {
 
     /// Records that growing the file failed. The flag is never cleared, because the disk may fill up again.
     pub(crate) fn record_growth_failure(&mut self) {
-        self.was_refused = true;
+        self.has_growth_failed = true;
     }
 
     /// Whether growing the file has ever failed.
-    pub(crate) fn was_refused(&self) -> bool {
-        self.was_refused
+    pub(crate) fn has_growth_failed(&self) -> bool {
+        self.has_growth_failed
     }
 
     /// Whether runs of all these lengths could be allocated now, in this order.
@@ -345,7 +345,7 @@ impl Allocator {
     }
 
     /// Lowers the high-water mark past trailing free pages. Returns the number of pages that the file still needs.
-    pub(crate) fn cut(&mut self) -> u32 {
+    pub(crate) fn trim_free_tail(&mut self) -> u32 {
         while let Some(last) = self.end.checked_sub(1) {
             let zone = zone::zone_of(last);
             if zone::is_fixed(last) && zone > 0 {
@@ -393,8 +393,8 @@ mod tests {
     fn scattered() -> Allocator {
         let mut allocator = Allocator::new(zone::ZONE_PAGES, 4 * RUN_SEARCH_LIMIT);
         let taken: Vec<_> = std::iter::from_fn(|| allocator.take()).collect();
-        let apart = taken.iter().step_by(2).take(RUN_SEARCH_LIMIT as usize + 10);
-        for &page in apart.chain(&taken[taken.len() - 2..]) {
+        let isolated_pages = taken.iter().step_by(2).take(RUN_SEARCH_LIMIT as usize + 10);
+        for &page in isolated_pages.chain(&taken[taken.len() - 2..]) {
             allocator.retire(page, 1);
             allocator.release(page, 1);
         }

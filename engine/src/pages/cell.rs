@@ -180,7 +180,7 @@ pub(crate) enum CellBlob<'a> {
     /// No blob.
     None,
     /// The blob is stored in the cell.
-    Here(&'a [u8]),
+    InCell(&'a [u8]),
     /// The blob is stored in a run.
     Run(Reference),
 }
@@ -210,7 +210,7 @@ impl<'a> LeafCell<'a> {
         }
         let blob = match flags & !LONG_KEY {
             0 if rest.is_empty() => CellBlob::None,
-            BLOB_IN_CELL => CellBlob::Here(rest),
+            BLOB_IN_CELL => CellBlob::InCell(rest),
             BLOB_RUN if rest.len() == REFERENCE_BYTES => CellBlob::Run(split_reference(rest)?.0),
             _ => return None,
         };
@@ -225,7 +225,7 @@ impl<'a> LeafCell<'a> {
     pub(crate) fn encode(&self, into: &mut Vec<u8>) {
         let blob_flag = match self.blob {
             CellBlob::None => 0,
-            CellBlob::Here(_) => BLOB_IN_CELL,
+            CellBlob::InCell(_) => BLOB_IN_CELL,
             CellBlob::Run(_) => BLOB_RUN,
         };
         into.push(blob_flag | if self.key.run.is_some() { LONG_KEY } else { 0 });
@@ -238,7 +238,7 @@ impl<'a> LeafCell<'a> {
         }
         match &self.blob {
             CellBlob::None => {}
-            CellBlob::Here(bytes) => into.extend_from_slice(bytes),
+            CellBlob::InCell(bytes) => into.extend_from_slice(bytes),
             CellBlob::Run(run) => into.extend_from_slice(&encode_reference(run)),
         }
     }

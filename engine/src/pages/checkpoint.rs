@@ -73,7 +73,7 @@ pub struct CheckpointJob {
     pub(super) generation: Generation,
     pub(super) checkpoint: Option<Box<CheckpointParts>>,
     /// Whether the job writes every page that was dirty when it started.
-    pub(super) is_whole: bool,
+    pub(super) covers_all_dirty: bool,
     /// Checksums from earlier write-outs, for references to clean pages that do not hold their checksum yet.
     pub(super) earlier_checksums: Vec<Arc<WrittenPages>>,
     /// Checksums of the pages written, and of those looked up in `earlier_checksums`.
@@ -97,7 +97,7 @@ pub struct CheckpointJob {
     /// The store has taken the checksums in `written`.
     pub(super) checksums_recorded: bool,
     /// Number of images marked clean so far. The store marks them in reverse write order.
-    pub(super) cleaned: usize,
+    pub(super) cleaned_images: usize,
 }
 
 /// I/O parameters of a job.
@@ -116,7 +116,7 @@ impl CheckpointJob {
         frozen: FrozenPages,
         generation: Generation,
         checkpoint: Option<CheckpointParts>,
-        is_whole: bool,
+        covers_all_dirty: bool,
         plan: WritePlan,
     ) -> CheckpointJob {
         let earlier_checksums = super::space::lock(&frozen.space().written).snapshot();
@@ -124,7 +124,7 @@ impl CheckpointJob {
             frozen,
             generation,
             checkpoint: checkpoint.map(Box::new),
-            is_whole,
+            covers_all_dirty,
             earlier_checksums,
             written: WrittenPages::default(),
             file: plan.file,
@@ -141,7 +141,7 @@ impl CheckpointJob {
             buffers: BufferPool::new(POOL_BYTES),
             failure: None,
             checksums_recorded: false,
-            cleaned: 0,
+            cleaned_images: 0,
         }
     }
 
@@ -386,7 +386,7 @@ impl CheckpointJob {
             "a job may restart only after a disk-full error"
         );
         assert!(
-            !self.checksums_recorded && self.cleaned == 0,
+            !self.checksums_recorded && self.cleaned_images == 0,
             "cannot restart a job after pages were marked clean"
         );
         self.failure = None;

@@ -30,7 +30,7 @@ impl Epochs {
         Participant {
             held: OnceCell::new(),
             handle: self.collector.register(),
-            passed: Arc::default(),
+            expired_ticket: Arc::default(),
         }
     }
 }
@@ -41,7 +41,7 @@ pub(crate) struct Participant {
     held: OnceCell<Guard>,
     handle: LocalHandle,
     /// The highest ticket whose grace period has ended.
-    passed: Arc<AtomicU64>,
+    expired_ticket: Arc<AtomicU64>,
 }
 
 // SAFETY: the handle and guard are tied to each other, not to a thread. Crossbeam keeps a participant's state in the `Local` that
@@ -91,19 +91,19 @@ impl Participant {
         self.held.take();
     }
 
-    /// The highest ticket from [`Participant::mark`] whose grace period has ended.
-    pub(crate) fn passed(&self) -> u64 {
-        self.passed.load(Ordering::Acquire)
+    /// The highest ticket from [`Participant::start_grace_period`] whose grace period has ended.
+    pub(crate) fn expired_ticket(&self) -> u64 {
+        self.expired_ticket.load(Ordering::Acquire)
     }
 
-    /// Raises [`Participant::passed`] to `ticket` once all current guards are dropped.
+    /// Raises [`Participant::expired_ticket`] to `ticket` once all current guards are dropped.
     ///
     /// That happens only after up to three more calls of this method, by any participant, because crossbeam advances one epoch at a
     /// time.
-    pub(crate) fn mark(&self, ticket: u64) {
-        let passed = Arc::clone(&self.passed);
+    pub(crate) fn start_grace_period(&self, ticket: u64) {
+        let expired_ticket = Arc::clone(&self.expired_ticket);
         self.after_epoch(move || {
-            passed.fetch_max(ticket, Ordering::AcqRel);
+            expired_ticket.fetch_max(ticket, Ordering::AcqRel);
         });
     }
 

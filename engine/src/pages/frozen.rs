@@ -1,7 +1,7 @@
 #![allow(unsafe_code)]
 //! The immutable set of dirty pages that one write job (a *write-out*) writes to the file.
 //!
-//! An *image* is the in-memory buffer of a dirty page. Each image is *born* at a stamp, which is the number of the batch that
+//! An *image* is the in-memory buffer of a dirty page. Its *creation stamp* is the number of the batch that
 //! created it. Once a stamp is *sealed* (ended), its images no longer change.
 
 use super::bitmap::Bitmap;
@@ -35,8 +35,8 @@ const SHORT_RUN_PAGES: u16 = 8;
 
 /// The images of one write-out.
 ///
-/// [`FrozenPages::gather`] looks them up a limited number at a time, because there may be tens of thousands and clients wait while it
-/// runs.
+/// [`FrozenPages::gather`] looks them up a limited number at a time, because there may be tens of thousands and clients wait while
+/// it runs.
 #[derive(Debug)]
 pub(super) struct FrozenPages {
     /// The images in write order, once all are gathered.
@@ -59,7 +59,7 @@ unsafe impl Send for FrozenPages {}
 
 impl FrozenPage {
     /// # Safety
-    /// `address` must point to the image of `page`, with `pages` pages, born at or before a sealed stamp.
+    /// `address` must point to the image of `page`, with `pages` pages, created at or before a sealed stamp.
     pub(super) unsafe fn new(page: PageNumber, pages: u16, address: NonNull<u8>) -> FrozenPage {
         // SAFETY: the image has at least one page, by the caller's contract.
         let kind = header::kind(unsafe { address.cast::<PageBytes>().as_ref() });
@@ -85,8 +85,8 @@ impl FrozenPage {
 
 impl FrozenPages {
     /// # Safety
-    /// Each page in `numbers` must have an image in the table of `space`. It must be born at or before a sealed stamp and stay in
-    /// the table while this value lives.
+    /// Each page in `numbers` must have an image in the table of `space`. It must have been created at or before a sealed
+    /// stamp and stay in the table while this value lives.
     pub(super) unsafe fn new(numbers: Bitmap, space: Arc<PageSpace>) -> FrozenPages {
         FrozenPages {
             pages: Vec::new(),

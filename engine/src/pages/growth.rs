@@ -41,7 +41,7 @@ impl Workspace {
         }
         // Larger files grow in larger steps, unless the disk has been full before. In that case a large step could take all of the
         // disk's remaining space.
-        let step = if self.allocator.was_refused() {
+        let step = if self.allocator.has_growth_failed() {
             HEADROOM
         } else {
             (u64::from(allocated) / 64).clamp(HEADROOM, STEP_LIMIT)
@@ -71,14 +71,14 @@ impl Workspace {
 
     /// Records that growing the file failed. Returns whether it had failed before.
     pub(crate) fn space_refused(&mut self) -> bool {
-        let was_refused = self.allocator.was_refused();
+        let has_growth_failed = self.allocator.has_growth_failed();
         self.allocator.record_growth_failure();
-        was_refused
+        has_growth_failed
     }
 
     /// Whether growing the file has ever failed.
     pub(crate) fn was_refused_space(&self) -> bool {
-        self.allocator.was_refused()
+        self.allocator.has_growth_failed()
     }
 
     /// Pages that can be allocated without growing the file.
@@ -100,7 +100,7 @@ impl Workspace {
     /// shrinks. No space request may be in flight.
     pub(crate) fn shrink_file(&mut self) -> Option<u64> {
         self.catch_up();
-        let needed = self.allocator.cut();
+        let needed = self.allocator.trim_free_tail();
         let end = u64::from(self.allocator.end());
         // Keep extra headroom, or the next allocation would grow the file again.
         let beyond =

@@ -9,7 +9,7 @@
 //!   5  u8   tree
 //!   6  u16  number of cells
 //!   8  u64  generation: the checkpoint that wrote the page (zero in memory until then)
-//!  16  u64  born: the stamp of the batch that created the page
+//!  16  u64  creation stamp: the stamp of the batch that created the page
 //!  24  u16  start of the cell area, which extends to the key prefix
 //!  26  u16  unused bytes within the cell area
 //!  28  u8   head offset: bytes that all keys share after the key prefix

@@ -34,7 +34,7 @@ impl KeyPrefix {
     }
 
     /// Whether `key`, passed as prefix and suffix, starts with this prefix.
-    pub(crate) fn begins(&self, key: [&[u8]; 2]) -> bool {
+    pub(crate) fn is_prefix_of(&self, key: [&[u8]; 2]) -> bool {
         key.into_iter().flatten().take(self.length).eq(self.bytes())
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct Limbo {
     /// Pages waiting for a pin, keyed by one of the pinned stamps that see them.
     pinned: BTreeMap<u64, Vec<FreedRun>>,
     /// Pages whose grace period or pin has ended. Another pin may still hold them.
-    passed: Vec<Vec<FreedRun>>,
+    reclaimable: Vec<Vec<FreedRun>>,
     pins_version: u64,
     pages: u64,
 }
@@ -81,11 +81,11 @@ impl Limbo {
         }
     }
 
-    /// Calls `release` for pages that no reader can see any more. `passed` is the last ticket whose grace period has ended.
+    /// Calls `release` for pages that no reader can see any more. `expired_ticket` is the last ticket whose grace period has ended.
     /// Examines at most `limit` pages and runs.
     pub(crate) fn collect(
         &mut self,
-        passed: u64,
+        expired_ticket: u64,
         pins: &Pins,
         limit: usize,
         mut release: impl FnMut(FreedRun),
@@ -93,26 +93,28 @@ impl Limbo {
         while self
             .epochs
             .front()
-            .is_some_and(|(ticket, _)| *ticket <= passed)
+            .is_some_and(|(ticket, _)| *ticket <= expired_ticket)
         {
             let Some((_, freed)) = self.epochs.pop_front() else {
                 unreachable!("the queue must not be empty")
             };
-            self.passed.push(freed);
+            self.reclaimable.push(freed);
         }
         if self.pins_version != pins.version() {
             self.pins_version = pins.version();
-            let gone: Vec<u64> = self
+            let unpinned: Vec<u64> = self
                 .pinned
                 .keys()
                 .copied()
                 .filter(|stamp| !pins.contains(*stamp))
                 .collect();
-            let gone = gone.iter().filter_map(|stamp| self.pinned.remove(stamp));
-            self.passed.extend(gone);
+            let unpinned = unpinned
+                .iter()
+                .filter_map(|stamp| self.pinned.remove(stamp));
+            self.reclaimable.extend(unpinned);
         }
         for _ in 0..limit {
-            let Some(freed) = self.next_passed() else {
+            let Some(freed) = self.next_reclaimable() else {
                 return;
             };
             if !self.hold(freed, pins) {
@@ -122,19 +124,19 @@ impl Limbo {
         }
     }
 
-    fn next_passed(&mut self) -> Option<FreedRun> {
-        while let Some(pages) = self.passed.last_mut() {
+    fn next_reclaimable(&mut self) -> Option<FreedRun> {
+        while let Some(pages) = self.reclaimable.last_mut() {
             if let Some(freed) = pages.pop() {
                 return Some(freed);
             }
-            self.passed.pop();
+            self.reclaimable.pop();
         }
         None
     }
 
     /// Whether more pages are ready to be reclaimed.
-    pub(crate) fn is_behind(&self) -> bool {
-        !self.passed.is_empty()
+    pub(crate) fn has_reclaimable(&self) -> bool {
+        !self.reclaimable.is_empty()
     }
 }
 
@@ -161,12 +163,12 @@ mod tests {
             limbo.collect(1, pins, 100, |_| released += 1);
             released
         };
-        while collect(&mut limbo, &pins) > 0 || limbo.is_behind() {}
+        while collect(&mut limbo, &pins) > 0 || limbo.has_reclaimable() {}
         assert_eq!(limbo.bytes(), 1000 * PAGE_BYTES as u64);
         pins.remove(long);
         assert_eq!(collect(&mut limbo, &pins), 100);
-        assert!(limbo.is_behind());
-        while limbo.is_behind() {
+        assert!(limbo.has_reclaimable());
+        while limbo.has_reclaimable() {
             collect(&mut limbo, &pins);
         }
         assert_eq!(limbo.bytes(), 500 * PAGE_BYTES as u64);

@@ -1,7 +1,7 @@
 //! The two meta pages. Checkpoints write them alternately, and each holds one checkpoint's roots.
 //!
 //! ```text
-//!     0  header: number 0 or 1, kind META, the checkpoint's generation, born: stamp of its root
+//!     0  header: number 0 or 1, kind META, the checkpoint's generation, the stamp of its root
 //!    32  8 bytes  "reevepgs"
 //!    40  u32  format version
 //!    44  u32  page size

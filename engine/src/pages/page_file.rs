@@ -150,13 +150,13 @@ pub fn create_page_file(
 /// If the file cannot be read or has an unsupported format.
 pub fn newest_applied(disk: &mut impl Disk, path: &Path) -> Result<u64, OpenError> {
     let (file, length) = open_file(disk, path, OpenOptions::default())?;
-    let mut opening = Opening {
+    let mut opener = FileOpener {
         disk,
         path,
         file,
         length,
     };
-    let metas = opening.metas();
+    let metas = opener.metas();
     perform(disk, Operation::Close { file })?;
     let applied = |meta: Result<Meta, MetaError>| meta.map_or(0, |meta| meta.summary.applied_index);
     Ok(metas?.map(applied).into_iter().max().unwrap_or(0))
@@ -179,9 +179,12 @@ impl EmptyFile {
         for page in 0..zone::fixed_pages(0) {
             image.insert(page);
         }
-        let (none, no_locations) = (Bitmap::default(), MapLocations::default());
-        let (mut pages, locations) =
-            write_maps(&image, Generation(1), (&none, &no_locations, &no_locations));
+        let (empty_image, no_locations) = (Bitmap::default(), MapLocations::default());
+        let (mut pages, locations) = write_maps(
+            &image,
+            Generation(1),
+            (&empty_image, &no_locations, &no_locations),
+        );
         let metas = [0, 1].map(|slot| {
             let summary = CheckpointSummary {
                 generation: Generation(1 + slot),
@@ -264,14 +267,14 @@ fn open_file(
 }
 
 /// A page file being opened.
-struct Opening<'a, D> {
+struct FileOpener<'a, D> {
     disk: &'a mut D,
     path: &'a Path,
     file: FileHandle,
     length: u64,
 }
 
-impl<D: Disk> Opening<'_, D> {
+impl<D: Disk> FileOpener<'_, D> {
     fn corrupt(&self, page: PageNumber, kind: CorruptionKind) -> OpenError {
         OpenError::Damage {
             path: self.path.to_path_buf(),
@@ -479,17 +482,17 @@ pub(crate) fn open_page_file(
     usable: &mut dyn FnMut(&CheckpointSummary) -> bool,
 ) -> Result<OpenedFile, OpenError> {
     let (file, length) = open_file(disk, path, OpenOptions::read_write())?;
-    let mut opening = Opening {
+    let mut opener = FileOpener {
         disk,
         path,
         file,
         length,
     };
-    let (mut slot, mut meta, other) = opening.choose(usable)?;
-    let (image, locations) = opening.image(&meta)?;
+    let (mut slot, mut meta, other) = opener.choose(usable)?;
+    let (image, locations) = opener.image(&meta)?;
     let last = image.last().unwrap_or(0);
     if (u64::from(last) + 1) * PAGE_BYTES as u64 > length {
-        return Err(opening.corrupt(PageNumber(last), CorruptionKind::BeyondEnd { length }));
+        return Err(opener.corrupt(PageNumber(last), CorruptionKind::BeyondEnd { length }));
     }
     let mut last_generation = other
         .as_ref()
@@ -501,13 +504,13 @@ pub(crate) fn open_page_file(
         .as_ref()
         .ok()
         .filter(|other| other.summary.generation < generation && usable(&other.summary));
-    let older_image = older.and_then(|older| Some((older.summary, opening.image(older).ok()?)));
+    let older_image = older.and_then(|older| Some((older.summary, opener.image(older).ok()?)));
     if older_image.is_some() {
-        opening.make_meta_durable(slot)?;
+        opener.make_meta_durable(slot)?;
     } else {
         slot = 1 - slot;
         last_generation = Generation(last_generation.0 + 1);
-        opening.overwrite_other_meta(&mut meta, slot, last_generation)?;
+        opener.overwrite_other_meta(&mut meta, slot, last_generation)?;
     }
     let mut on_disk = OnDisk {
         current: meta.summary,
@@ -523,7 +526,7 @@ pub(crate) fn open_page_file(
         previous_image = image;
     }
     let last = last.max(previous_image.last().unwrap_or(0));
-    let allocated = opening.fill_holes(last)?;
+    let allocated = opener.fill_holes(last)?;
     let allocator = Allocator::open(source.pages(), allocated, image, previous_image);
     let pages = source.pages();
     let space = Arc::new(PageSpace::new(Some(source), pages, meta.stamp));

@@ -13,7 +13,7 @@ use crate::sync::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Extra blocks evicted per eviction pass, so that not every page load needs such a pass.
-const SWEEP_AHEAD: u64 = 16;
+const EXTRA_EVICTED_BLOCKS: u64 = 16;
 
 /// Reads separated by at most this many pages are merged. Reading the gap is faster than starting another read.
 const GAP_PAGES: u32 = 4;
@@ -219,11 +219,11 @@ impl PageSpace {
     /// Evicts pages if the resident size exceeds the cache budget.
     pub(super) fn enforce_budget(&self, paging: &mut Paging) {
         let budget = self.cache_bytes.load(Ordering::Relaxed);
-        let over = self.residency.bytes().saturating_sub(budget);
-        if over > 0 {
+        let excess_bytes = self.residency.bytes().saturating_sub(budget);
+        if excess_bytes > 0 {
             let victims = self
                 .residency
-                .sweep(over.div_ceil(BLOCK_BYTES) + SWEEP_AHEAD);
+                .sweep(excess_bytes.div_ceil(BLOCK_BYTES) + EXTRA_EVICTED_BLOCKS);
             paging.ticket += 1;
             let ticket = paging.ticket;
             paging
@@ -234,12 +234,12 @@ impl PageSpace {
         if paging.pending_unmaps.is_empty() {
             return;
         }
-        paging.participant.mark(paging.ticket);
-        let passed = paging.participant.passed();
+        paging.participant.start_grace_period(paging.ticket);
+        let expired_ticket = paging.participant.expired_ticket();
         while paging
             .pending_unmaps
             .front()
-            .is_some_and(|(ticket, _)| *ticket <= passed)
+            .is_some_and(|(ticket, _)| *ticket <= expired_ticket)
         {
             let Some((ticket, mut blocks)) = paging.pending_unmaps.pop_front() else {
                 unreachable!("the queue must not be empty")

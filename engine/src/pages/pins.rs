@@ -116,14 +116,14 @@ impl Pins {
 
     /// Records a finished write-out and returns its number. A partial write-out gets the same number as the next full one, because
     /// the full one stores the checksums of the partial one's pages in their parents.
-    pub(crate) fn finish_write_out(&mut self, is_whole: bool) -> u64 {
+    pub(crate) fn finish_write_out(&mut self, covers_all_dirty: bool) -> u64 {
         let number = self.write_outs + 1;
-        self.write_outs += u64::from(is_whole);
+        self.write_outs += u64::from(covers_all_dirty);
         number
     }
 
     /// Records that a root is published. Returns the number of finished write-outs.
-    pub(crate) fn note_publication(&mut self) -> u64 {
+    pub(crate) fn record_publication(&mut self) -> u64 {
         self.published_write_outs = self.write_outs;
         self.write_outs
     }

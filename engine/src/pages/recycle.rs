@@ -49,9 +49,9 @@ impl Chain {
         if self.version - version > HISTORY_LENGTH as u64 {
             return Lines::ALL;
         }
-        let later = (version + 1..=self.version)
+        let later_changes = (version + 1..=self.version)
             .map(|version| self.changes[version as usize % HISTORY_LENGTH]);
-        later.fold(Lines::HEADER, Lines::with)
+        later_changes.fold(Lines::HEADER, Lines::with)
     }
 
     fn newest_changes(&mut self) -> &mut Lines {
@@ -201,8 +201,8 @@ mod tests {
         let mut pages: Vec<_> = numbers.map(|page| (page, Image::zeroed(1))).collect();
         let (mut still_read, mut recycled) = (Vec::new(), 0);
         for step in 0..30_000 {
-            let among = [3, pages.len()][below(2)];
-            let (page, image) = &mut pages[below(among)];
+            let candidate_count = [3, pages.len()][below(2)];
+            let (page, image) = &mut pages[below(candidate_count)];
             let copy = PageNumber(100 + step);
             let chain = recycler.find(*page).map(|number| &recycler.chains[number]);
             recycled += u32::from(chain.is_some_and(|chain| chain.spare.is_some()));

@@ -7,27 +7,32 @@ use super::identity::{Generation, PAGE_BYTES, PageNumber, Reference};
 use super::workspace::Workspace;
 use std::collections::BTreeMap;
 
-/// Caches searches for free runs. It is valid only while no page is freed.
+/// Caches searches for free runs. Freeing a page invalidates the cache.
 ///
 /// In a fragmented file a search examines a thousand free extents, and one leaf may refer to a hundred runs.
 #[derive(Debug, Default)]
 pub(crate) struct RunSearchCache {
     /// For each run length, the page before which no such free run exists.
-    none_before: BTreeMap<u32, u32>,
+    no_run_before: BTreeMap<u32, u32>,
 }
 
 impl RunSearchCache {
     /// Whether a free run of `count` pages starts before `page`. On a cache miss, `first` searches for the lowest one.
-    fn has_before(&mut self, page: u32, count: u32, first: impl FnOnce() -> Option<u32>) -> bool {
+    fn has_run_before(
+        &mut self,
+        page: u32,
+        count: u32,
+        first: impl FnOnce() -> Option<u32>,
+    ) -> bool {
         if self
-            .none_before
+            .no_run_before
             .get(&count)
             .is_some_and(|known| *known >= page)
         {
             return false;
         }
         let first = first().unwrap_or(u32::MAX);
-        self.none_before.insert(count, first);
+        self.no_run_before.insert(count, first);
         first < page
     }
 }
@@ -72,7 +77,7 @@ impl Workspace {
         cache: &mut RunSearchCache,
     ) -> bool {
         page.0.saturating_add(count) > limit.0
-            && cache.has_before(page.0, count, || self.allocator.lowest(count))
+            && cache.has_run_before(page.0, count, || self.allocator.lowest(count))
     }
 
     /// Moves the run at `reference` to newly allocated pages and frees the old ones. `bytes` is its copy from
@@ -114,7 +119,7 @@ mod tests {
         let mut cache = RunSearchCache::default();
         let mut searches = 0;
         let mut has_free_run = |page, count, first| {
-            cache.has_before(page, count, || {
+            cache.has_run_before(page, count, || {
                 searches += 1;
                 first
             })

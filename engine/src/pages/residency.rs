@@ -37,7 +37,7 @@ const _: () = assert!(64 % BLOCK_PAGES == 0, "a block's bits must fit in one wor
 /// The clock algorithm's reference bit in a block's state: a page was accessed since the clock hand last passed. The bits below it
 /// form two sets with one bit per page, and both sets are cleared when verifications expire. The lower set marks verified pages,
 /// and the upper set marks pages seen in the page cache.
-const USED: u32 = 1 << (2 * BLOCK_PAGES);
+const REFERENCE_BIT: u32 = 1 << (2 * BLOCK_PAGES);
 
 /// The state of a page of the file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -53,7 +53,7 @@ pub(crate) enum Presence {
 /// The residency bitmap and the state of each block.
 pub(crate) struct Residency {
     words: Box<[AtomicU64]>,
-    /// One state per block; see [`USED`].
+    /// One state per block; see [`REFERENCE_BIT`].
     states: Box<[AtomicU32]>,
     /// Number of blocks with a resident page.
     blocks: AtomicU64,
@@ -118,12 +118,15 @@ impl Residency {
             return Presence::Absent;
         }
         let state = &self.states[(page.0 / BLOCK_PAGES) as usize];
-        let (found, wanted) = (state.load(Ordering::Relaxed), USED | checked_bit(page.0));
+        let (found, wanted) = (
+            state.load(Ordering::Relaxed),
+            REFERENCE_BIT | checked_bit(page.0),
+        );
         if found & wanted == wanted {
             return Presence::Checked;
         }
-        if found & USED == 0 {
-            state.fetch_or(USED, Ordering::Relaxed);
+        if found & REFERENCE_BIT == 0 {
+            state.fetch_or(REFERENCE_BIT, Ordering::Relaxed);
         }
         if found & checked_bit(page.0) == 0 {
             Presence::Unchecked
@@ -150,7 +153,7 @@ impl Residency {
 
     /// Whether all `count` pages from `first` are resident. Does not set reference bits.
     pub(crate) fn has_run(&self, first: PageNumber, count: u32) -> bool {
-        let has = |page| {
+        let has_page = |page| {
             let (word, bit) = bits(PageNumber(page));
             let word = self.words.get(word);
             word.is_some_and(|word| word.load(Ordering::Acquire) >> bit & 1 == 1)
@@ -158,7 +161,7 @@ impl Residency {
         first
             .0
             .checked_add(count)
-            .is_some_and(|end| (first.0..end).all(has))
+            .is_some_and(|end| (first.0..end).all(has_page))
     }
 
     /// Marks `count` pages from `first` as resident and referenced, and as verified if `checked`.
@@ -169,10 +172,10 @@ impl Residency {
             if checked {
                 // The page was just loaded, so it is in the page cache.
                 let known = checked_bit(page) | cached_bit(page);
-                self.states[block as usize].fetch_or(USED | known, Ordering::Relaxed);
+                self.states[block as usize].fetch_or(REFERENCE_BIT | known, Ordering::Relaxed);
             } else {
-                self.forget_check(page);
-                self.states[block as usize].fetch_or(USED, Ordering::Relaxed);
+                self.clear_verified(page);
+                self.states[block as usize].fetch_or(REFERENCE_BIT, Ordering::Relaxed);
             }
             let old = self.words[word].fetch_or(1 << bit, Ordering::AcqRel);
             if old & block_mask(block).1 == 0 {
@@ -207,7 +210,7 @@ impl Residency {
             return true;
         }
         let found = query(PageNumber(page.0 - page.0 % BLOCK_PAGES)) << BLOCK_PAGES;
-        state.fetch_or(found & (USED - 1), Ordering::Relaxed);
+        state.fetch_or(found & (REFERENCE_BIT - 1), Ordering::Relaxed);
         let is_in_cache = found & cached_bit(page.0) != 0;
         if !is_in_cache {
             self.has_dropped.store(true, Ordering::Relaxed);
@@ -215,7 +218,7 @@ impl Residency {
         is_in_cache
     }
 
-    fn forget_check(&self, page: u32) {
+    fn clear_verified(&self, page: u32) {
         let state = &self.states[(page / BLOCK_PAGES) as usize];
         state.fetch_and(!(checked_bit(page) | cached_bit(page)), Ordering::Relaxed);
     }
@@ -228,7 +231,7 @@ impl Residency {
         for (word, states) in self.words[..end].iter().zip(self.states.chunks(blocks)) {
             if word.load(Ordering::Relaxed) != 0 {
                 for state in states {
-                    state.fetch_and(USED, Ordering::Relaxed);
+                    state.fetch_and(REFERENCE_BIT, Ordering::Relaxed);
                 }
             }
         }
@@ -285,7 +288,9 @@ impl Residency {
             self.hand.store(at + 1, Ordering::Relaxed);
             steps += 1;
             let state = &self.states[at as usize];
-            if present & mask == 0 || state.fetch_and(!USED, Ordering::Relaxed) & USED != 0 {
+            if present & mask == 0
+                || state.fetch_and(!REFERENCE_BIT, Ordering::Relaxed) & REFERENCE_BIT != 0
+            {
                 continue;
             }
             if word.fetch_and(!mask, Ordering::AcqRel) & mask != 0 {

@@ -2,7 +2,7 @@
 //! The page space: a store's pages, shared by all threads.
 //!
 //! A *root* is one state of all trees, and its *stamp* is its sequence number. An *image* is the in-memory buffer of a dirty page,
-//! which is *born* at the stamp that created it. A *write-out* is a job that writes dirty pages to the file, and a *run* is a
+//! and records the stamp at which it was created. A *write-out* is a job that writes dirty pages to the file, and a *run* is a
 //! sequence of contiguous pages.
 
 use super::check::Recheck;
@@ -157,7 +157,7 @@ impl<'a> Pages<'a> {
         let page = reference.page;
         if let Some(found) = self.space.table.get(page, self.guard) {
             if found.created_stamp() <= self.stamp {
-                // SAFETY: born at or before the stamp, see `Pages::new`.
+                // SAFETY: created at or before the stamp, see `Pages::new`.
                 return Ok(unsafe { found.page() });
             }
             return Err(

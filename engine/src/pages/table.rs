@@ -54,13 +54,13 @@ impl std::fmt::Debug for PageTable {
 
 /// An image found in the table.
 #[derive(Clone, Copy)]
-pub(crate) struct Found<'g> {
+pub(crate) struct ImageRef<'g> {
     bytes: NonNull<u8>,
     metadata: u64,
     guard: std::marker::PhantomData<&'g Guard>,
 }
 
-impl<'g> Found<'g> {
+impl<'g> ImageRef<'g> {
     /// The stamp of the batch that created the page.
     #[inline]
     pub(crate) fn created_stamp(&self) -> u64 {
@@ -76,7 +76,7 @@ impl<'g> Found<'g> {
     /// The first page.
     ///
     /// # Safety
-    /// The image must not be modified while the reference lives. Either it was born at or before a published or sealed stamp, or
+    /// The image must not be modified while the reference lives. Either it was created at or before a published or sealed stamp, or
     /// the caller is the writer and does not edit it.
     #[inline]
     pub(crate) unsafe fn page(&self) -> &'g PageBytes {
@@ -88,7 +88,7 @@ impl<'g> Found<'g> {
     /// All bytes of the image.
     ///
     /// # Safety
-    /// As for [`Found::page`].
+    /// As for [`ImageRef::page`].
     #[inline]
     pub(crate) unsafe fn run(&self) -> &'g [u8] {
         let length = self.pages() * PAGE_BYTES;
@@ -112,7 +112,7 @@ impl PageTable {
 
     /// The image of `page`, if there is one.
     #[inline]
-    pub(crate) fn get<'g>(&'g self, page: PageNumber, _guard: &'g Guard) -> Option<Found<'g>> {
+    pub(crate) fn get<'g>(&'g self, page: PageNumber, _guard: &'g Guard) -> Option<ImageRef<'g>> {
         let chunk = self
             .chunks
             .get(page.0 as usize / CHUNK_SLOTS)?
@@ -123,7 +123,7 @@ impl PageTable {
         let slot = &chunk.slots[page.0 as usize % CHUNK_SLOTS];
         let bytes = NonNull::new(slot.bytes.load(Ordering::Acquire))?;
         let metadata = slot.metadata.load(Ordering::Relaxed);
-        Some(Found {
+        Some(ImageRef {
             bytes,
             metadata,
             guard: std::marker::PhantomData,
@@ -133,7 +133,7 @@ impl PageTable {
     /// Mutable access to the image of `page`.
     ///
     /// # Safety
-    /// The caller must be the only writer and hold no other reference to this image. The image's birth stamp must be later than
+    /// The caller must be the only writer and hold no other reference to this image. The image's creation stamp must be later than
     /// every published or sealed stamp, so that no reader can reach it.
     #[inline]
     #[allow(clippy::mut_from_ref)]

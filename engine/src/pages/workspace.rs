@@ -35,13 +35,13 @@ const RELEASE_LIMIT: usize = 8192;
 /// pages in steps.
 const BATCH_LIMIT: usize = 8;
 
-/// The number of calls of [`Participant::mark`] that end a grace period if no reader is active.
+/// The number of calls of [`Participant::start_grace_period`] that end a grace period if no reader is active.
 const EPOCHS_TO_PASS: usize = 4;
 
 /// The single writer's side of a [`PageSpace`].
 ///
-/// Logical time is counted in *stamps*. Pages born at the current stamp are private to the writer and are modified in place; older
-/// pages are copied first. Publishing a root, or writing out unpublished pages, ends a stamp.
+/// Logical time is counted in *stamps*. Pages created at the current stamp are private to the writer and are modified in place;
+/// older pages are copied first. Publishing a root, or writing out unpublished pages, ends a stamp.
 #[derive(Debug)]
 pub(crate) struct Workspace {
     // Must be dropped before `space`, which owns its collector.
@@ -74,7 +74,7 @@ pub(crate) struct Workspace {
     wanted_at_end: u32,
     images: u64,
     /// Number of pages in the running write-out.
-    writing: u64,
+    write_out_pages: u64,
     /// Pages have been created or freed since the last publication.
     has_changed: bool,
     pub(super) on_disk: OnDisk,
@@ -104,7 +104,7 @@ impl Workspace {
             runs: Vec::new(),
             wanted_at_end: 0,
             images: 0,
-            writing: 0,
+            write_out_pages: 0,
             has_changed: false,
             on_disk: OnDisk::default(),
         }
@@ -140,7 +140,7 @@ impl Workspace {
 
     /// Bytes of images that no finished write-out has written.
     pub(crate) fn dirty_bytes(&self) -> u64 {
-        (self.dirty.count() + self.writing) * PAGE_BYTES as u64
+        (self.dirty.count() + self.write_out_pages) * PAGE_BYTES as u64
     }
 
     /// Whether an image starts at this page and the next write-out must write it.
@@ -276,7 +276,7 @@ impl Workspace {
         unsafe { self.space.table.insert(page, self.stamp, image) }
     }
 
-    /// Creates a zeroed page with its number and birth stamp set.
+    /// Creates a zeroed page with its number and creation stamp set.
     pub(crate) fn create(&mut self) -> PageNumber {
         let page = self.take();
         let mut image = self.pool.zeroed();
@@ -293,7 +293,7 @@ impl Workspace {
         }
     }
 
-    /// Creates a run of `count` pages. `fill` receives its bytes, zeroed except for the number and birth stamp.
+    /// Creates a run of `count` pages. `fill` receives its bytes, zeroed except for the number and creation stamp.
     pub(crate) fn create_run(&mut self, count: u16, fill: impl FnOnce(&mut [u8])) -> PageNumber {
         let page = self.take_run(u32::from(count));
         let mut image = match count {
@@ -307,7 +307,7 @@ impl Workspace {
         page
     }
 
-    /// Copy-on-write: returns `page` if it was born at the current stamp, and otherwise the number of a new copy. The page must
+    /// Copy-on-write: returns `page` if it was created at the current stamp, and otherwise the number of a new copy. The page must
     /// have an image or be staged.
     pub(crate) fn writable(&mut self, page: PageNumber) -> PageNumber {
         let found = self.space.table.get(page, self.participant.hold());
@@ -351,7 +351,7 @@ impl Workspace {
             && self.space.residency.touch(page) == Presence::Absent
     }
 
-    /// Mutable access to a whole page born at the current stamp.
+    /// Mutable access to a whole page created at the current stamp.
     pub(crate) fn edit(&mut self, page: PageNumber) -> &mut PageBytes {
         let (bytes, changed) = self.bytes_and_changes(page);
         if let Some(changed) = changed {
@@ -379,7 +379,7 @@ impl Workspace {
             created_stamp == Some(self.stamp),
             "page {page} may not be changed in place"
         );
-        // SAFETY: this is an exclusive borrow of the only writer. The page's birth stamp is neither published nor sealed, so
+        // SAFETY: this is an exclusive borrow of the only writer. The page's creation stamp is neither published nor sealed, so
         // readers reject it.
         let bytes = unsafe { self.space.table.edit(page, guard) };
         let Some(bytes) = bytes else {
@@ -388,7 +388,7 @@ impl Workspace {
         (bytes, self.recycler.changes_of(page))
     }
 
-    /// A lower bound on the birth stamp of `page`, found without disk I/O.
+    /// A lower bound on the creation stamp of `page`, found without disk I/O.
     pub(crate) fn min_created_stamp(&self, page: PageNumber) -> u64 {
         if let Some(found) = self.space.table.get(page, self.participant.hold()) {
             return found.created_stamp();
@@ -460,7 +460,7 @@ impl Workspace {
     pub(crate) fn publish(&mut self, swap: impl FnOnce(u64, u64, &crossbeam_epoch::Guard)) {
         self.participant.release();
         self.space.published.store(self.stamp, Ordering::Release);
-        let write_outs = lock(&self.pins).note_publication();
+        let write_outs = lock(&self.pins).record_publication();
         swap(self.stamp, write_outs, self.participant.pin().guard());
         self.published = self.stamp;
         self.stamp += 1;
@@ -470,7 +470,7 @@ impl Workspace {
         if !freed.is_empty() {
             self.limbo.wait_for_epoch(self.ticket, freed);
         }
-        self.participant.mark(self.ticket);
+        self.participant.start_grace_period(self.ticket);
         self.collect();
     }
 
@@ -503,29 +503,29 @@ impl Workspace {
 
     pub(super) fn unpin_job(&mut self, pin: u64) {
         lock(&self.pins).remove(pin);
-        self.writing = 0;
+        self.write_out_pages = 0;
     }
 
     /// Takes all dirty pages for a write-out.
     pub(super) fn take_dirty(&mut self) -> Bitmap {
-        self.writing = self.dirty.count();
+        self.write_out_pages = self.dirty.count();
         self.settled = Bitmap::default();
         std::mem::take(&mut self.dirty)
     }
 
     /// Takes the settled dirty pages for a write-out.
     pub(super) fn take_settled(&mut self) -> Bitmap {
-        self.writing = self.settled.count();
+        self.write_out_pages = self.settled.count();
         self.dirty.remove_all(&self.settled);
         std::mem::take(&mut self.settled)
     }
 
     /// Makes the checksums of a finished write-out available to page loaders.
-    pub(super) fn note_written(&mut self, written: WrittenPages, is_whole: bool) {
+    pub(super) fn record_written_pages(&mut self, written: WrittenPages, covers_all_dirty: bool) {
         let mut pins = lock(&self.pins);
-        let index = pins.finish_write_out(is_whole);
+        let index = pins.finish_write_out(covers_all_dirty);
         let wanted = |index| pins.wants_write_out(index);
-        lock(&self.space.written).add(index, written, is_whole, wanted);
+        lock(&self.space.written).add(index, written, covers_all_dirty, wanted);
     }
 
     /// Removes an image from the table. Readers may still hold it.
@@ -540,7 +540,7 @@ impl Workspace {
         self.participant.release();
         self.ticket += 1;
         self.written.push_back((self.ticket, images));
-        self.participant.mark(self.ticket);
+        self.participant.start_grace_period(self.ticket);
     }
 
     /// Like [`Workspace::collect`], but also reclaims pages that were freed just now, unless a reader holds them. Without this
@@ -548,17 +548,17 @@ impl Workspace {
     pub(crate) fn catch_up(&mut self) {
         self.participant.release();
         for _ in 0..EPOCHS_TO_PASS {
-            self.participant.mark(self.ticket);
+            self.participant.start_grace_period(self.ticket);
         }
         self.collect();
     }
 
     /// Reclaims a bounded number of pages that no reader or pin can see.
     pub(crate) fn collect(&mut self) {
-        let passed = self.participant.passed();
+        let expired_ticket = self.participant.expired_ticket();
         let mut released = Vec::new();
         self.limbo
-            .collect(passed, &lock(&self.pins), RELEASE_LIMIT, |freed| {
+            .collect(expired_ticket, &lock(&self.pins), RELEASE_LIMIT, |freed| {
                 released.push(freed);
             });
         for freed in released {
@@ -566,7 +566,7 @@ impl Workspace {
         }
         for _ in 0..BATCH_LIMIT {
             let first = self.written.front();
-            if first.is_none_or(|(ticket, _)| *ticket > passed) {
+            if first.is_none_or(|(ticket, _)| *ticket > expired_ticket) {
                 break;
             }
             let Some((_, images)) = self.written.pop_front() else {
@@ -583,9 +583,9 @@ impl Workspace {
 
     /// Whether [`Workspace::collect`] has work left.
     pub(crate) fn is_collecting(&self) -> bool {
-        let passed = self.participant.passed();
+        let expired_ticket = self.participant.expired_ticket();
         let images = self.written.front();
-        self.limbo.is_behind() || images.is_some_and(|(ticket, _)| *ticket <= passed)
+        self.limbo.has_reclaimable() || images.is_some_and(|(ticket, _)| *ticket <= expired_ticket)
     }
 }
 

@@ -146,16 +146,16 @@ impl Workspace {
             // Drop the job's references to the checksum maps of earlier write-outs, so that the new checksums can be merged into
             // those maps.
             job.earlier_checksums.clear();
-            self.note_written(std::mem::take(&mut job.written), job.is_whole);
+            self.record_written_pages(std::mem::take(&mut job.written), job.covers_all_dirty);
         }
         // Process the pages in reverse write order, so that inner pages become resident first. They are accessed most often.
-        let left = &job.frozen.pages()[..job.frozen.pages().len() - job.cleaned];
+        let left = &job.frozen.pages()[..job.frozen.pages().len() - job.cleaned_images];
         let batch = &left[left.len().saturating_sub(limit)..];
         if !batch.is_empty() {
             self.make_clean(batch);
         }
-        job.cleaned += batch.len();
-        job.cleaned == job.frozen.pages().len()
+        job.cleaned_images += batch.len();
+        job.cleaned_images == job.frozen.pages().len()
     }
 
     /// Finishes a job and marks all pages that it wrote as clean.

@@ -28,20 +28,20 @@ impl WrittenMaps {
     /// Adds the map of write-out `index`, and drops each older map unless `wanted` says that a published state may need it. A
     /// partial write-out has the same index as the next full one.
     ///
-    /// The map of a full write-out (`is_whole`) holds every checksum that the in-memory pages lack. The map of a partial write-out
-    /// does not, so no older map is dropped in that case.
+    /// The map of a full write-out (`covers_all_dirty`) holds every checksum that the in-memory pages lack. The map of a partial
+    /// write-out does not, so no older map is dropped in that case.
     pub(crate) fn add(
         &mut self,
         index: u64,
         map: WrittenPages,
-        is_whole: bool,
+        covers_all_dirty: bool,
         wanted: impl Fn(u64) -> bool,
     ) {
         assert!(
             self.maps.back().is_none_or(|(last, _)| *last <= index),
             "write-out indexes must not decrease"
         );
-        if is_whole {
+        if covers_all_dirty {
             self.maps.retain(|(index, _)| wanted(*index));
         }
         if let Some((last, known)) = self.maps.back_mut()

@@ -131,7 +131,7 @@ pub struct SnapshotBuilder {
     token: u64,
     options: BuilderOptions,
     phase: Phase,
-    empty: Option<EmptyFile>,
+    empty_file: Option<EmptyFile>,
     file: Option<FileHandle>,
     store: Option<Store>,
     job: Option<CheckpointJob>,
@@ -155,7 +155,7 @@ impl SnapshotBuilder {
         SnapshotBuilder {
             path,
             token,
-            empty: Some(EmptyFile::new(options.identity)),
+            empty_file: Some(EmptyFile::new(options.identity)),
             options,
             phase: Phase::Remove,
             file: None,
@@ -191,8 +191,8 @@ impl SnapshotBuilder {
     /// Whether more of the stream may be fed.
     #[must_use]
     pub fn needs_input(&self) -> bool {
-        let builds = self.phase == Phase::Build && self.expected.is_none();
-        builds && (self.input.len() < self.options.input_bytes || self.lacks_input())
+        let expects_input = self.phase == Phase::Build && self.expected.is_none();
+        expects_input && (self.input.len() < self.options.input_bytes || self.lacks_input())
     }
 
     fn lacks_input(&self) -> bool {
@@ -320,13 +320,13 @@ impl SnapshotBuilder {
         &mut self,
         source: &mut dyn FnMut(&Path) -> io::Result<Box<dyn PageSource>>,
     ) -> Result<Option<Operation>, BuildError> {
-        let (Some(file), Some(empty)) = (self.file, &self.empty) else {
+        let (Some(file), Some(empty_file)) = (self.file, &self.empty_file) else {
             unreachable!("the new page file must be open and still empty")
         };
         if self.phase == Phase::Length {
             self.phase = Phase::FirstPage(0);
             // Allocate the whole range to avoid holes. Some pages are not written now, but later checkpoints write them.
-            let (offset, length) = (0, empty.bytes());
+            let (offset, length) = (0, empty_file.bytes());
             return Ok(Some(Operation::Allocate {
                 file,
                 offset,
@@ -334,7 +334,7 @@ impl SnapshotBuilder {
             }));
         }
         if let Phase::FirstPage(number) = self.phase {
-            if let Some((offset, bytes)) = empty.page(number) {
+            if let Some((offset, bytes)) = empty_file.page(number) {
                 self.phase = Phase::FirstPage(number + 1);
                 let buffer = AlignedBuffer::copy_of(bytes);
                 return Ok(Some(Operation::Write {
@@ -350,8 +350,8 @@ impl SnapshotBuilder {
             path: self.path.clone(),
             source,
         })?;
-        if let Some(empty) = self.empty.take() {
-            let mut store = Store::of_empty_file(empty, source, &self.options.store);
+        if let Some(empty_file) = self.empty_file.take() {
+            let mut store = Store::of_empty_file(empty_file, source, &self.options.store);
             store.use_reserve(true);
             self.store = Some(store);
         }

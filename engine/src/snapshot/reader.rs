@@ -4,7 +4,7 @@ use super::record::StreamRecord;
 use super::{StreamHasher, StreamSummary};
 use crate::btree::{TreeId, View};
 use crate::mvcc::{
-    DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob, with_blobs_ahead,
+    DeadRowLookup, LayoutMigrationTask, common_key_row, is_piece, whole_blob, with_blob_prefetch,
 };
 use crate::pages::Outcome;
 
@@ -59,8 +59,9 @@ impl SnapshotReader {
                         TreeId::Revisions => whole_blob(view, key, record),
                         _ => record.blob().map(|blob| blob.map(Into::into)),
                     };
-                    let blob = blob
-                        .map_err(|error| with_blobs_ahead(cursor.clone(), error, &mut |_| true))?;
+                    let blob = blob.map_err(|error| {
+                        with_blob_prefetch(cursor.clone(), error, &mut |_| true)
+                    })?;
                     let record = StreamRecord {
                         tree,
                         live: record.live(),

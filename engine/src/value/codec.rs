@@ -20,7 +20,7 @@ const ATTACHED_DICTIONARY_BYTES: usize = 32 << 10;
 
 /// A value is stored compressed only if that saves at least its length divided by this number. A smaller saving is not worth
 /// decompressing it on every read.
-const MIN_SAVING_PART: usize = 8;
+const MIN_SAVING_DIVISOR: usize = 8;
 
 /// The check for incompressible data samples `PROBE_WINDOWS` windows of `PROBE_WINDOW_BYTES` bytes each.
 const PROBE_WINDOWS: usize = 4;
@@ -92,7 +92,7 @@ impl Packer {
         let compressor = self.compressor.as_mut()?;
         self.buffer.extend_from_slice(&compressed_header(value));
         self.buffer
-            .resize(value.len() - value.len() / MIN_SAVING_PART, 0);
+            .resize(value.len() - value.len() / MIN_SAVING_DIVISOR, 0);
         let frame = self.buffer.get_mut(COMPRESSED_HEADER_BYTES..)?;
         let length = if value.len() <= ATTACHED_DICTIONARY_BYTES {
             compressor.compress2(frame, value)

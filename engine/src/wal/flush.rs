@@ -13,7 +13,7 @@ use crate::disk::{
 #[derive(Debug)]
 pub(super) struct InFlight {
     number: u64,
-    pub(super) mark: Watermark,
+    pub(super) watermark: Watermark,
     is_seal: bool,
     /// Whether it is the first group of its segment.
     pub(super) is_first: bool,
@@ -22,7 +22,7 @@ pub(super) struct InFlight {
     /// The group's bytes while it is waiting to be written: initially, and after a write failed because the disk was full.
     pending_bytes: Option<AlignedBuffer>,
     /// Retry the write: space may be available now.
-    pub(super) again: bool,
+    pub(super) needs_submit: bool,
 }
 
 impl InFlight {
@@ -30,7 +30,7 @@ impl InFlight {
         self.is_seal
     }
 
-    pub(super) fn is_refused(&self) -> bool {
+    pub(super) fn needs_space(&self) -> bool {
         self.pending_bytes.is_some()
     }
 }
@@ -58,7 +58,7 @@ impl Wal {
 
     fn start_flush(&mut self, disk: &mut dyn Disk) {
         if self.in_flight.is_some() {
-            self.write_again(disk);
+            self.submit_pending_write(disk);
             return;
         }
         let Some(mut group) = self.groups.next(&self.log) else {
@@ -99,40 +99,40 @@ impl Wal {
             number,
             min_index,
             max_index,
-            mark,
-            after,
+            watermark,
+            head_after,
             is_seal,
         } = group;
         let current = self.segments.current();
         let (segment, file, offset) = (current.id, current.file, current.end);
         self.statistics.padding_bytes += builder.padding() as u64;
-        let (buffer, checksum) = builder.finish(segment, number, self.previous, self.seed);
-        self.previous = checksum;
-        self.written = after;
+        let (buffer, checksum) = builder.finish(segment, number, self.previous_checksum, self.seed);
+        self.previous_checksum = checksum;
+        self.written = head_after;
         self.segments
-            .note_group(number, min_index, max_index, buffer.len() as u64);
+            .record_group(number, min_index, max_index, buffer.len() as u64);
         self.statistics.blocks += (buffer.len() / BLOCK_BYTES) as u64;
-        self.preparation.zeros.note_group(buffer.len() as u64);
+        self.preparation.zeros.record_group(buffer.len() as u64);
         self.in_flight = Some(InFlight {
             number,
-            mark,
+            watermark,
             is_seal,
             is_first,
             file,
             offset,
             pending_bytes: Some(buffer),
-            again: true,
+            needs_submit: true,
         });
-        self.write_again(disk);
+        self.submit_pending_write(disk);
     }
 
     /// Submits the in-flight group if it is waiting to be written or retried.
-    fn write_again(&mut self, disk: &mut dyn Disk) {
+    fn submit_pending_write(&mut self, disk: &mut dyn Disk) {
         let token = self.flush_token();
-        let Some(write) = self.in_flight.as_mut().filter(|write| write.again) else {
+        let Some(write) = self.in_flight.as_mut().filter(|write| write.needs_submit) else {
             return;
         };
-        write.again = false;
+        write.needs_submit = false;
         let (file, offset) = (write.file, write.offset);
         if let Some(buffer) = write.pending_bytes.take() {
             let operation = Operation::WriteDurable {
@@ -145,7 +145,10 @@ impl Wal {
     }
 
     /// Handles the completion of a group's durable write.
-    pub(super) fn flushed(&mut self, completion: Completion) -> Result<Option<Event>, WalError> {
+    pub(super) fn complete_flush(
+        &mut self,
+        completion: Completion,
+    ) -> Result<Option<Event>, WalError> {
         let Some(mut write) = self.in_flight.take() else {
             return Ok(None);
         };
@@ -171,8 +174,8 @@ impl Wal {
             self.durable_position.0
         );
         self.durable_position = Position(write.number);
-        self.durable = write.mark;
-        self.retire_below = self.retire_below.max(write.mark.first_index);
+        self.durable = write.watermark;
+        self.retire_below = self.retire_below.max(write.watermark.first_index);
         self.sealed = write.is_seal;
         self.statistics.flushes += 1;
         self.log.evict(self.cache_bytes, self.durable.last_index);

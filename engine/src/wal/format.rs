@@ -75,8 +75,7 @@
 //!  1 entry             caller-defined   index 8, term 8, data
 //!  2 hard state        0                term 8, vote 8, commit 8
 //!  3 configuration     0                caller-defined
-//!  4 snapshot point    1 if it discards index 8, term 8, caller-defined data
-//!                      all entries
+//!  4 snapshot point    0 or 1           index 8, term 8, caller-defined data
 //!  5 seal              0                number of the previous group, 8
 //!  6 head              0                term 8, vote 8, commit 8: the hard state;
 //!                                       last index 8, its term 8; snapshot index 8, its term 8;
@@ -85,12 +84,15 @@
 //!  128 copy            0                offset 8
 //! ```
 //!
+//! In the body column, the number after a field is its size in bytes. A snapshot point with detail 1 discards all entries.
+//!
 //! A head appears only as the first record of each segment's first group. It repeats the state that is needed from earlier
 //! segments, as of the time that the group was written.
 //!
 //! # The copy of the last group
 //!
-//! Recovery rewrites the last group in place. While it does, the next segment holds a copy:
+//! Recovery rewrites the last group in place, because the group may have been read from a volatile cache and may not be durable.
+//! During the rewrite, the next segment holds a copy:
 //!
 //! ```text
 //!                +----------+- - - - - -+-----------+---------+-- - - - - - - --+
@@ -115,7 +117,8 @@ use crate::planted::{PlantedBug, is_planted};
 pub(super) const MAGIC: [u8; 8] = *b"REEVEWAL";
 /// The version that this module writes and the only one it reads.
 pub(super) const VERSION: u32 = 1;
-/// Seed of the identity block's checksum. It is constant because it cannot depend on the block's contents.
+/// Seed of the identity block's checksum. It is constant because the cluster and member IDs, which seed the other checksums, are
+/// stored in this block.
 pub(super) const IDENTITY_SEED: u64 = 0x5245_4556_4557_414c;
 /// Bytes before the payload of a group's block.
 pub(super) const BLOCK_HEADER_BYTES: usize = 40;
@@ -190,7 +193,7 @@ pub(super) struct SegmentIdentity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum IdentityError {
     /// The block is corrupt.
-    Damaged(&'static str),
+    Corrupt(&'static str),
     /// The block is intact but has a newer format.
     Newer(String),
 }
@@ -213,12 +216,12 @@ impl SegmentIdentity {
     /// Reads an identity block of [`BLOCK_BYTES`].
     pub(super) fn decode(block: &[u8]) -> Result<Self, IdentityError> {
         if block.len() != BLOCK_BYTES || block[8..16] != MAGIC {
-            return Err(IdentityError::Damaged(
+            return Err(IdentityError::Corrupt(
                 "the segment's identity block is missing",
             ));
         }
         if xxh3_64_with_seed(&block[8..], IDENTITY_SEED) != get_u64(block, 0) {
-            return Err(IdentityError::Damaged(
+            return Err(IdentityError::Corrupt(
                 "the segment identity's checksum does not match",
             ));
         }
@@ -255,7 +258,7 @@ pub(super) struct BlockHeader {
     pub(super) group: u64,
     pub(super) index: u32,
     pub(super) count: u32,
-    pub(super) link: u64,
+    pub(super) other_blocks_checksum: u64,
 }
 
 impl BlockHeader {
@@ -266,7 +269,7 @@ impl BlockHeader {
         put_u64(block, 16, self.group);
         put_u32(block, 24, self.index);
         put_u32(block, 28, self.count);
-        put_u64(block, 32, self.link);
+        put_u64(block, 32, self.other_blocks_checksum);
         let checksum = xxh3_64_with_seed(&block[8..BLOCK_BYTES], seed);
         put_u64(block, 0, checksum);
         checksum
@@ -286,14 +289,14 @@ impl BlockHeader {
             group: get_u64(block, 16),
             index: get_u32(block, 24),
             count: get_u32(block, 28),
-            link: get_u64(block, 32),
+            other_blocks_checksum: get_u64(block, 32),
         };
         (header.index < header.count && header.group <= MAX_NUMBER).then_some(header)
     }
 }
 
 /// The checksum over the checksums of a group's blocks 1, 2, ...
-pub(super) fn link_of(checksums: &[u8], seed: u64) -> u64 {
+pub(super) fn checksum_of_checksums(checksums: &[u8], seed: u64) -> u64 {
     xxh3_64_with_seed(checksums, seed)
 }
 
@@ -335,13 +338,13 @@ pub(super) const fn largest_state(segment_bytes: u64) -> usize {
 #[must_use]
 pub const fn largest_entry(segment_bytes: u64) -> usize {
     let payload = segment_payload_bytes(segment_bytes);
-    let fitting = if payload / 8 < STATE_LIMIT {
+    let fitting_bytes = if payload / 8 < STATE_LIMIT {
         payload / 2
     } else {
         payload - 4 * STATE_LIMIT
     };
-    if fitting < ENTRY_LIMIT {
-        fitting
+    if fitting_bytes < ENTRY_LIMIT {
+        fitting_bytes
     } else {
         ENTRY_LIMIT
     }

@@ -31,10 +31,10 @@ impl Watermark {
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Appended {
+pub(super) struct AppendOutcome {
     pub(super) position: Position,
     /// Entries above this index were superseded, so their earlier writes no longer count as durable.
-    pub(super) kept: Option<u64>,
+    pub(super) last_kept_index: Option<u64>,
 }
 
 /// A group that accepts no more records.
@@ -45,9 +45,9 @@ pub(super) struct ClosedGroup {
     /// The group's lowest and highest entry index, or zeros if it has no entries.
     pub(super) min_index: u64,
     pub(super) max_index: u64,
-    pub(super) mark: Watermark,
+    pub(super) watermark: Watermark,
     /// The head record (the summary of earlier state) for a segment that starts after this group.
-    pub(super) after: Head,
+    pub(super) head_after: Head,
     pub(super) is_seal: bool,
 }
 
@@ -97,7 +97,7 @@ impl GroupQueue {
         record: Record,
         log: &mut Log,
         pool: &mut BufferPool,
-    ) -> Result<Appended, AppendError> {
+    ) -> Result<AppendOutcome, AppendError> {
         let mut resets = false;
         match &record {
             Record::Entry(entry) => log.check_entry(entry.index, entry.term)?,
@@ -125,7 +125,7 @@ impl GroupQueue {
             .get_or_insert_with(|| GroupBuilder::with_blocks(self.expected_blocks, pool));
         builder.reserve(bytes, pool);
         record.encode(resets, builder);
-        let kept = match &record {
+        let last_kept_index = match &record {
             Record::Entry(entry) => {
                 let index = entry.index;
                 if self.min_index == 0 || index < self.min_index {
@@ -137,20 +137,20 @@ impl GroupQueue {
             Record::SnapshotPoint(point) if resets => Some(point.index),
             _ => None,
         };
-        if let Some(kept) = kept {
-            self.lower_watermarks(kept);
+        if let Some(last_kept_index) = last_kept_index {
+            self.lower_watermarks(last_kept_index);
         }
         log.apply(record, resets);
-        Ok(Appended {
+        Ok(AppendOutcome {
             position: Position(self.number),
-            kept,
+            last_kept_index,
         })
     }
 
     /// Caps the queued groups' watermarks at `index`, because the entries above it were superseded.
     fn lower_watermarks(&mut self, index: u64) {
         for group in &mut self.queue {
-            group.mark.last_index = group.mark.last_index.min(index);
+            group.watermark.last_index = group.watermark.last_index.min(index);
         }
     }
 
@@ -167,8 +167,8 @@ impl GroupQueue {
             number: self.number,
             min_index: self.min_index,
             max_index: self.max_index,
-            mark: Watermark::of(log),
-            after: log.head(),
+            watermark: Watermark::of(log),
+            head_after: log.head(),
             is_seal,
         });
         self.number += 1;
@@ -208,7 +208,7 @@ impl GroupQueue {
 
     /// The watermark of the last queued group.
     pub(super) fn last_watermark(&mut self) -> Option<&mut Watermark> {
-        self.queue.back_mut().map(|group| &mut group.mark)
+        self.queue.back_mut().map(|group| &mut group.watermark)
     }
 
     /// Puts a group back that cannot be written yet.

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::format::{
-    BLOCK_HEADER_BYTES, BLOCK_PAYLOAD_BYTES, BlockHeader, GROUP_HEADER_BYTES, blocks_for, get_u32,
-    get_u64, link_of, put_u32, put_u64,
+    BLOCK_HEADER_BYTES, BLOCK_PAYLOAD_BYTES, BlockHeader, GROUP_HEADER_BYTES, blocks_for,
+    checksum_of_checksums, get_u32, get_u64, put_u32, put_u64,
 };
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, BufferPool};
 
@@ -88,11 +88,11 @@ impl GroupBuilder {
         let mut skip = GROUP_HEADER_BYTES;
         let mut left = self.length;
         for block in self.buffer.chunks(BLOCK_BYTES) {
-            let here = left.min(BLOCK_PAYLOAD_BYTES);
-            let payload = &block[BLOCK_HEADER_BYTES..BLOCK_HEADER_BYTES + here];
+            let payload_bytes = left.min(BLOCK_PAYLOAD_BYTES);
+            let payload = &block[BLOCK_HEADER_BYTES..BLOCK_HEADER_BYTES + payload_bytes];
             group.put(payload.get(skip..).unwrap_or_default());
             skip = skip.saturating_sub(BLOCK_PAYLOAD_BYTES);
-            left -= here;
+            left -= payload_bytes;
             if left == 0 {
                 break;
             }
@@ -106,11 +106,11 @@ impl GroupBuilder {
         mut self,
         segment: u64,
         group: u64,
-        previous: u64,
+        previous_checksum: u64,
         seed: u64,
     ) -> (AlignedBuffer, u64) {
         let count = self.blocks();
-        put_u64(&mut self.buffer, BLOCK_HEADER_BYTES, previous);
+        put_u64(&mut self.buffer, BLOCK_HEADER_BYTES, previous_checksum);
         let length = (self.length - GROUP_HEADER_BYTES) as u32;
         put_u32(&mut self.buffer, BLOCK_HEADER_BYTES + 8, length);
         put_u32(&mut self.buffer, BLOCK_HEADER_BYTES + 12, 0);
@@ -128,18 +128,18 @@ impl GroupBuilder {
                 group,
                 index,
                 count,
-                link: 0,
+                other_blocks_checksum: 0,
             };
             checksums.extend_from_slice(&header.encode(block, seed).to_le_bytes());
         }
-        let link = link_of(&checksums, seed);
+        let other_blocks_checksum = checksum_of_checksums(&checksums, seed);
         let header = BlockHeader {
             checksum: 0,
             segment,
             group,
             index: 0,
             count,
-            link,
+            other_blocks_checksum,
         };
         let checksum = header.encode(&mut self.buffer[..BLOCK_BYTES], seed);
         (self.buffer, checksum)
@@ -152,7 +152,7 @@ pub(super) struct Group {
     pub(super) number: u64,
     pub(super) checksum: u64,
     /// The previous group's checksum, as stored in this group.
-    pub(super) previous: u64,
+    pub(super) previous_checksum: u64,
     pub(super) blocks: u32,
     /// The concatenated records.
     pub(super) records: Bytes,
@@ -175,30 +175,30 @@ pub(super) struct Assembler {
     seed: u64,
     segment: u64,
     /// The expected group number, or 0 for any.
-    expected: u64,
+    expected_group: u64,
     first: Option<BlockHeader>,
-    taken: u32,
+    blocks_added: u32,
     checksums: Vec<u8>,
     payload: Vec<u8>,
 }
 
 impl Assembler {
-    /// Starts reassembling group `expected` (0 for any) of a segment.
-    pub(super) fn new(seed: u64, segment: u64, expected: u64) -> Self {
+    /// Starts reassembling group `expected_group` (0 for any) of a segment.
+    pub(super) fn new(seed: u64, segment: u64, expected_group: u64) -> Self {
         Self {
             seed,
             segment,
-            expected,
+            expected_group,
             first: None,
-            taken: 0,
+            blocks_added: 0,
             checksums: Vec::new(),
             payload: Vec::new(),
         }
     }
 
     /// Number of blocks added so far.
-    pub(super) fn taken(&self) -> u32 {
-        self.taken
+    pub(super) fn blocks_added(&self) -> u32 {
+        self.blocks_added
     }
 
     /// Adds the next block.
@@ -210,24 +210,26 @@ impl Assembler {
             return Assembly::Broken("a block belongs to another segment");
         }
         let first = *self.first.get_or_insert(header);
-        if header.index != self.taken || header.group != first.group || header.count != first.count
+        if header.index != self.blocks_added
+            || header.group != first.group
+            || header.count != first.count
         {
             return Assembly::Broken("a block is out of sequence");
         }
-        if self.expected != 0 && header.group != self.expected {
+        if self.expected_group != 0 && header.group != self.expected_group {
             return Assembly::Broken("a block belongs to another group");
         }
-        if self.taken == 0 {
+        if self.blocks_added == 0 {
             let blocks = (first.count as usize).min(RESERVED_BLOCKS);
             self.payload.reserve_exact(blocks * BLOCK_PAYLOAD_BYTES);
         }
         self.payload.extend_from_slice(&block[BLOCK_HEADER_BYTES..]);
-        self.taken += 1;
+        self.blocks_added += 1;
         if header.index > 0 {
             self.checksums
                 .extend_from_slice(&header.checksum.to_le_bytes());
         }
-        if self.taken < first.count {
+        if self.blocks_added < first.count {
             Assembly::More
         } else {
             self.complete(first)
@@ -235,12 +237,12 @@ impl Assembler {
     }
 
     fn complete(&mut self, first: BlockHeader) -> Assembly {
-        if link_of(&self.checksums, self.seed) != first.link {
+        if checksum_of_checksums(&self.checksums, self.seed) != first.other_blocks_checksum {
             return Assembly::Broken("blocks of different writes are mixed");
         }
         let mut payload = std::mem::take(&mut self.payload);
         let length = get_u32(&payload, 8) as usize;
-        let previous = get_u64(&payload, 0);
+        let previous_checksum = get_u64(&payload, 0);
         if blocks_for(GROUP_HEADER_BYTES + length) != first.count as usize {
             return Assembly::Broken("a group's length does not match its blocks");
         }
@@ -251,7 +253,7 @@ impl Assembler {
         Assembly::Complete(Group {
             number: first.group,
             checksum: first.checksum,
-            previous,
+            previous_checksum,
             blocks: first.count,
             records,
         })

@@ -63,7 +63,7 @@ pub struct SegmentInspector {
     seed: u64,
     assembler: Assembler,
     /// The offset and number of the group being reassembled.
-    open: Option<(u64, u64)>,
+    open_group: Option<(u64, u64)>,
     /// A group already reported as corrupt. Its remaining blocks are skipped.
     corrupt_group: u64,
     /// The previous block was corrupt too.
@@ -78,7 +78,7 @@ impl SegmentInspector {
     /// If it is not a valid identity block.
     pub fn new(block: &[u8]) -> Result<Self, String> {
         let identity = SegmentIdentity::decode(block).map_err(|error| match error {
-            IdentityError::Damaged(what) => what.to_owned(),
+            IdentityError::Corrupt(what) => what.to_owned(),
             IdentityError::Newer(what) => what,
         })?;
         let seed = seed_of(identity.identity);
@@ -86,7 +86,7 @@ impl SegmentInspector {
             identity,
             seed,
             assembler: Assembler::new(seed, identity.segment, 0),
-            open: None,
+            open_group: None,
             corrupt_group: 0,
             in_corruption: false,
             offset: BLOCK_BYTES as u64,
@@ -133,8 +133,8 @@ impl SegmentInspector {
         self.in_corruption = false;
         if header.index == 0 {
             self.abort_group(&mut found);
-            self.open = Some((offset, header.group));
-        } else if self.open.is_none() {
+            self.open_group = Some((offset, header.group));
+        } else if self.open_group.is_none() {
             if self.corrupt_group != header.group {
                 self.corrupt_group = header.group;
                 let what = "the first blocks of this group are corrupt";
@@ -145,17 +145,20 @@ impl SegmentInspector {
         match self.assembler.push(block) {
             Assembly::More => {}
             Assembly::Complete(group) => {
-                let begins = self.open.take().map_or(offset, |(begins, _)| begins);
+                let group_offset = self
+                    .open_group
+                    .take()
+                    .map_or(offset, |(group_offset, _)| group_offset);
                 self.restart();
                 let records = Records::new(group.records);
                 found.extend(records.map(|record| Inspected {
-                    offset: begins,
+                    offset: group_offset,
                     group: group.number,
                     finding: finding(record),
                 }));
             }
             Assembly::Broken(what) => {
-                self.open = None;
+                self.open_group = None;
                 self.corrupt_group = header.group;
                 self.restart();
                 found.push(corrupt(offset, header.group, what));
@@ -170,7 +173,7 @@ impl SegmentInspector {
 
     /// Reports the current group as incomplete, if there is one.
     fn abort_group(&mut self, found: &mut Vec<Inspected>) {
-        if let Some((offset, group)) = self.open.take() {
+        if let Some((offset, group)) = self.open_group.take() {
             self.corrupt_group = group;
             self.restart();
             found.push(corrupt(offset, group, "the group is incomplete"));

@@ -21,7 +21,7 @@ pub(super) struct LastGroup {
     pub(super) offset: u64,
     pub(super) bytes: u64,
     /// The previous group's checksum.
-    pub(super) previous: u64,
+    pub(super) previous_checksum: u64,
     /// The head record to prepend when this group is copied to the start of a new segment. `None` if the group already starts a
     /// segment, because its records then include the head.
     pub(super) segment_head: Option<Head>,
@@ -70,6 +70,8 @@ impl LastGroup {
         if let Some(offset) = copy_of {
             encode_copy(offset, &mut group);
         }
-        group.finish(segment, self.number, self.previous, seed).0
+        group
+            .finish(segment, self.number, self.previous_checksum, seed)
+            .0
     }
 }

@@ -46,7 +46,7 @@ impl Log {
             cached_bytes: 0,
             hard_state: head.hard_state,
             configuration: Bytes::copy_from_slice(&head.configuration),
-            snapshot: copied(&head.snapshot),
+            snapshot: deep_copy(&head.snapshot),
         }
     }
 
@@ -153,7 +153,7 @@ impl Log {
                 // Save the term of the entry before `first` now, because the old snapshot point may be its only source.
                 self.prior_term = self.term_of(self.first - 1);
                 if resets {
-                    self.cut(self.first);
+                    self.truncate_from(self.first);
                     self.first = point.index + 1;
                     self.last = point.index;
                     self.prior_term = Some(point.term);
@@ -169,7 +169,7 @@ impl Log {
             Record::Entry(entry) if entry.index == 0 => return false,
             Record::Entry(entry) if entry.index < self.first => {
                 // The entry supersedes entries in segments that have been removed.
-                self.cut(self.first);
+                self.truncate_from(self.first);
                 self.first = entry.index;
                 self.last = entry.index - 1;
                 self.prior_term = None;
@@ -183,7 +183,7 @@ impl Log {
         }
         let record = match record {
             Record::Configuration(bytes) => Record::Configuration(Bytes::copy_from_slice(&bytes)),
-            Record::SnapshotPoint(point) => Record::SnapshotPoint(copied(&point)),
+            Record::SnapshotPoint(point) => Record::SnapshotPoint(deep_copy(&point)),
             other => other,
         };
         self.apply(record, resets);
@@ -191,7 +191,7 @@ impl Log {
     }
 
     fn push(&mut self, entry: Entry) {
-        self.cut(entry.index);
+        self.truncate_from(entry.index);
         if self.runs.back().is_none_or(|run| run.term != entry.term) {
             self.runs.push_back(Run {
                 first: entry.index,
@@ -204,7 +204,7 @@ impl Log {
     }
 
     /// Removes all entries from an index on.
-    fn cut(&mut self, index: u64) {
+    fn truncate_from(&mut self, index: u64) {
         if index > self.last {
             return;
         }
@@ -213,8 +213,8 @@ impl Log {
             self.runs.pop_back();
         }
         while self.cached.back().is_some_and(|entry| entry.index >= index) {
-            let gone = self.cached.pop_back();
-            self.cached_bytes -= gone.map_or(0, |entry| entry.data.len() + ENTRY_OVERHEAD);
+            let removed = self.cached.pop_back();
+            self.cached_bytes -= removed.map_or(0, |entry| entry.data.len() + ENTRY_OVERHEAD);
         }
     }
 
@@ -243,14 +243,14 @@ impl Log {
                 .front()
                 .is_some_and(|entry| entry.index <= up_to)
         {
-            let gone = self.cached.pop_front();
-            self.cached_bytes -= gone.map_or(0, |entry| entry.data.len() + ENTRY_OVERHEAD);
+            let removed = self.cached.pop_front();
+            self.cached_bytes -= removed.map_or(0, |entry| entry.data.len() + ENTRY_OVERHEAD);
         }
     }
 }
 
 /// Copies a snapshot point so that it does not keep its group's buffer alive.
-fn copied(point: &SnapshotPoint) -> SnapshotPoint {
+fn deep_copy(point: &SnapshotPoint) -> SnapshotPoint {
     SnapshotPoint {
         data: Bytes::copy_from_slice(&point.data),
         ..point.clone()

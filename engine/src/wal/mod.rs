@@ -69,10 +69,10 @@ mod zeros;
 use bytes::Bytes;
 
 use self::flush::InFlight;
-use self::gather::{Appended, GroupQueue, Watermark};
+use self::gather::{AppendOutcome, GroupQueue, Watermark};
 use self::log::Log;
 use self::prepare::{FlushState, Preparation, PreparationEvent};
-use self::read::{Access, Reads};
+use self::read::{ReadContext, Reads};
 use self::record::Head;
 use self::segments::Segments;
 use crate::disk::{BufferPool, Completion, Disk, Operation};
@@ -214,7 +214,7 @@ pub struct Wal {
     /// The state after the last submitted group, which becomes the head record if a new segment is started.
     written: Head,
     /// The checksum of that group.
-    previous: u64,
+    previous_checksum: u64,
     durable_position: Position,
     durable: Watermark,
     /// Segments that hold only entries below this index can be retired. Recovery needs neither those entries nor the records that
@@ -254,12 +254,14 @@ impl Wal {
         if size > limit {
             return Err(AppendError::TooLarge { size, limit });
         }
-        let Appended { position, kept } =
-            self.groups.append(record, &mut self.log, &mut self.pool)?;
-        if let Some(kept) = kept {
-            let in_flight = self.in_flight.as_mut().map(|write| &mut write.mark);
-            for mark in [Some(&mut self.durable), in_flight].into_iter().flatten() {
-                mark.last_index = mark.last_index.min(kept);
+        let AppendOutcome {
+            position,
+            last_kept_index,
+        } = self.groups.append(record, &mut self.log, &mut self.pool)?;
+        if let Some(last_kept_index) = last_kept_index {
+            let in_flight = self.in_flight.as_mut().map(|write| &mut write.watermark);
+            for watermark in [Some(&mut self.durable), in_flight].into_iter().flatten() {
+                watermark.last_index = watermark.last_index.min(last_kept_index);
             }
         }
         self.statistics.records += 1;
@@ -277,11 +279,11 @@ impl Wal {
     ) -> Result<Option<Event>, WalError> {
         let kind = completion.token >> 48 & 0xff;
         if kind == TOKEN_READ {
-            return Ok(self.read_ended(disk, completion));
+            return Ok(self.complete_read(disk, completion));
         }
         self.check()?;
         if kind == TOKEN_FLUSH {
-            return self.flushed(completion);
+            return self.complete_flush(completion);
         }
         let flush_state = self.flush_state();
         let event = match self
@@ -295,7 +297,7 @@ impl Wal {
             && self.preparation.is_idle()
         {
             // A file may have been removed, freeing space.
-            write.again = write.is_refused();
+            write.needs_submit = write.needs_space();
         }
         Ok(event.map(|event| match event {
             PreparationEvent::Ready => Event::Space(Space::Ready),
@@ -409,27 +411,27 @@ impl Wal {
         let owner = self.owner;
         let token = |ticket| token_of(owner, TOKEN_READ, ticket);
         let (log, segments, pool) = (&self.log, &self.segments, &mut self.pool);
-        let mut access = Access {
+        let mut context = ReadContext {
             log,
             segments,
             seed: self.seed,
             pool,
             disk,
         };
-        Ok(self.reads.start(range, max_bytes, token, &mut access))
+        Ok(self.reads.start(range, max_bytes, token, &mut context))
     }
 
-    fn read_ended(&mut self, disk: &mut dyn Disk, completion: Completion) -> Option<Event> {
+    fn complete_read(&mut self, disk: &mut dyn Disk, completion: Completion) -> Option<Event> {
         let ticket = completion.token & 0xffff_ffff_ffff;
         let (log, segments, pool) = (&self.log, &self.segments, &mut self.pool);
-        let mut access = Access {
+        let mut context = ReadContext {
             log,
             segments,
             seed: self.seed,
             pool,
             disk,
         };
-        let entries = self.reads.on_completion(ticket, completion, &mut access)?;
+        let entries = self.reads.on_completion(ticket, completion, &mut context)?;
         Some(Event::Read {
             ticket: Ticket(ticket),
             entries,
@@ -448,12 +450,12 @@ impl Wal {
         // Retire segments only once everything appended so far is durable. The snapshot point that replaces their entries may still
         // be in flight.
         let first = self.log.first_index();
-        let in_flight = self.in_flight.as_mut().map(|write| &mut write.mark);
+        let in_flight = self.in_flight.as_mut().map(|write| &mut write.watermark);
         if self.groups.is_open() {
             return; // the open group records the new first index when it is closed
         }
         match self.groups.last_watermark().or(in_flight) {
-            Some(mark) => mark.first_index = first,
+            Some(watermark) => watermark.first_index = first,
             None => self.retire_below = first,
         }
     }
@@ -504,7 +506,7 @@ impl Wal {
     /// Whether the WAL can continue when the current segment is full.
     #[must_use]
     pub fn space(&self) -> Space {
-        if self.is_refused() {
+        if self.needs_space() {
             Space::Full
         } else if self.preparation.is_ready() {
             Space::Ready
@@ -519,13 +521,13 @@ impl Wal {
     #[must_use]
     pub fn segment_space(&self) -> SegmentSpace {
         let current = self.segments.current();
-        let gathered = self
+        let queued_bytes = self
             .groups
             .bytes()
             .next_multiple_of(crate::disk::BLOCK_BYTES) as u64;
         SegmentSpace {
             segment: current.bytes,
-            left: current.bytes_left().saturating_sub(gathered),
+            left: current.bytes_left().saturating_sub(queued_bytes),
         }
     }
 
@@ -533,13 +535,13 @@ impl Wal {
     pub fn retry_space(&mut self) {
         self.preparation.retry();
         if let Some(write) = &mut self.in_flight {
-            write.again = write.is_refused();
+            write.needs_submit = write.needs_space();
         }
     }
 
     /// Whether the in-flight group is waiting for disk space.
-    fn is_refused(&self) -> bool {
-        self.in_flight.as_ref().is_some_and(InFlight::is_refused)
+    fn needs_space(&self) -> bool {
+        self.in_flight.as_ref().is_some_and(InFlight::needs_space)
     }
 
     /// Total size of the segments in use.
@@ -576,14 +578,14 @@ impl Wal {
     fn flush_state(&self) -> FlushState {
         FlushState {
             flushing: self.in_flight.is_some(),
-            refused: self.is_refused(),
+            needs_space: self.needs_space(),
             filled: self.segments.current().end,
         }
     }
 
     /// Background work: prepares the next segment and retires old ones.
     fn maintain(&mut self, disk: &mut dyn Disk) {
-        if self.is_refused() {
+        if self.needs_space() {
             self.preparation.cancel_preallocation(disk);
         }
         self.preparation.resume(self.flush_state(), disk);
@@ -591,21 +593,21 @@ impl Wal {
             return;
         }
         let next_id = self.segments.current().id + 1;
-        let begins = self.in_flight.as_ref().is_some_and(|write| write.is_first);
-        let head_durable = !begins && !self.segments.current().is_unused();
+        let is_head_in_flight = self.in_flight.as_ref().is_some_and(|write| write.is_first);
+        let head_durable = !is_head_in_flight && !self.segments.current().is_unused();
         let lowest_read = self.reads.lowest_segment();
         let retired = self
             .segments
-            .retired(self.retire_below, head_durable, lowest_read);
+            .retirable_count(self.retire_below, head_durable, lowest_read);
         if retired > 0
             && let Some(segment) = self.segments.take_front()
         {
             self.preparation.retire(segment, disk);
-        } else if self.is_refused() {
+        } else if self.needs_space() {
             // The group is waiting for space, as overwrites need new space on this file system. Delete a spare file to free some.
             self.preparation.remove_spare(disk);
         } else {
-            self.preparation.provide(next_id, disk);
+            self.preparation.prepare_next(next_id, disk);
             if !self.is_pending() {
                 self.preparation
                     .preallocate_spare(self.segments.len(), disk);

@@ -30,7 +30,7 @@ const KEPT_SPARES: usize = 6;
 
 /// A segment ready to be written to.
 #[derive(Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedSegment {
     pub(super) id: u64,
     pub(super) path: PathBuf,
     pub(super) file: FileHandle,
@@ -67,8 +67,8 @@ enum Step {
     Allocate,
     Zero { from: u64 },
     WriteIdentity,
-    Name,
-    SyncName,
+    RenameToSegment,
+    SyncSegmentName,
     Close,
     Remove,
     SyncRemoval,
@@ -87,7 +87,7 @@ struct Job {
     /// The step's operation is in flight.
     started: bool,
     /// The step failed because the disk was full.
-    refused: bool,
+    needs_space: bool,
 }
 
 /// The state of the foreground writes, which paces the background work.
@@ -96,7 +96,7 @@ pub(super) struct FlushState {
     /// A group commit is in flight, and clients are waiting for it.
     pub(super) flushing: bool,
     /// That group is waiting for disk space.
-    pub(super) refused: bool,
+    pub(super) needs_space: bool,
     /// Bytes written to the current segment.
     pub(super) filled: u64,
 }
@@ -116,7 +116,7 @@ pub(super) struct Preparation {
     segment_bytes: u64,
     token: u64,
     job: Option<Job>,
-    ready: Option<Prepared>,
+    ready: Option<PreparedSegment>,
     spares: Vec<Spare>,
     /// Total number of files to create in advance. Set to 0 once the disk has been full.
     stock: usize,
@@ -158,7 +158,7 @@ impl Preparation {
 
     pub(super) fn is_full(&self) -> bool {
         match &self.job {
-            Some(job) => job.refused,
+            Some(job) => job.needs_space,
             None => self.full && self.ready.is_none(),
         }
     }
@@ -167,7 +167,7 @@ impl Preparation {
     pub(super) fn retry(&mut self) {
         self.full = false;
         if let Some(job) = &mut self.job {
-            job.refused = false;
+            job.needs_space = false;
         }
     }
 
@@ -192,8 +192,8 @@ impl Preparation {
 
     /// Removes the spare file being preallocated, if its job is paused because a group is in flight.
     pub(super) fn cancel_preallocation(&mut self, disk: &mut dyn Disk) {
-        let waits = |job: &&mut Job| job.purpose == Purpose::Preallocate && !job.started;
-        if let Some(job) = self.job.as_mut().filter(waits) {
+        let is_waiting = |job: &&mut Job| job.purpose == Purpose::Preallocate && !job.started;
+        if let Some(job) = self.job.as_mut().filter(is_waiting) {
             (job.purpose, job.step) = (Purpose::Remove, Step::Close);
             self.stock = 0;
             self.start_step(disk);
@@ -201,7 +201,7 @@ impl Preparation {
     }
 
     /// Uses an empty segment found during recovery as the next segment.
-    pub(super) fn adopt(&mut self, prepared: Prepared) {
+    pub(super) fn adopt(&mut self, prepared: PreparedSegment) {
         self.ready = Some(prepared);
     }
 
@@ -220,7 +220,7 @@ impl Preparation {
         self.spares.iter().map(|spare| spare.file).chain(ready)
     }
 
-    pub(super) fn take_ready(&mut self) -> Option<Prepared> {
+    pub(super) fn take_ready(&mut self) -> Option<PreparedSegment> {
         self.ready.take()
     }
 
@@ -230,8 +230,8 @@ impl Preparation {
 
     /// Retires a segment that is no longer needed: keeps it as a spare if possible, and removes it otherwise.
     pub(super) fn retire(&mut self, segment: Segment, disk: &mut dyn Disk) {
-        let keeps = segment.bytes == self.segment_bytes && self.spares.len() < KEPT_SPARES;
-        let (purpose, step) = if keeps {
+        let keeps_as_spare = segment.bytes == self.segment_bytes && self.spares.len() < KEPT_SPARES;
+        let (purpose, step) = if keeps_as_spare {
             (Purpose::Retire, Step::RenameToSpare)
         } else {
             (Purpose::Remove, Step::Close)
@@ -247,7 +247,7 @@ impl Preparation {
     }
 
     /// Starts preparing the next segment, unless one is ready or the disk is known to be full.
-    pub(super) fn provide(&mut self, id: u64, disk: &mut dyn Disk) {
+    pub(super) fn prepare_next(&mut self, id: u64, disk: &mut dyn Disk) {
         if self.job.is_some() || self.ready.is_some() {
             return;
         }
@@ -300,7 +300,7 @@ impl Preparation {
             file,
             buffered: false,
             started: false,
-            refused: false,
+            needs_space: false,
         });
         self.start_step(disk);
     }
@@ -312,7 +312,7 @@ impl Preparation {
             Step::Zero { .. } if self.ready.is_some() => !flush_state.flushing,
             // No segment can be retired until this job ends, and the in-flight group may be waiting for the space of such a
             // segment. So do not wait for the group.
-            Step::Zero { .. } if flush_state.refused => true,
+            Step::Zero { .. } if flush_state.needs_space => true,
             // Write zeros at least twice as fast as the current segment fills. Once the zeros are ahead of that pace, write them
             // only while no group is in flight.
             Step::Zero { from } => {
@@ -320,7 +320,7 @@ impl Preparation {
             }
             _ => true,
         };
-        if !job.started && !job.refused && is_due {
+        if !job.started && !job.needs_space && is_due {
             self.start_step(disk);
         }
     }
@@ -334,7 +334,7 @@ impl Preparation {
                 from: path,
                 to: spare_path(&self.directory, job.id),
             },
-            (Step::SyncSpareName | Step::SyncName | Step::SyncRemoval, _) => {
+            (Step::SyncSpareName | Step::SyncSegmentName | Step::SyncRemoval, _) => {
                 Operation::SyncDirectory {
                     path: self.directory.clone(),
                 }
@@ -343,7 +343,7 @@ impl Preparation {
                 let options = OpenOptions::read_write().create_new().direct();
                 Operation::Open { path, options }
             }
-            (Step::Name, _) => Operation::Rename {
+            (Step::RenameToSegment, _) => Operation::Rename {
                 from: path,
                 to: segment_path(&self.directory, job.id),
             },
@@ -442,14 +442,14 @@ impl Preparation {
                 }
             }
             Step::WriteIdentity if job.purpose == Purpose::Preallocate => Step::RenameToSpare,
-            Step::WriteIdentity => Step::Name,
-            Step::Name => {
+            Step::WriteIdentity => Step::RenameToSegment,
+            Step::RenameToSegment => {
                 job.path = segment_path(&self.directory, job.id);
-                Step::SyncName
+                Step::SyncSegmentName
             }
             Step::Close => Step::Remove,
             Step::Remove => Step::SyncRemoval,
-            Step::SyncSpareName | Step::SyncName | Step::SyncRemoval => return None,
+            Step::SyncSpareName | Step::SyncSegmentName | Step::SyncRemoval => return None,
         })
     }
 
@@ -473,7 +473,7 @@ impl Preparation {
                 }) += 1;
                 self.full = false;
                 let bytes = self.segment_bytes;
-                self.ready = Some(Prepared {
+                self.ready = Some(PreparedSegment {
                     id,
                     path,
                     file,
@@ -514,7 +514,7 @@ impl Preparation {
             }
             // Segments must be removed in order, so this job has to wait rather than be skipped.
             (Purpose::Retire | Purpose::Remove | Purpose::Discard, _) => {
-                job.refused = true;
+                job.needs_space = true;
                 self.job = Some(job);
                 return Some(PreparationEvent::Full);
             }

@@ -56,7 +56,7 @@ pub(super) struct Reads {
 }
 
 /// The parts of the WAL that a read uses.
-pub(super) struct Access<'a> {
+pub(super) struct ReadContext<'a> {
     pub(super) log: &'a Log,
     pub(super) segments: &'a Segments,
     pub(super) seed: u64,
@@ -65,7 +65,7 @@ pub(super) struct Access<'a> {
 }
 
 /// A task's next action.
-enum Next {
+enum NextAction {
     Read,
     Done,
 }
@@ -82,9 +82,9 @@ impl Reads {
         range: std::ops::Range<u64>,
         max_bytes: usize,
         token: impl Fn(u64) -> u64,
-        access: &mut Access<'_>,
+        context: &mut ReadContext<'_>,
     ) -> Ticket {
-        let Some((segment, location)) = access.segments.locate(range.start) else {
+        let Some((segment, location)) = context.segments.locate(range.start) else {
             unreachable!("the WAL must have at least one segment")
         };
         let ticket = self.next_ticket;
@@ -98,9 +98,9 @@ impl Reads {
             entries: Vec::new(),
             segment,
             offset: location.offset,
-            assembler: Assembler::new(access.seed, segment, location.group),
+            assembler: Assembler::new(context.seed, segment, location.group),
         };
-        task.submit(token(ticket), access);
+        task.submit(token(ticket), context);
         self.tasks.insert(ticket, task);
         Ticket(ticket)
     }
@@ -110,53 +110,53 @@ impl Reads {
         &mut self,
         ticket: u64,
         completion: Completion,
-        access: &mut Access<'_>,
+        context: &mut ReadContext<'_>,
     ) -> Option<Result<Vec<Entry>, ReadError>> {
         let mut task = self.tasks.remove(&ticket)?;
         let token = completion.token;
-        let next = task.handle_completion(&completion, access);
+        let next = task.handle_completion(&completion, context);
         if let Some(buffer) = completion.buffer {
-            access.pool.release(buffer);
+            context.pool.release(buffer);
         }
         match next {
-            Ok(Next::Read) => {
-                task.submit(token, access);
+            Ok(NextAction::Read) => {
+                task.submit(token, context);
                 self.tasks.insert(ticket, task);
                 None
             }
-            Ok(Next::Done) => Some(task.finish(access.log)),
+            Ok(NextAction::Done) => Some(task.finish(context.log)),
             Err(error) => Some(Err(error)),
         }
     }
 }
 
 impl Task {
-    fn submit(&self, token: u64, access: &mut Access<'_>) {
-        let Some(segment) = access.segments.get(self.segment) else {
+    fn submit(&self, token: u64, context: &mut ReadContext<'_>) {
+        let Some(segment) = context.segments.get(self.segment) else {
             unreachable!("a segment was retired during a read")
         };
         let length = (segment.end - self.offset).min(CHUNK_BYTES) as usize;
-        let mut buffer = access.pool.take(length);
+        let mut buffer = context.pool.take(length);
         buffer.set_length(length);
         let operation = Operation::Read {
             file: segment.file,
             offset: self.offset,
             buffer,
         };
-        access.disk.submit(token, operation);
+        context.disk.submit(token, operation);
     }
 
     fn handle_completion(
         &mut self,
         completion: &Completion,
-        access: &Access<'_>,
-    ) -> Result<Next, ReadError> {
-        let Access {
+        context: &ReadContext<'_>,
+    ) -> Result<NextAction, ReadError> {
+        let ReadContext {
             log,
             segments,
             seed,
             ..
-        } = *access;
+        } = *context;
         if self.from < log.first_index() {
             let first = log.first_index();
             return Err(ReadError::Truncated {
@@ -181,7 +181,7 @@ impl Task {
         }
         for block in whole.chunks_exact(BLOCK_BYTES) {
             if self.next >= self.to || self.bytes > self.max_bytes {
-                return Ok(Next::Done);
+                return Ok(NextAction::Done);
             }
             match self.assembler.push(block) {
                 Assembly::More => {}
@@ -224,13 +224,13 @@ impl Task {
     }
 
     /// Decides whether to read on, moving to the next segment at the end of this one.
-    fn advance(&mut self, segments: &Segments, seed: u64) -> Result<Next, ReadError> {
+    fn advance(&mut self, segments: &Segments, seed: u64) -> Result<NextAction, ReadError> {
         if self.next >= self.to || self.bytes > self.max_bytes {
-            return Ok(Next::Done);
+            return Ok(NextAction::Done);
         }
         let end = segments.get(self.segment).map_or(0, |segment| segment.end);
         if self.offset < end {
-            return Ok(Next::Read);
+            return Ok(NextAction::Read);
         }
         if segments.get(self.segment + 1).is_none() {
             return Err(self.corruption(segments, "an entry is missing"));
@@ -238,7 +238,7 @@ impl Task {
         self.segment += 1;
         self.offset = FIRST_GROUP;
         self.assembler = Assembler::new(seed, self.segment, 0);
-        Ok(Next::Read)
+        Ok(NextAction::Read)
     }
 
     fn corruption(&self, segments: &Segments, what: &str) -> ReadError {

@@ -9,9 +9,9 @@ use super::blocking::Blocking;
 use super::format::{largest_entry, largest_state, seed_of, segment_payload_bytes};
 use super::gather::{GroupQueue, Watermark};
 use super::log::Log;
-use super::prepare::{FlushState, Preparation, Prepared, Spare};
+use super::prepare::{FlushState, Preparation, PreparedSegment, Spare};
 use super::read::Reads;
-use super::repair::{End, Repair};
+use super::repair::{LogEnd, Repair};
 use super::scan::{Scan, SegmentFile, TornRange, corrupt, open_segment};
 use super::segments::{
     SEGMENT_SUFFIX, SPARE_NAME, SPARE_SUFFIX, Segment, Segments, segment_id, segment_path,
@@ -199,18 +199,18 @@ fn scan_all(
     let begin = || Scan::new(options, first);
     let mut scan = begin();
     let mut torn = scan.run(blocking, found)?;
-    if let Some(at) = scan.displaced {
+    if let Some(at) = scan.segment_to_restore {
         restore_last_group(blocking, &scan, &found[at])?;
         scan = begin();
         torn = scan.run(blocking, found)?;
-        if scan.displaced.is_some() {
+        if scan.segment_to_restore.is_some() {
             let what = "its last group cannot be written back: check the disk";
             return Err(corrupt(&found[at], 0, what.into()));
         }
     }
     if scan.unreadable > 0 {
-        let mut again = begin();
-        let same = again.run(blocking, found)? == torn && again.expected == scan.expected;
+        let mut rescan = begin();
+        let same = rescan.run(blocking, found)? == torn && rescan.next_group == scan.next_group;
         if let Some(first) = torn.first().filter(|_| !same) {
             return Err(WalError::Damaged(Corruption {
                 path: found[first.at].path.clone(),
@@ -263,9 +263,9 @@ fn recover(
 ) -> Result<Recovered, WalError> {
     let (mut scan, torn) = scan_all(blocking, options, found)?;
     let state_limit = largest_state(options.segment_bytes);
-    let (expected, sealed, last_index) = (scan.expected, scan.sealed, scan.last_index());
+    let (next_group, sealed, last_index) = (scan.next_group, scan.sealed, scan.last_index());
     let last_group = scan.last_group.take();
-    let (log, segments, previous) = scan.into_log();
+    let (log, segments, previous_checksum) = scan.into_log();
     if log.configuration.len().max(log.snapshot.data.len()) > state_limit {
         return Err(WalError::BadOption(format!(
             "segments of {} bytes are too short for this log's configuration or snapshot point",
@@ -283,26 +283,26 @@ fn recover(
             notices.push(Notice::RemovedSpare { path: path.clone() });
         }
     }
-    let created = expected == 1;
-    let end = End {
-        used: segments.len(),
-        expected,
+    let created = next_group == 1;
+    let end = LogEnd {
+        used_segments: segments.len(),
+        next_group,
         last_index,
         last_group,
         identity: options.identity,
     };
-    let dirty = torn.last().map_or(0, |torn| torn.at + 1);
+    let torn_segments_end = torn.last().map_or(0, |torn| torn.at + 1);
     let mut repair = Repair {
         blocking,
         directory,
         preparation: &mut preparation,
         found,
-        needed: end.used.max(dirty),
+        needed_segments: end.used_segments.max(torn_segments_end),
     };
     notices.extend(repair.repair_tail(&torn, &end)?);
     if !created && !sealed {
         notices.push(Notice::NotSealed {
-            group: expected - 1,
+            group: next_group - 1,
         });
     }
     let segments = ready_segments(
@@ -320,12 +320,12 @@ fn recover(
             path: current.path.clone(),
         });
     }
-    let parts = Parts {
+    let parts = RecoveredState {
         log,
         segments,
         preparation,
-        expected,
-        previous,
+        next_group,
+        previous_checksum,
         sealed,
     };
     Ok(Recovered {
@@ -377,14 +377,14 @@ fn ready_segments(
     preparation: &mut Preparation,
     options: &WalOptions,
 ) -> Result<Segments, WalError> {
-    let used = segments.len();
+    let used_segments = segments.len();
     // Keep the next segment even if it is longer than configured, as those of earlier releases are. The disk may have no space for
     // a new one.
     let fits = |found: &SegmentFile| found.bytes >= options.segment_bytes;
-    let keep = if found.get(used).is_some_and(fits) {
-        used + 1
+    let keep = if found.get(used_segments).is_some_and(fits) {
+        used_segments + 1
     } else {
-        used
+        used_segments
     };
     while found.len() > keep {
         let Some(segment) = found.pop() else { break };
@@ -397,7 +397,7 @@ fn ready_segments(
     blocking.run(Operation::SyncDirectory {
         path: directory.to_path_buf(),
     })?;
-    if let Some(unused) = found.get(used) {
+    if let Some(unused) = found.get(used_segments) {
         let SegmentFile {
             id,
             path,
@@ -405,7 +405,7 @@ fn ready_segments(
             bytes,
             buffered,
         } = unused.clone();
-        preparation.adopt(Prepared {
+        preparation.adopt(PreparedSegment {
             id,
             path,
             file,
@@ -413,8 +413,8 @@ fn ready_segments(
             buffered,
         });
     }
-    if used == 0 {
-        let Prepared {
+    if used_segments == 0 {
+        let PreparedSegment {
             id,
             path,
             file,
@@ -439,29 +439,29 @@ fn ready_segments(
 fn first_segment(
     blocking: &mut Blocking<'_>,
     preparation: &mut Preparation,
-) -> Result<Prepared, WalError> {
+) -> Result<PreparedSegment, WalError> {
     if !preparation.is_ready() {
-        preparation.provide(1, blocking.disk);
+        preparation.prepare_next(1, blocking.disk);
     }
     let mut completions = Vec::new();
-    let mut refused = None;
+    let mut no_space_error = None;
     while preparation.is_busy() {
         blocking.disk.wait(&mut completions);
         for completion in completions.drain(..) {
             if let Err(error) = &completion.result
                 && error.is_no_space()
             {
-                refused.get_or_insert_with(|| error.clone());
+                no_space_error.get_or_insert_with(|| error.clone());
             }
             let flush_state = FlushState {
                 flushing: false,
-                refused: false,
+                needs_space: false,
                 filled: 0,
             };
             preparation.on_completion(completion, flush_state, blocking.disk)?;
         }
     }
-    match (preparation.take_ready(), refused) {
+    match (preparation.take_ready(), no_space_error) {
         (Some(prepared), _) => Ok(prepared),
         (None, Some(error)) => Err(error.into()),
         (None, None) => unreachable!("segment creation produced neither a segment nor an error"),
@@ -469,12 +469,12 @@ fn first_segment(
 }
 
 /// The recovered state from which a [`Wal`] is built.
-struct Parts {
+struct RecoveredState {
     log: Log,
     segments: Segments,
     preparation: Preparation,
-    expected: u64,
-    previous: u64,
+    next_group: u64,
+    previous_checksum: u64,
     sealed: bool,
 }
 
@@ -485,13 +485,13 @@ impl Wal {
         self.entry_limit
     }
 
-    fn assemble(options: &WalOptions, parts: Parts) -> Self {
-        let Parts {
+    fn assemble(options: &WalOptions, parts: RecoveredState) -> Self {
+        let RecoveredState {
             log,
             segments,
             preparation,
-            expected,
-            previous,
+            next_group,
+            previous_checksum,
             sealed,
         } = parts;
         let payload = segment_payload_bytes(options.segment_bytes);
@@ -505,10 +505,10 @@ impl Wal {
             state_limit: largest_state(options.segment_bytes),
             written: log.head(),
             log,
-            groups: GroupQueue::new(expected, GROUP_BYTES.min(payload / 4)),
+            groups: GroupQueue::new(next_group, GROUP_BYTES.min(payload / 4)),
             in_flight: None,
-            previous,
-            durable_position: Position(expected - 1),
+            previous_checksum,
+            durable_position: Position(next_group - 1),
             durable,
             retire_below: durable.first_index,
             sealed,

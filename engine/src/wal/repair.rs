@@ -25,15 +25,15 @@ pub(super) struct Repair<'a, 'd> {
     pub(super) preparation: &'a mut Preparation,
     pub(super) found: &'a mut Vec<SegmentFile>,
     /// Number of leading segments in `found` that hold data or must be cleared.
-    pub(super) needed: usize,
+    pub(super) needed_segments: usize,
 }
 
 /// The end of the valid log.
-pub(super) struct End {
+pub(super) struct LogEnd {
     /// Number of segments that hold groups.
-    pub(super) used: usize,
+    pub(super) used_segments: usize,
     /// The number of the next group.
-    pub(super) expected: u64,
+    pub(super) next_group: u64,
     pub(super) last_index: u64,
     /// The last group, in the last used segment.
     pub(super) last_group: Option<LastGroup>,
@@ -46,12 +46,12 @@ impl Repair<'_, '_> {
     pub(super) fn repair_tail(
         &mut self,
         torn: &[TornRange],
-        end: &End,
+        end: &LogEnd,
     ) -> Result<Vec<Notice>, WalError> {
         self.fill_holes()?;
         // Make the last group durable before clearing the torn ranges. They may hold the copy of that group that an interrupted
         // recovery wrote.
-        let last = self.found.get(end.used.wrapping_sub(1)).cloned();
+        let last = self.found.get(end.used_segments.wrapping_sub(1)).cloned();
         if let Some((segment, last)) = last.zip(end.last_group.as_ref()) {
             self.make_durable(&segment, last, end)?;
         }
@@ -63,7 +63,7 @@ impl Repair<'_, '_> {
                 path: segment.path,
                 from: torn.from,
                 to: torn.to,
-                group: end.expected,
+                group: end.next_group,
                 last_index: end.last_index,
             });
         }
@@ -100,11 +100,11 @@ impl Repair<'_, '_> {
         &mut self,
         segment: &SegmentFile,
         last: &LastGroup,
-        end: &End,
+        end: &LogEnd,
     ) -> Result<(), WalError> {
         let (next, seed) = (segment.id + 1, seed_of(end.identity));
         let copy = last.copy(next, seed);
-        let needed = self.needed;
+        let needed_segments = self.needed_segments;
         // An earlier recovery may have left a copy and been killed before fsyncing the original. That copy must not be overwritten
         // until the original is durable.
         self.reclaiming_space(|blocking| {
@@ -116,7 +116,7 @@ impl Repair<'_, '_> {
         if let Some(file) = copied {
             self.clear(file, FIRST_GROUP, FIRST_GROUP + copy.len() as u64)?;
         }
-        self.needed = needed;
+        self.needed_segments = needed_segments;
         Ok(())
     }
 
@@ -126,19 +126,22 @@ impl Repair<'_, '_> {
         &mut self,
         copy: &[u8],
         id: u64,
-        end: &End,
+        end: &LogEnd,
     ) -> Result<Option<FileHandle>, WalError> {
         let bytes = FIRST_GROUP + copy.len() as u64;
-        if self.found.len() == end.used && !self.recycle_spare(id, bytes, end.identity)? {
+        if self.found.len() == end.used_segments && !self.recycle_spare(id, bytes, end.identity)? {
             self.make_segment(id, bytes, end.identity)?;
         }
         // A segment may be too short if it was created with a different segment length.
-        let next = self.found.get(end.used).filter(|next| next.bytes >= bytes);
+        let next = self
+            .found
+            .get(end.used_segments)
+            .filter(|next| next.bytes >= bytes);
         let Some(file) = next.map(|next| next.file) else {
             return Ok(None);
         };
-        let is_unused = self.needed <= end.used;
-        self.needed = self.needed.max(end.used + 1);
+        let is_unused = self.needed_segments <= end.used_segments;
+        self.needed_segments = self.needed_segments.max(end.used_segments + 1);
         let directory = self.directory;
         let written = self.reclaiming_space(|blocking| {
             blocking.run(Operation::WriteDurable {
@@ -155,7 +158,7 @@ impl Repair<'_, '_> {
             // Overwriting ran out of space, so this is a copy-on-write file system. On such a file system the rewrite cannot
             // destroy the original, and no copy is needed.
             Err(WalError::Disk(error)) if is_unused && error.is_no_space() => {
-                self.needed = end.used;
+                self.needed_segments = end.used_segments;
                 self.reclaim_file()?;
                 Ok(None)
             }
@@ -212,9 +215,9 @@ impl Repair<'_, '_> {
         // Make the removal of an incomplete spare durable first, because this file reuses its name.
         let path = self.directory.to_path_buf();
         self.blocking.run(Operation::SyncDirectory { path })?;
-        let draft = self.directory.join(SPARE_NAME);
+        let temp_path = self.directory.join(SPARE_NAME);
         let opened = self.blocking.run(Operation::Open {
-            path: draft.clone(),
+            path: temp_path.clone(),
             options: OpenOptions::read_write().create_new().direct(),
         });
         let (file, direct) = match opened {
@@ -230,7 +233,7 @@ impl Repair<'_, '_> {
             buffer: identity_block(identity, id, bytes, bytes as usize),
         };
         let name = Operation::Rename {
-            from: draft.clone(),
+            from: temp_path.clone(),
             to: path.clone(),
         };
         for operation in [write, name] {
@@ -238,7 +241,7 @@ impl Repair<'_, '_> {
                 Ok(_) => {}
                 Err(error) if error.is_no_space() => {
                     self.blocking.close(file);
-                    self.blocking.run(Operation::Remove { path: draft })?;
+                    self.blocking.run(Operation::Remove { path: temp_path })?;
                     return Ok(());
                 }
                 Err(error) => return Err(error.into()),
@@ -289,8 +292,8 @@ impl Repair<'_, '_> {
     /// Allocates any holes in the segments that will be written. A sparse copy of the directory may have left such holes. If the
     /// disk is full, groups may have to wait for space later.
     fn fill_holes(&mut self) -> Result<(), WalError> {
-        let used = self.needed.saturating_sub(1);
-        let segments = self.found.iter().skip(used);
+        let last_needed = self.needed_segments.saturating_sub(1);
+        let segments = self.found.iter().skip(last_needed);
         let files: Vec<_> = segments.map(|found| (found.file, found.bytes)).collect();
         let spares = self.preparation.spare_files();
         for (file, length) in files.into_iter().chain(spares) {
@@ -328,7 +331,7 @@ impl Repair<'_, '_> {
     fn reclaim_file(&mut self) -> Result<bool, WalError> {
         let (path, file) = match self.preparation.take_spare() {
             Some(Spare { path, file }) => (path, file),
-            None if self.found.len() <= self.needed.max(1) => return Ok(false),
+            None if self.found.len() <= self.needed_segments.max(1) => return Ok(false),
             None => match self.found.pop() {
                 Some(SegmentFile { path, file, .. }) => (path, file),
                 None => return Ok(false),

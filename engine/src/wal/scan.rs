@@ -34,7 +34,7 @@ struct ScanEnd {
     /// Where the next group would begin.
     offset: u64,
     /// The offset of the invalid block.
-    bad: u64,
+    invalid_offset: u64,
     what: &'static str,
 }
 
@@ -57,16 +57,16 @@ pub(super) struct Scan {
     log: Option<Log>,
     pub(super) segments: Segments,
     /// The next group number, or 0 while it is unknown.
-    pub(super) expected: u64,
+    pub(super) next_group: u64,
     /// The checksum of the last group, once known.
-    previous: Option<u64>,
+    previous_checksum: Option<u64>,
     /// The last group is a seal, which marks everything before it as acknowledged.
     pub(super) sealed: bool,
     /// The last group, in the last segment that has one.
     pub(super) last_group: Option<LastGroup>,
     /// Set if only a copy of the last group was found. Holds the index of the original's segment file. The scan must be repeated
     /// after the original is restored.
-    pub(super) displaced: Option<usize>,
+    pub(super) segment_to_restore: Option<usize>,
     /// Number of unreadable blocks after the last group.
     pub(super) unreadable: usize,
 }
@@ -132,7 +132,7 @@ fn check_identity(blocking: &mut Blocking<'_>, found: &SegmentFile) -> Result<Id
     };
     let identity = match decoded {
         Ok(identity) => identity,
-        Err(IdentityError::Damaged(what)) => return corrupt(0, what.into()),
+        Err(IdentityError::Corrupt(what)) => return corrupt(0, what.into()),
         Err(IdentityError::Newer(what)) => {
             return Err(WalError::Newer {
                 path: found.path.clone(),
@@ -157,18 +157,18 @@ fn check_identity(blocking: &mut Blocking<'_>, found: &SegmentFile) -> Result<Id
 impl Scan {
     /// A scan that begins with the segment `first`.
     pub(super) fn new(options: &WalOptions, first: u64) -> Self {
-        let fresh = first == 1;
+        let is_first_segment = first == 1;
         Self {
             seed: seed_of(options.identity),
             cache_bytes: options.cache_bytes.max(options.recovered_bytes),
             keep_from: options.recovered_from,
-            log: fresh.then(|| Log::from_head(&Head::default())),
+            log: is_first_segment.then(|| Log::from_head(&Head::default())),
             segments: Segments::default(),
-            expected: u64::from(fresh),
-            previous: fresh.then_some(0),
+            next_group: u64::from(is_first_segment),
+            previous_checksum: is_first_segment.then_some(0),
             sealed: false,
             last_group: None,
-            displaced: None,
+            segment_to_restore: None,
             unreadable: 0,
         }
     }
@@ -176,7 +176,7 @@ impl Scan {
     /// Returns the log, its segments and the last group's checksum.
     pub(super) fn into_log(self) -> (Log, Segments, u64) {
         let log = self.log.unwrap_or_else(|| Log::from_head(&Head::default()));
-        (log, self.segments, self.previous.unwrap_or(0))
+        (log, self.segments, self.previous_checksum.unwrap_or(0))
     }
 
     pub(super) fn last_index(&self) -> u64 {
@@ -192,9 +192,9 @@ impl Scan {
         let mut stop: Option<(usize, ScanEnd)> = None;
         let mut empty_segment: Option<(usize, ScanEnd)> = None;
         for (at, file) in found.iter().enumerate() {
-            let groups_before = self.expected;
+            let groups_before = self.next_group;
             let scan_end = self.segment(blocking, file)?;
-            if self.expected == groups_before && at > 0 {
+            if self.next_group == groups_before && at > 0 {
                 if empty_segment.is_some() {
                     break;
                 }
@@ -203,24 +203,26 @@ impl Scan {
                 empty_segment = Some((at, scan_end));
                 continue;
             }
-            let skips = groups_before == 0 || empty_segment.is_some();
+            let has_gap = groups_before == 0 || empty_segment.is_some();
             let last = stop.replace((at, scan_end));
             let before = empty_segment.take().or(last);
-            self.displaced = before
+            self.segment_to_restore = before
                 .as_ref()
                 .filter(|(_, stop)| self.ends_with_copy_of(stop.offset))
                 .map(|(at, _)| *at);
-            if let Some((at, stop)) = before.filter(|_| skips && self.displaced.is_none()) {
+            if let Some((at, stop)) =
+                before.filter(|_| has_gap && self.segment_to_restore.is_none())
+            {
                 return Err(missing_first_group(&found[at], &stop));
             }
         }
         let Some((at, stop)) = stop else {
             return Ok(Vec::new());
         };
-        if self.expected == 0 {
+        if self.next_group == 0 {
             return Err(missing_first_group(&found[at], &stop));
         }
-        if self.displaced.is_some() {
+        if self.segment_to_restore.is_some() {
             return Ok(Vec::new());
         }
         self.tail(blocking, found, (at, stop), empty_segment)
@@ -242,10 +244,17 @@ impl Scan {
         let mut reader = BlockReader::new(blocking, found.file, FIRST_GROUP, found.bytes);
         let mut offset = FIRST_GROUP;
         loop {
-            let mut assembler = Assembler::new(self.seed, found.id, self.expected);
+            let mut assembler = Assembler::new(self.seed, found.id, self.next_group);
             let group = loop {
-                let bad = offset + u64::from(assembler.taken()) * BLOCK_BYTES as u64;
-                let stop = |what| Ok(ScanEnd { offset, bad, what });
+                let invalid_offset =
+                    offset + u64::from(assembler.blocks_added()) * BLOCK_BYTES as u64;
+                let stop = |what| {
+                    Ok(ScanEnd {
+                        offset,
+                        invalid_offset,
+                        what,
+                    })
+                };
                 let block = match reader.next()? {
                     Some(Block::Readable(block)) => block,
                     Some(Block::Unreadable) => return stop("a block cannot be read"),
@@ -269,7 +278,7 @@ impl Scan {
         reason = "one check for each way in which a group can be invalid"
     )]
     fn accept(&mut self, found: &SegmentFile, offset: u64, group: Group) -> Result<(), WalError> {
-        let bad = |what: &str| {
+        let invalid_group = |what: &str| {
             Err(corrupt(
                 found,
                 offset,
@@ -277,18 +286,18 @@ impl Scan {
             ))
         };
         if self
-            .previous
-            .is_some_and(|previous| previous != group.previous)
+            .previous_checksum
+            .is_some_and(|previous_checksum| previous_checksum != group.previous_checksum)
         {
-            return bad("it is not contiguous with the previous group");
+            return invalid_group("it is not contiguous with the previous group");
         }
-        let begins = offset == FIRST_GROUP;
-        if begins {
+        let starts_segment = offset == FIRST_GROUP;
+        if starts_segment {
             let (path, file) = (found.path.clone(), found.file);
             self.segments
                 .push(Segment::new(found.id, path, file, found.bytes));
         }
-        let segment_head = self.log.as_ref().filter(|_| !begins).map(Log::head);
+        let segment_head = self.log.as_ref().filter(|_| !starts_segment).map(Log::head);
         let (mut min, mut max) = (0, 0);
         let mut copy_of = None;
         self.sealed = false;
@@ -296,7 +305,7 @@ impl Scan {
             let decoded = match record {
                 Ok(decoded) => decoded,
                 Err(RecordError::Malformed { at, what }) => {
-                    return bad(&format!("{what}, {at} bytes into its records"));
+                    return invalid_group(&format!("{what}, {at} bytes into its records"));
                 }
                 Err(RecordError::Unknown { kind }) => {
                     let what = format!("group {} has a record of kind {kind}", group.number);
@@ -308,14 +317,18 @@ impl Scan {
             };
             copy_of = None;
             match (decoded, &mut self.log) {
-                (Decoded::Head(head), log) if begins && position == 0 => match log {
+                (Decoded::Head(head), log) if starts_segment && position == 0 => match log {
                     Some(log) if log.head() != head => {
-                        return bad("its head record does not match the previous segments");
+                        return invalid_group(
+                            "its head record does not match the previous segments",
+                        );
                     }
                     Some(_) => {}
                     None => *log = Some(Log::from_head(&head)),
                 },
-                (Decoded::Record { record, resets }, Some(log)) if position > 0 || !begins => {
+                (Decoded::Record { record, resets }, Some(log))
+                    if position > 0 || !starts_segment =>
+                {
                     if let Record::Entry(entry) = &record {
                         min = if min == 0 {
                             entry.index
@@ -325,28 +338,28 @@ impl Scan {
                         max = entry.index.max(max);
                     }
                     if !log.replay(record, resets) {
-                        return bad("an entry is not contiguous with the log");
+                        return invalid_group("an entry is not contiguous with the log");
                     }
                 }
                 (Decoded::Seal { last_group }, Some(_)) if last_group + 1 == group.number => {
                     self.sealed = true;
                 }
                 (Decoded::Copy { offset }, _) => copy_of = Some(offset),
-                _ => return bad("a head or seal record is misplaced"),
+                _ => return invalid_group("a head or seal record is misplaced"),
             }
         }
-        if begins && self.log.is_none() {
-            return bad("a segment begins without a head record");
+        if starts_segment && self.log.is_none() {
+            return invalid_group("a segment begins without a head record");
         }
         let bytes = u64::from(group.blocks) * BLOCK_BYTES as u64;
-        self.segments.note_group(group.number, min, max, bytes);
-        self.expected = group.number + 1;
-        self.previous = Some(group.checksum);
+        self.segments.record_group(group.number, min, max, bytes);
+        self.next_group = group.number + 1;
+        self.previous_checksum = Some(group.checksum);
         self.last_group = Some(LastGroup {
             number: group.number,
             offset,
             bytes,
-            previous: group.previous,
+            previous_checksum: group.previous_checksum,
             segment_head,
             records: group.records,
             copy_of,
@@ -378,7 +391,7 @@ impl Scan {
                     Block::Unreadable if self.unreadable == MAX_UNREADABLE_BLOCKS => {
                         let what = format!(
                             "more than {MAX_UNREADABLE_BLOCKS} blocks after group {} cannot be read: check the disk",
-                            self.expected.saturating_sub(1)
+                            self.next_group.saturating_sub(1)
                         );
                         return Err(corrupt(file, offset, what));
                     }
@@ -393,16 +406,16 @@ impl Scan {
                         // Locate the corrupt group. If the rest of the last valid group's segment is unwritten, the corrupt group
                         // is at the start of the next segment.
                         let clean = !torn.iter().any(|torn| torn.at == last);
-                        let begun = empty_segment.filter(|_| at > last && clean);
-                        let (at_fault, fault) = begun.unwrap_or((last, stop));
+                        let started_segment = empty_segment.filter(|_| at > last && clean);
+                        let (corrupt_segment, fault) = started_segment.unwrap_or((last, stop));
                         let what = format!(
                             "group {}: {}; but a block of the later group {group} is intact at byte \
                              {offset} of {}",
-                            self.expected,
+                            self.next_group,
                             fault.what,
                             file.path.display()
                         );
-                        return Err(corrupt(&found[at_fault], fault.bad, what));
+                        return Err(corrupt(&found[corrupt_segment], fault.invalid_offset, what));
                     }
                     TailBlock::Torn => {
                         let to = offset + BLOCK_BYTES as u64;
@@ -427,7 +440,7 @@ impl Scan {
             return TailBlock::None;
         }
         match BlockHeader::decode(block, self.seed) {
-            Some(header) if header.group > self.expected => TailBlock::Later(header.group),
+            Some(header) if header.group > self.next_group => TailBlock::Later(header.group),
             // A stale block from before the file was recycled.
             Some(header) if header.segment < segment => TailBlock::None,
             Some(_) | None => TailBlock::Torn,
@@ -449,7 +462,7 @@ enum TailBlock {
 /// retired only once that group is durable. A segment must also have a group if any later segment has one.
 fn missing_first_group(found: &SegmentFile, stop: &ScanEnd) -> WalError {
     let what = format!("{}; the segment's first group is missing", stop.what);
-    corrupt(found, stop.bad, what)
+    corrupt(found, stop.invalid_offset, what)
 }
 
 pub(super) fn corrupt(found: &SegmentFile, offset: u64, what: String) -> WalError {

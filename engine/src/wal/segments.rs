@@ -134,7 +134,7 @@ impl Segments {
 
     /// Records a group of `bytes` bytes appended to the current segment. It holds the entries `min` to `max`, or none if `min` is
     /// 0.
-    pub(super) fn note_group(&mut self, number: u64, min: u64, max: u64, bytes: u64) {
+    pub(super) fn record_group(&mut self, number: u64, min: u64, max: u64, bytes: u64) {
         if min > 0 {
             self.supersede(min);
         }
@@ -192,15 +192,20 @@ impl Segments {
 
     /// The number of leading segments that can be retired. Such a segment holds no entry from `index` on, and no read needs it. Its
     /// successor also has a durable group, whose head record summarizes the state of the retired segments.
-    pub(super) fn retired(&self, index: u64, flushed: bool, lowest_read: Option<u64>) -> usize {
+    pub(super) fn retirable_count(
+        &self,
+        index: u64,
+        is_head_durable: bool,
+        lowest_read: Option<u64>,
+    ) -> usize {
         let unneeded = |segment: &&Segment| {
             segment.max_index < index && lowest_read.is_none_or(|lowest| segment.id < lowest)
         };
         let count = self.list.iter().take_while(unneeded).count();
         // The successor of the last retired segment must have a durable group. Every segment before the current one has one, and
-        // `flushed` says whether the current one has.
-        let stay = if flushed { 1 } else { 2 };
-        count.min(self.list.len().saturating_sub(stay))
+        // `is_head_durable` says whether the current one has.
+        let min_kept = if is_head_durable { 1 } else { 2 };
+        count.min(self.list.len().saturating_sub(min_kept))
     }
 
     pub(super) fn take_front(&mut self) -> Option<Segment> {
@@ -242,7 +247,7 @@ mod segments_test {
         let mut segments = Segments::default();
         segments.push(segment(5));
         for group in 1..=20 {
-            segments.note_group(group, group * 10, group * 10 + 9, 32 << 10);
+            segments.record_group(group, group * 10, group * 10 + 9, 32 << 10);
         }
         let at = |index| {
             segments
@@ -253,7 +258,7 @@ mod segments_test {
         assert_eq!(at(30), Some((5, 3)));
         assert_eq!(at(5), Some((5, 0)), "expected the start of the segment");
         segments.push(segment(6));
-        segments.note_group(21, 55, 60, 4096);
+        segments.record_group(21, 55, 60, 4096);
         let at = |index| {
             segments
                 .locate(index)
@@ -263,7 +268,7 @@ mod segments_test {
             (at(54), at(55), at(500)),
             (Some((5, 5)), Some((6, 21)), Some((6, 21)))
         );
-        segments.note_group(22, 7, 7, 4096);
+        segments.record_group(22, 7, 7, 4096);
         let at = |index| {
             segments
                 .locate(index)
@@ -280,20 +285,20 @@ mod segments_test {
         let mut segments = Segments::default();
         for id in 1..=4 {
             segments.push(segment(id));
-            segments.note_group(id, id * 10, id * 10 + 9, 4096);
+            segments.record_group(id, id * 10, id * 10 + 9, 4096);
         }
-        assert_eq!(segments.retired(30, true, None), 2);
-        assert_eq!(segments.retired(29, true, None), 1);
+        assert_eq!(segments.retirable_count(30, true, None), 2);
+        assert_eq!(segments.retirable_count(29, true, None), 1);
         assert_eq!(
-            segments.retired(100, true, None),
+            segments.retirable_count(100, true, None),
             3,
             "the current segment must stay"
         );
         assert_eq!(
-            segments.retired(100, false, None),
+            segments.retirable_count(100, false, None),
             2,
             "the previous segment must stay until the current one has a durable group"
         );
-        assert_eq!(segments.retired(100, true, Some(2)), 1);
+        assert_eq!(segments.retirable_count(100, true, Some(2)), 1);
     }
 }

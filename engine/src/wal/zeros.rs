@@ -18,40 +18,42 @@ const IDLE_DIVISOR: u64 = 4;
 pub(super) struct Zeros {
     buffer: Option<AlignedBuffer>,
     /// Size of the last group, or 0 before the first.
-    group: u64,
+    last_group_bytes: u64,
     /// Bytes of zeros written since that group.
     zeroed_since_group: u64,
     /// Size of the last write.
-    piece: u64,
+    last_piece_bytes: u64,
 }
 
 impl Zeros {
     /// Records that the WAL wrote a group of `bytes` bytes.
-    pub(super) fn note_group(&mut self, bytes: u64) {
-        (self.group, self.zeroed_since_group) = (bytes, 0);
+    pub(super) fn record_group(&mut self, bytes: u64) {
+        (self.last_group_bytes, self.zeroed_since_group) = (bytes, 0);
     }
 
     pub(super) fn last_group(&self) -> u64 {
-        self.group
+        self.last_group_bytes
     }
 
     /// The buffer for the next write, when `left` bytes remain to be filled.
     pub(super) fn take_piece(&mut self, left: u64) -> AlignedBuffer {
-        let wanted = match self.group {
+        let wanted = match self.last_group_bytes {
             0 => MAX_WRITE_BYTES,
-            group => (group * GROUP_MULTIPLIER).max(self.zeroed_since_group / IDLE_DIVISOR),
+            last_group_bytes => {
+                (last_group_bytes * GROUP_MULTIPLIER).max(self.zeroed_since_group / IDLE_DIVISOR)
+            }
         };
         let blocks = wanted.next_multiple_of(BLOCK_BYTES as u64);
-        self.piece = blocks.min(MAX_WRITE_BYTES).min(left);
-        self.zeroed_since_group += self.piece;
+        self.last_piece_bytes = blocks.min(MAX_WRITE_BYTES).min(left);
+        self.zeroed_since_group += self.last_piece_bytes;
         let buffer = self.buffer.take();
         let mut buffer = buffer.unwrap_or_else(|| AlignedBuffer::zeroed(MAX_WRITE_BYTES as usize));
-        buffer.set_length(self.piece as usize);
+        buffer.set_length(self.last_piece_bytes as usize);
         buffer
     }
 
     pub(super) fn last_piece(&self) -> u64 {
-        self.piece
+        self.last_piece_bytes
     }
 
     /// Keeps a write's buffer for reuse. `None` frees it.

@@ -30,7 +30,7 @@ impl Random {
         self.below(one_in) == 0
     }
 
-    fn of<T: Copy>(&mut self, all: &[T]) -> T {
+    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())]
     }
 }
@@ -141,7 +141,7 @@ impl Keys {
 
     /// A random change to users, roles or permissions.
     pub(crate) fn change(&self, random: &mut Random) -> AuthCommand<'_> {
-        let (user, role) = (random.of(&USERS), random.of(&ROLES));
+        let (user, role) = (random.pick(&USERS), random.pick(&ROLES));
         match random.below(12) {
             0 | 1 => AuthCommand::UserAdd {
                 user,
@@ -161,7 +161,7 @@ impl Keys {
             _ => AuthCommand::RoleGrantPermission {
                 role,
                 permission: Permission {
-                    access: random.of(&[Access::Read, Access::Write, Access::ReadWrite]),
+                    access: random.pick(&[Access::Read, Access::Write, Access::ReadWrite]),
                     key: self.key(random),
                     range_end: self.end(random),
                 },
@@ -182,7 +182,7 @@ pub(crate) fn principal(random: &mut Random, revision: u64) -> Principal {
     let name = if random.chance(20) {
         b"stranger".to_vec()
     } else {
-        random.of(&USERS).to_vec()
+        random.pick(&USERS).to_vec()
     };
     let age = u64::from(random.chance(20) && revision > 1);
     Principal {

@@ -98,16 +98,16 @@ impl Script {
 
     fn change(&mut self) -> Result<(), End> {
         if std::mem::take(&mut self.wants_prefix_compression) {
-            self.act(|rig| super::enable_prefix_compression(&mut rig.store))?;
+            self.retry(|rig| super::enable_prefix_compression(&mut rig.store))?;
         }
         let key = key(&mut self.random, self.shape);
         if self.random.below(10) < 4 {
-            let removed = self.act(|rig| rig.store.remove(TreeId::Keys, &key))?;
+            let removed = self.retry(|rig| rig.store.remove(TreeId::Keys, &key))?;
             assert_eq!(removed, self.model.remove(&key[..]).is_some());
             return Ok(());
         }
         let value = value(&mut self.random, self.shape);
-        self.act(|rig| {
+        self.retry(|rig| {
             let (inline, blob) = (&value.inline, value.blob.as_deref());
             rig.store
                 .insert(TreeId::Keys, &key, inline, blob, value.live)
@@ -117,9 +117,9 @@ impl Script {
     }
 
     /// Retries an operation until it has the pages and space that it needs.
-    fn act<T>(&mut self, mut act: impl FnMut(&mut Rig) -> Outcome<T>) -> Result<T, End> {
+    fn retry<T>(&mut self, mut operation: impl FnMut(&mut Rig) -> Outcome<T>) -> Result<T, End> {
         loop {
-            match act(&mut self.rig) {
+            match operation(&mut self.rig) {
                 Ok(done) => return Ok(done),
                 Err(PageAccessError::NeedPages(faults)) => {
                     self.rig.store.unpin();

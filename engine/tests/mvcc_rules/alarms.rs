@@ -20,7 +20,7 @@ fn raise(kind: i64, member: u64) -> Body<'static> {
     change(kind, member, AlarmCause::Request, false)
 }
 
-fn end(kind: i64, member: u64) -> Body<'static> {
+fn clear(kind: i64, member: u64) -> Body<'static> {
     change(kind, member, AlarmCause::Request, true)
 }
 
@@ -72,10 +72,10 @@ fn a_corrupt_alarm_from_a_client_blocks_all_writes() {
         assert_eq!(server.apply(&write), Err(Refusal::Corrupt), "{write:?}");
     }
     assert_eq!(server.applier.state().revision, revision);
-    let other_member = server.apply(&end(CORRUPT, 6));
+    let other_member = server.apply(&clear(CORRUPT, 6));
     assert_eq!(other_member, Ok(Applied::AlarmEnded(None)));
-    let ended = server.apply(&end(CORRUPT, 5));
-    assert_eq!(ended, Ok(Applied::AlarmEnded(Some(alarm))));
+    let cleared = server.apply(&clear(CORRUPT, 5));
+    assert_eq!(cleared, Ok(Applied::AlarmEnded(Some(alarm))));
     assert_eq!(
         AlarmTable::load(&server.store).unwrap(),
         AlarmTable::default()
@@ -112,7 +112,7 @@ fn a_nospace_alarm_blocks_commands_that_add_data() {
     let grant = Body::LeaseGrant(LeaseGrant { id: 7, ttl: 9 });
     assert_eq!(server.apply(&grant), Err(Refusal::NoSpace));
     assert_eq!(server.delete("k", ""), (1, 0));
-    server.apply(&end(NOSPACE, 5)).unwrap();
+    server.apply(&clear(NOSPACE, 5)).unwrap();
     server.apply(&put()).unwrap();
 }
 
@@ -129,5 +129,5 @@ fn alarms_are_part_of_the_digest() {
     assert_eq!(raised, digest(&[raise(CORRUPT, 5)]));
     assert_ne!(raised, digest(&[raise(CORRUPT, 6)]));
     assert_ne!(raised, digest(&[raise(NOSPACE, 5)]));
-    assert_ne!(raised, digest(&[end(CORRUPT, 5)]));
+    assert_ne!(raised, digest(&[clear(CORRUPT, 5)]));
 }

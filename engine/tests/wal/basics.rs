@@ -270,7 +270,7 @@ fn evicted_entries_are_read_from_disk() {
         cache_bytes: 3000,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(new_device(), options);
+    let mut rig = Rig::on_device(new_device(), options);
     rig.extend(40, 800);
     rig.settle().unwrap();
     rig.append(entry(30, 2, b"superseded from here"));
@@ -339,7 +339,7 @@ fn a_segment_is_not_recycled_while_it_is_being_read() {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(new_device(), options);
+    let mut rig = Rig::on_device(new_device(), options);
     rig.extend(30, 800);
     rig.settle().unwrap();
     rig.device
@@ -377,7 +377,7 @@ fn a_read_omits_entries_superseded_while_it_was_in_flight() {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(new_device(), options);
+    let mut rig = Rig::on_device(new_device(), options);
     rig.extend(10, 800);
     rig.settle().unwrap();
     rig.device
@@ -412,7 +412,7 @@ fn corruption_during_a_read_fails_only_that_read() {
         cache_bytes: 0,
         ..options(SMALL_SEGMENT)
     };
-    let mut rig = Rig::on(new_device(), options);
+    let mut rig = Rig::on_device(new_device(), options);
     rig.extend(6, 800);
     rig.settle().unwrap();
     let file = rig.device.files()[0].clone();

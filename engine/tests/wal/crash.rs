@@ -14,7 +14,7 @@ use super::harness::*;
 use crate::effort::seeds;
 
 /// Performs a random action on the WAL.
-fn act(rig: &mut Rig, rng: &mut Rng) {
+fn random_action(rig: &mut Rig, rng: &mut Rng) {
     let (last, term) = (rig.state.last, rig.state.last_term().max(1));
     match rng.below(16) {
         0..8 => {
@@ -117,11 +117,11 @@ fn acknowledged_records_survive_every_crash() {
     let seeds = seeds(0, 2, 8);
     for seed in seeds.clone() {
         let mut rng = Rng::new(seed);
-        let mut rig = Rig::on(new_device(), with_spare_segments(seed as usize % 2 * 6));
+        let mut rig = Rig::on_device(new_device(), with_spare_segments(seed as usize % 2 * 6));
         rig.device.set_fault_injector(jitter(seed));
         let mut seen = (0, 0);
         while rig.device.operations() < 700 {
-            act(&mut rig, &mut rng);
+            random_action(&mut rig, &mut rng);
             let steps = rng.below(4);
             advance(&mut rig, steps, &mut |rig| {
                 let now = (rig.device.operations(), rig.device.at_risk());
@@ -186,7 +186,7 @@ fn an_unreadable_block_after_a_crash_loses_nothing() {
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.device.set_fault_injector(jitter(seed));
         while rig.device.operations() < 500 {
-            act(&mut rig, &mut rng);
+            random_action(&mut rig, &mut rng);
             advance(&mut rig, rng.below(4), &mut |rig| {
                 for image in unreadable_images(&rig.device) {
                     images += 1;
@@ -244,7 +244,7 @@ fn an_unreadable_block_after_a_crash_during_recovery_loses_nothing() {
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.device.set_fault_injector(jitter(seed));
         for round in 0..48 {
-            act(&mut rig, &mut rng);
+            random_action(&mut rig, &mut rng);
             advance(&mut rig, 3, &mut |_| {}).unwrap();
             if round % 8 == 7 {
                 let after_crash = unreadable_images(&rig.device).into_iter().take(1);
@@ -372,7 +372,7 @@ fn a_recovered_wal_survives_further_crashes() {
         for restart in 0..12 {
             rig.device.set_fault_injector(jitter(seed * 100 + restart));
             for _ in 0..rng.below(40) {
-                act(&mut rig, &mut rng);
+                random_action(&mut rig, &mut rng);
                 let steps = rng.below(5);
                 advance(&mut rig, steps, &mut |_| {}).unwrap();
             }
@@ -383,7 +383,7 @@ fn a_recovered_wal_survives_further_crashes() {
             let wal = recovered.unwrap().wal;
             assert_eq!(wal.durable_position().0, last, "a second recovery differs");
             let state = rig.state_at(last).clone();
-            rig = Rig::found(image, disk, wal, state, &rig.history, rig.appended);
+            rig = Rig::from_recovered(image, disk, wal, state, &rig.history, rig.appended);
         }
         let (device, state) = rig.stop();
         let (mut disk, recovered) = open(&device, options(SMALL_SEGMENT));
@@ -436,7 +436,7 @@ fn acknowledged_records_survive_a_crash_at_any_point_of_recovery() {
         let mut rig = Rig::new(SMALL_SEGMENT);
         rig.device.set_fault_injector(jitter(seed));
         for round in 0..60 {
-            act(&mut rig, &mut rng);
+            random_action(&mut rig, &mut rng);
             advance(&mut rig, 2, &mut |_| {}).unwrap();
             if round % 6 == 5 {
                 for image in rig.device.crash_images(5) {
@@ -487,7 +487,7 @@ fn fail_one(number: u64, fault: Fault, stock: usize) -> bool {
         if outcome.is_err() {
             break;
         }
-        act_if_alive(&mut rig, &mut rng);
+        random_action_if_alive(&mut rig, &mut rng);
         outcome = advance(&mut rig, 4, &mut |_| {});
     }
     if outcome.is_ok() {
@@ -529,9 +529,9 @@ fn check_next_start(rig: &Rig) {
     }
 }
 
-fn act_if_alive(rig: &mut Rig, rng: &mut Rng) {
+fn random_action_if_alive(rig: &mut Rig, rng: &mut Rng) {
     if rig.wal.pump(&mut rig.disk).is_ok() {
-        act(rig, rng);
+        random_action(rig, rng);
     }
 }
 

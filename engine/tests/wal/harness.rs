@@ -188,11 +188,11 @@ pub struct Rig {
 
 impl Rig {
     pub fn new(segment_bytes: u64) -> Self {
-        Self::on(new_device(), options(segment_bytes))
+        Self::on_device(new_device(), options(segment_bytes))
     }
 
     /// Creates a new WAL on `device`.
-    pub fn on(device: SimulatedDevice, options: WalOptions) -> Self {
+    pub fn on_device(device: SimulatedDevice, options: WalOptions) -> Self {
         let (disk, recovered) = open(&device, options);
         let wal = recovered.unwrap().wal;
         let state = State::new();
@@ -291,12 +291,12 @@ impl Rig {
         let (mut disk, recovered) = open(&device, options);
         let mut wal = recovered.unwrap().wal;
         compare(&mut wal, &mut disk, &state).unwrap();
-        Self::found(device, disk, wal, state, &history, appended)
+        Self::from_recovered(device, disk, wal, state, &history, appended)
     }
 
     /// Wraps a recovered WAL that holds `state`. Log truncation is not persisted, so truncated entries may reappear at the start of
     /// the log.
-    pub fn found(
+    pub fn from_recovered(
         device: SimulatedDevice,
         disk: SimulatedDisk,
         wal: Wal,

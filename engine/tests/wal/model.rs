@@ -25,7 +25,7 @@ enum Step {
     Configure {
         bytes: usize,
     },
-    Point {
+    SnapshotPoint {
         back: u64,
     },
     Install {
@@ -55,7 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0..20u64).prop_map(|back| Step::Supersede { back }),
         1 => (0..9u64, 0..4u64).prop_map(|(term, vote)| Step::Vote { term, vote }),
         1 => (0..1000usize).prop_map(|bytes| Step::Configure { bytes }),
-        1 => (0..30u64).prop_map(|back| Step::Point { back }),
+        1 => (0..30u64).prop_map(|back| Step::SnapshotPoint { back }),
         1 => (0..40u64).prop_map(|ahead| Step::Install { ahead }),
         2 => (0..30u64).prop_map(|back| Step::Truncate { back }),
         1 => Just(Step::Seal),
@@ -100,7 +100,7 @@ fn apply_step(mut rig: Rig, step: Step, options: &mut WalOptions) -> Rig {
         Step::Configure { bytes } => {
             rig.append(Record::Configuration(Bytes::from(vec![1; bytes])));
         }
-        Step::Point { back } if last >= first => {
+        Step::SnapshotPoint { back } if last >= first => {
             let index = last - back.min(last - first);
             rig.append(point(index, rig.state.term_of(index).unwrap()));
         }
@@ -164,7 +164,7 @@ proptest! {
         cache_bytes in prop_oneof![Just(0usize), Just(5000), Just(1 << 20)],
     ) {
         let mut options = WalOptions { cache_bytes, ..options(SMALL_SEGMENT) };
-        let mut rig = Rig::on(new_device(), options);
+        let mut rig = Rig::on_device(new_device(), options);
         for step in steps {
             rig = apply_step(rig, step, &mut options);
             prop_assert_eq!(rig.wal.last_index(), rig.state.last);

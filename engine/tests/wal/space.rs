@@ -108,7 +108,7 @@ fn a_new_log_on_a_full_disk_is_refused_and_leaves_nothing_behind() {
 fn without_fallocate_writing_zeros_detects_a_full_disk() {
     let device = new_device();
     device.refuse_reservations();
-    let mut rig = Rig::on(device, options(SEGMENT));
+    let mut rig = Rig::on_device(device, options(SEGMENT));
     rig.extend(40, 3000);
     rig.settle().unwrap();
     rig.device.set_capacity(rig.device.used() + SEGMENT / 2);
@@ -133,7 +133,7 @@ fn without_fallocate_writing_zeros_detects_a_full_disk() {
 fn full_copy_on_write() -> Rig {
     let device = new_device();
     device.copy_on_write();
-    let mut rig = Rig::on(device, options(SEGMENT));
+    let mut rig = Rig::on_device(device, options(SEGMENT));
     while rig.wal.statistics().segments < 4 {
         rig.extend(1, 3000);
         rig.settle().unwrap();
@@ -241,7 +241,7 @@ fn with_spare_segments() -> WalOptions {
 
 #[test]
 fn preallocated_spares_avoid_file_creation_under_the_first_writes() {
-    let mut rig = Rig::on(new_device(), with_spare_segments());
+    let mut rig = Rig::on_device(new_device(), with_spare_segments());
     // Kill the process repeatedly while the WAL preallocates its initial spare files.
     for turns in 0..30 {
         (0..turns).for_each(|_| rig.turn().unwrap());
@@ -263,7 +263,7 @@ fn preallocated_spares_avoid_file_creation_under_the_first_writes() {
 fn a_failed_spare_preallocation_is_neither_reported_nor_retried() {
     let device = new_device();
     device.set_capacity(SEGMENT * 7 / 2);
-    let mut rig = Rig::on(device, with_spare_segments());
+    let mut rig = Rig::on_device(device, with_spare_segments());
     rig.settle().unwrap();
     assert_eq!(rig.wal.space(), Space::Ready);
     assert_eq!(rig.device.files().len(), 3);
@@ -277,7 +277,7 @@ fn a_failed_spare_preallocation_is_neither_reported_nor_retried() {
 #[test]
 fn preallocated_spares_are_deleted_when_a_group_needs_space() {
     for turns in 0..30 {
-        let mut rig = Rig::on(new_device(), with_spare_segments());
+        let mut rig = Rig::on_device(new_device(), with_spare_segments());
         (0..turns).for_each(|_| rig.turn().unwrap());
         rig.device.set_fault_injector(|request: &Request<'_>| {
             if request.durable && request.offset > 0 {

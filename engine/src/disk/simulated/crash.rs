@@ -97,14 +97,14 @@ pub(super) fn apply_crash(
 }
 
 /// All combinations are tried for up to this many unsynced changes.
-const EXHAUSTIVE: usize = 6;
+const MAX_EXHAUSTIVE_CHANGES: usize = 6;
 
 /// The combinations of outcomes to try. For up to six changes, every subset of them is kept. For more changes, the combinations
 /// are: all kept, all lost, each change as the only one kept, and each as the only one lost. Each write is also torn in several
 /// ways, with the other changes all kept or all lost. Returns an evenly spaced sample of at most `limit` combinations.
 pub(super) fn plans(unflushed: &[Unflushed], limit: usize) -> Vec<Vec<CrashOutcome>> {
     let count = unflushed.len();
-    let mut plans: Vec<Vec<CrashOutcome>> = if count <= EXHAUSTIVE {
+    let mut plans: Vec<Vec<CrashOutcome>> = if count <= MAX_EXHAUSTIVE_CHANGES {
         let outcome = |subset: usize, unit: usize| match subset >> unit & 1 {
             1 => CrashOutcome::Kept,
             _ => CrashOutcome::Lost,

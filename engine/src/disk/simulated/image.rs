@@ -29,34 +29,34 @@ impl Image {
 
     /// Additional bytes that a write or allocation of `offset..end` would need.
     pub(super) fn growth(&self, offset: u64, end: u64) -> u64 {
-        let wanted = pages_of(offset, end);
-        let before = self.extents.range(..wanted.end);
-        let there: u64 = before
+        let page_range = pages_of(offset, end);
+        let before = self.extents.range(..page_range.end);
+        let allocated_pages: u64 = before
             .map(|(first, end)| {
                 (*end)
-                    .min(wanted.end)
-                    .saturating_sub((*first).max(wanted.start))
+                    .min(page_range.end)
+                    .saturating_sub((*first).max(page_range.start))
             })
             .sum();
-        (wanted.end - wanted.start - there) * PAGE as u64
+        (page_range.end - page_range.start - allocated_pages) * PAGE as u64
     }
 
     fn allocate_pages(&mut self, offset: u64, end: u64) {
-        let mut wanted = pages_of(offset, end);
-        if wanted.is_empty() || self.growth(offset, end) == 0 {
+        let mut page_range = pages_of(offset, end);
+        if page_range.is_empty() || self.growth(offset, end) == 0 {
             return;
         }
-        let touching = self.extents.range(..=wanted.end);
-        let touching: Vec<u64> = touching
-            .filter(|(_, end)| **end >= wanted.start)
+        let adjacent_extents = self.extents.range(..=page_range.end);
+        let adjacent_extents: Vec<u64> = adjacent_extents
+            .filter(|(_, end)| **end >= page_range.start)
             .map(|(first, _)| *first)
             .collect();
-        for first in touching {
+        for first in adjacent_extents {
             if let Some(end) = self.extents.remove(&first) {
-                wanted = wanted.start.min(first)..wanted.end.max(end);
+                page_range = page_range.start.min(first)..page_range.end.max(end);
             }
         }
-        self.extents.insert(wanted.start, wanted.end);
+        self.extents.insert(page_range.start, page_range.end);
     }
 
     /// Whether a range touches a page that cannot be read.
@@ -110,16 +110,16 @@ impl Image {
 
     pub(super) fn set_length(&mut self, length: u64) {
         if length < self.length {
-            let first_gone = length.div_ceil(PAGE as u64);
-            self.pages.split_off(&first_gone);
-            self.unreadable.split_off(&first_gone);
+            let first_removed_page = length.div_ceil(PAGE as u64);
+            self.pages.split_off(&first_removed_page);
+            self.unreadable.split_off(&first_removed_page);
             let within = (length % PAGE as u64) as usize;
             if let Some(page) = self.pages.get_mut(&(length / PAGE as u64)) {
                 Rc::make_mut(page)[within..].fill(0);
             }
-            self.extents.split_off(&first_gone);
+            self.extents.split_off(&first_removed_page);
             if let Some(mut last) = self.extents.last_entry() {
-                let end = (*last.get()).min(first_gone);
+                let end = (*last.get()).min(first_removed_page);
                 last.insert(end);
             }
         }

@@ -16,7 +16,7 @@ use crate::disk::{
 };
 
 /// The due time of an operation that is held back until the test releases it.
-const HELD: u64 = u64::MAX;
+const NEVER_DUE: u64 = u64::MAX;
 
 /// A process attached to the device.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ struct OpenFile {
 
 /// An operation submitted and not yet performed.
 #[derive(Debug)]
-struct Pending {
+struct PendingOperation {
     process: usize,
     token: u64,
     operation: Operation,
@@ -54,7 +54,7 @@ pub(super) struct State {
     pub(super) durable: Contents,
     pub(super) unflushed: Vec<Unflushed>,
     /// Keyed by due time, then operation number.
-    pending: BTreeMap<(u64, u64), Pending>,
+    pending: BTreeMap<(u64, u64), PendingOperation>,
     pub(super) processes: Vec<Process>,
     pub(super) injector: Box<dyn FaultInjector>,
     pub(super) now: u64,
@@ -122,8 +122,8 @@ impl State {
         self.operations += 1;
         let decision = self.decide(process, number, &operation, target.as_ref());
         let due = match decision.delay {
-            Delay::Nanoseconds(delay) => self.now.saturating_add(delay).min(HELD - 1),
-            Delay::Held => HELD,
+            Delay::Nanoseconds(delay) => self.now.saturating_add(delay).min(NEVER_DUE - 1),
+            Delay::Held => NEVER_DUE,
         };
         if let Some(change) = self.change_of(&operation, target.as_ref(), decision.fault) {
             let orphaned = false;
@@ -137,7 +137,7 @@ impl State {
         let fault = decision.fault;
         self.pending.insert(
             (due, number),
-            Pending {
+            PendingOperation {
                 process,
                 token,
                 operation,
@@ -288,13 +288,13 @@ impl State {
         self.pending
             .keys()
             .map(|(due, _)| *due)
-            .find(|due| *due != HELD)
+            .find(|due| *due != NEVER_DUE)
     }
 
     /// Performs all operations that are due.
     pub(super) fn run_due(&mut self) {
         while let Some((&(due, number), _)) = self.pending.first_key_value() {
-            if due > self.now || due == HELD {
+            if due > self.now || due == NEVER_DUE {
                 return;
             }
             if let Some(pending) = self.pending.remove(&(due, number)) {
@@ -305,15 +305,15 @@ impl State {
 
     /// Makes held operations due now, in the order of their submission.
     pub(super) fn release(&mut self) {
-        let held = self.pending.split_off(&(HELD, 0));
+        let held = self.pending.split_off(&(NEVER_DUE, 0));
         self.pending.extend(
             held.into_iter()
                 .map(|((_, number), op)| ((self.now, number), op)),
         );
     }
 
-    fn perform(&mut self, number: u64, pending: Pending) {
-        let Pending {
+    fn perform(&mut self, number: u64, pending: PendingOperation) {
+        let PendingOperation {
             process,
             token,
             mut operation,
@@ -459,11 +459,11 @@ impl State {
         let Some(at) = self.unflushed.iter().position(|unit| unit.number == number) else {
             return Ok(());
         };
-        let possible = match &self.unflushed[at].change {
+        let precondition = match &self.unflushed[at].change {
             Change::Name(change) => self.visible.check(change),
             change => self.check_space(change, operation, target),
         };
-        if let Err(error) = possible {
+        if let Err(error) = precondition {
             self.unflushed.remove(at);
             return Err(error);
         }
@@ -599,15 +599,15 @@ fn extent(operation: &Operation) -> (u64, u64) {
 
 /// An operation's action, and its path if it has one.
 fn describe(operation: &Operation) -> (Action, &Path) {
-    let none = Path::new("");
+    let no_path = Path::new("");
     match operation {
         Operation::Open { path, .. } => (Action::Open, path),
-        Operation::Close { .. } => (Action::Close, none),
-        Operation::Read { .. } => (Action::Read, none),
-        Operation::Write { .. } | Operation::WriteDurable { .. } => (Action::Write, none),
-        Operation::Sync { .. } => (Action::Sync, none),
-        Operation::Allocate { .. } => (Action::Allocate, none),
-        Operation::Truncate { .. } => (Action::Truncate, none),
+        Operation::Close { .. } => (Action::Close, no_path),
+        Operation::Read { .. } => (Action::Read, no_path),
+        Operation::Write { .. } | Operation::WriteDurable { .. } => (Action::Write, no_path),
+        Operation::Sync { .. } => (Action::Sync, no_path),
+        Operation::Allocate { .. } => (Action::Allocate, no_path),
+        Operation::Truncate { .. } => (Action::Truncate, no_path),
         Operation::Rename { from, .. } => (Action::Rename, from),
         Operation::Remove { path } => (Action::Remove, path),
         Operation::SyncDirectory { path } => (Action::SyncDirectory, path),

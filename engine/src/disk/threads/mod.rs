@@ -28,18 +28,18 @@ pub struct ThreadDisk {
     finished: Vec<Completion>,
     /// Number of tasks in the pool.
     in_flight: usize,
-    held: Vec<OwnedFd>,
+    held_files: Vec<OwnedFd>,
 }
 
 /// The result of an operation that completes without a task.
-struct Immediate {
+struct ImmediateResult {
     result: Result<Outcome, DiskError>,
     buffer: Option<AlignedBuffer>,
 }
 
-impl From<DiskError> for Immediate {
+impl From<DiskError> for ImmediateResult {
     fn from(error: DiskError) -> Self {
-        Immediate {
+        ImmediateResult {
             result: Err(error),
             buffer: None,
         }
@@ -58,7 +58,7 @@ impl ThreadDisk {
             next_file: 0,
             finished: Vec::new(),
             in_flight: 0,
-            held: Vec::new(),
+            held_files: Vec::new(),
         })
     }
 
@@ -69,13 +69,13 @@ impl ThreadDisk {
     /// If the limit on open files is reached.
     pub fn hold(&mut self, files: &[BorrowedFd<'_>]) -> io::Result<()> {
         for file in files {
-            self.held.push(file.try_clone_to_owned()?);
+            self.held_files.push(file.try_clone_to_owned()?);
         }
         Ok(())
     }
 
     /// Converts an operation into a task, or completes it immediately.
-    fn begin(&mut self, operation: Operation) -> Result<Task, Immediate> {
+    fn begin(&mut self, operation: Operation) -> Result<Task, ImmediateResult> {
         Ok(match operation {
             Operation::Read {
                 file,
@@ -120,7 +120,7 @@ impl ThreadDisk {
                 }
             }
             Operation::List { path } => {
-                return Err(Immediate {
+                return Err(ImmediateResult {
                     result: list(&path),
                     buffer: None,
                 });
@@ -155,7 +155,7 @@ impl ThreadDisk {
         offset: u64,
         buffer: AlignedBuffer,
         direction: Direction,
-    ) -> Result<Task, Immediate> {
+    ) -> Result<Task, ImmediateResult> {
         let action = match direction {
             Direction::Read => Action::Read,
             Direction::Write | Direction::WriteDurable => Action::Write,
@@ -172,7 +172,7 @@ impl ThreadDisk {
                 transfer: Transfer::new(buffer, offset, direction, file.direct),
                 file,
             }),
-            Err(result) => Err(Immediate {
+            Err(result) => Err(ImmediateResult {
                 result,
                 buffer: Some(buffer),
             }),
@@ -181,8 +181,12 @@ impl ThreadDisk {
 
     /// Converts a finished job into a completion.
     fn complete(&mut self, job: Job) -> Completion {
-        let Job { token, task, end } = job;
-        let result = end.map(|end| match end {
+        let Job {
+            token,
+            task,
+            output,
+        } = job;
+        let result = output.map(|output| match output {
             TaskOutput::Done => Outcome::Done,
             TaskOutput::Zeroed => Outcome::Zeroed,
             TaskOutput::Opened { file, length } => {
@@ -233,8 +237,8 @@ impl ThreadDisk {
     }
 }
 
-fn done() -> Immediate {
-    Immediate {
+fn done() -> ImmediateResult {
+    ImmediateResult {
         result: Ok(Outcome::Done),
         buffer: None,
     }
@@ -247,7 +251,7 @@ impl Disk for ThreadDisk {
                 self.in_flight += 1;
                 self.pool.submit(Job::new(token, task));
             }
-            Err(Immediate { result, buffer }) => self.finished.push(Completion {
+            Err(ImmediateResult { result, buffer }) => self.finished.push(Completion {
                 token,
                 result,
                 buffer,

@@ -20,7 +20,7 @@ const MAX_THREADS: usize = 8;
 pub(super) struct Job {
     pub(super) token: u64,
     pub(super) task: Task,
-    pub(super) end: Result<TaskOutput, DiskError>,
+    pub(super) output: Result<TaskOutput, DiskError>,
 }
 
 impl Job {
@@ -28,7 +28,7 @@ impl Job {
         Self {
             token,
             task,
-            end: Ok(TaskOutput::Done),
+            output: Ok(TaskOutput::Done),
         }
     }
 }
@@ -107,14 +107,14 @@ impl Shared {
                 continue;
             };
             drop(state);
-            let end = panic::catch_unwind(panic::AssertUnwindSafe(|| job.task.run()));
+            let output = panic::catch_unwind(panic::AssertUnwindSafe(|| job.task.run()));
             state = self.lock();
             if !is_urgent {
                 state.busy_background -= 1;
             }
-            match end {
-                Ok(end) => {
-                    job.end = end;
+            match output {
+                Ok(output) => {
+                    job.output = output;
                     state.finished.push(job);
                 }
                 Err(_) => state.has_failed = true,
@@ -195,7 +195,7 @@ impl ThreadPool {
             if !is_urgent {
                 state.busy_background -= 1;
             }
-            job.end = job.task.run();
+            job.output = job.task.run();
             state.finished.push(job);
             self.shared.notify_owner(state);
             state = self.shared.lock();

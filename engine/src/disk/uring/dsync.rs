@@ -43,7 +43,8 @@ impl UringDisk {
                 }
             }
         }
-        if file.direct && supports_dsync(&file.file) && self.non_fua.has(&file.file) {
+        if file.direct && supports_dsync(&file.file) && self.non_fua.contains_device_of(&file.file)
+        {
             self.unflushed.insert(handle.0, tracker);
         }
     }
@@ -77,7 +78,7 @@ fn supports_dsync(file: &File) -> bool {
 pub(super) struct NonFuaDevices(BTreeMap<u64, bool>);
 
 impl NonFuaDevices {
-    fn has(&mut self, file: &File) -> bool {
+    fn contains_device_of(&mut self, file: &File) -> bool {
         let Ok(device) = file.metadata().map(|metadata| metadata.dev()) else {
             return false;
         };

@@ -28,7 +28,7 @@ pub(super) struct InFlightOp {
     /// The results of the current step's requests: first the operation itself, then its optional fsync.
     pub(super) results: [Option<i32>; 2],
     /// Requests of the current step that have not completed.
-    pub(super) awaited: u8,
+    pub(super) outstanding_requests: u8,
     /// The kernel consumed the current step's write without its linked fsync.
     pub(super) is_split: bool,
     /// The operation's effect on its file's unsynced changes, if these are tracked.
@@ -168,7 +168,7 @@ impl InFlightOp {
             task,
             effect,
             results: [None; 2],
-            awaited: 0,
+            outstanding_requests: 0,
             is_split: false,
         })
     }
@@ -189,8 +189,8 @@ impl InFlightOp {
             } => transfer_entries(file, transfer),
             other => [Some(single_entry(other)), None],
         };
-        self.awaited = entries.iter().flatten().count() as u8;
-        (entries, self.awaited)
+        self.outstanding_requests = entries.iter().flatten().count() as u8;
+        (entries, self.outstanding_requests)
     }
 
     /// Handles the results once all requests of the step have completed.
@@ -338,7 +338,7 @@ fn sync_entry(file: &OpenFile, flags: types::FsyncFlags) -> Entry {
 }
 
 fn single_entry(task: &mut Task) -> Entry {
-    let here = types::Fd(libc::AT_FDCWD);
+    let cwd = types::Fd(libc::AT_FDCWD);
     match task {
         Task::Open(open) => open.entry(),
         Task::Close { fd, .. } => opcode::Close::new(types::Fd(*fd)).build(),
@@ -352,9 +352,9 @@ fn single_entry(task: &mut Task) -> Entry {
         Task::Truncate { file, length } => opcode::Ftruncate::new(file.fd(), *length).build(),
         Task::Rename {
             from_name, to_name, ..
-        } => opcode::RenameAt::new(here, from_name.as_ptr(), here, to_name.as_ptr()).build(),
-        Task::Remove { name, .. } => opcode::UnlinkAt::new(here, name.as_ptr()).build(),
-        Task::CreateDirectory { name, .. } => opcode::MkDirAt::new(here, name.as_ptr())
+        } => opcode::RenameAt::new(cwd, from_name.as_ptr(), cwd, to_name.as_ptr()).build(),
+        Task::Remove { name, .. } => opcode::UnlinkAt::new(cwd, name.as_ptr()).build(),
+        Task::CreateDirectory { name, .. } => opcode::MkDirAt::new(cwd, name.as_ptr())
             .mode(DIRECTORY_MODE)
             .build(),
         Task::SyncDirectory {
@@ -365,7 +365,7 @@ fn single_entry(task: &mut Task) -> Entry {
             name,
             descriptor: None,
             ..
-        } => opcode::OpenAt::new(here, name.as_ptr())
+        } => opcode::OpenAt::new(cwd, name.as_ptr())
             .flags(libc::O_RDONLY | libc::O_DIRECTORY | libc::O_CLOEXEC)
             .build(),
     }

@@ -50,9 +50,9 @@ pub struct UringDisk {
     non_fua: dsync::NonFuaDevices,
     next_file: u32,
     finished: Vec<Completion>,
-    truncates: bool,
+    supports_truncate: bool,
     /// The error number, if the ring itself has failed.
-    failed: Option<i32>,
+    ring_errno: Option<i32>,
 }
 
 impl UringDisk {
@@ -89,8 +89,8 @@ impl UringDisk {
             non_fua: dsync::NonFuaDevices::default(),
             next_file: 0,
             finished: Vec::new(),
-            truncates: probe.is_supported(opcode::Ftruncate::CODE),
-            failed: None,
+            supports_truncate: probe.is_supported(opcode::Ftruncate::CODE),
+            ring_errno: None,
         })
     }
 
@@ -101,8 +101,8 @@ impl UringDisk {
     /// If the kernel refuses, for example because of the limit on open files.
     pub fn hold(&self, files: &[BorrowedFd<'_>]) -> Result<(), UringUnavailable> {
         let descriptors: Vec<RawFd> = files.iter().map(AsRawFd::as_raw_fd).collect();
-        let held = self.ring.submitter().register_files(&descriptors);
-        held.map_err(|error| {
+        let registration = self.ring.submitter().register_files(&descriptors);
+        registration.map_err(|error| {
             UringUnavailable::from_errno(error.raw_os_error().unwrap_or(libc::EIO))
         })
     }
@@ -115,7 +115,7 @@ impl UringDisk {
             result: Err(error),
             buffer: None,
         };
-        if let Some(errno) = self.failed {
+        if let Some(errno) = self.ring_errno {
             return Err(refuse(DiskError::RingFailed { errno }));
         }
         let effect = self.effect(&operation);
@@ -150,7 +150,7 @@ impl UringDisk {
             Operation::Truncate { file, length } => {
                 let file = self.file(Action::Truncate, file).map_err(refuse)?;
                 // Kernels before 6.9 have no asynchronous truncation.
-                if !self.truncates {
+                if !self.supports_truncate {
                     let result = truncate(&file, length);
                     return Err(Completion {
                         token,
@@ -323,7 +323,7 @@ impl UringDisk {
 
     /// Fails all operations because the ring is unusable. Their memory is leaked, since the kernel may still access it.
     fn fail(&mut self, errno: i32) {
-        self.failed = Some(errno);
+        self.ring_errno = Some(errno);
         self.ready.clear();
         self.pending_requests = 0;
         for op in self.ops.iter_mut().filter_map(Option::take) {
@@ -362,8 +362,8 @@ impl UringDisk {
                 entry.result()
             };
             op.results[part] = Some(result);
-            op.awaited -= 1;
-            if op.awaited == 0 {
+            op.outstanding_requests -= 1;
+            if op.outstanding_requests == 0 {
                 self.complete_step(slot);
             }
         }
@@ -473,17 +473,17 @@ impl AsRawFd for UringDisk {
 impl Drop for UringDisk {
     /// Waits until the kernel no longer uses any buffer, then releases the held files.
     fn drop(&mut self) {
-        while self.pending_requests > 0 && self.failed.is_none() {
+        while self.pending_requests > 0 && self.ring_errno.is_none() {
             self.enter(1);
             while let Some(entry) = self.ring.completion().next() {
                 let slot = entry.user_data() as usize / 2;
                 self.pending_requests = self.pending_requests.saturating_sub(1);
                 if let Some(op) = self.ops.get_mut(slot).and_then(Option::as_mut) {
-                    op.awaited -= 1;
+                    op.outstanding_requests -= 1;
                 }
             }
         }
-        if self.failed.is_none() {
+        if self.ring_errno.is_none() {
             // This call fails harmlessly if no files are registered. Without it, the kernel would release the files only some time
             // after the ring is closed.
             let _ = self.ring.submitter().unregister_files();

@@ -26,7 +26,7 @@ const MAX_LISTED_SUB: i64 = if cfg!(test) { 3 } else { 128 };
 const SUB_BITS: u32 = 7;
 
 /// A stretch that occupies at most this many leaves is measured row by row.
-const FEW_LEAVES: u64 = 3;
+const MAX_SCANNED_LEAVES: u64 = 3;
 
 /// Maximum number of leaves to count. Only huge transactions make a stretch this large.
 const MAX_COUNTED_LEAVES: u64 = 1 << 14;
@@ -78,17 +78,17 @@ impl Stretch {
     pub(super) fn measure(self, view: &impl View) -> Outcome<u64> {
         let (from, to) = (self.start().key(), self.next().start().key());
         let leaves = view.count_leaves(TreeId::Revisions, &from, Some(&to), MAX_COUNTED_LEAVES)?;
-        if leaves > FEW_LEAVES {
+        if leaves > MAX_SCANNED_LEAVES {
             return Ok((leaves - 1) * PAGE_BYTES as u64);
         }
         let mut bytes = 0;
         let mut cursor = view.cursor(TreeId::Revisions);
         let mut entry = cursor.seek(&from)?;
-        while let Some(here) = entry {
-            if *here.key()? >= to[..] {
+        while let Some(current_entry) = entry {
+            if *current_entry.key()? >= to[..] {
                 break;
             }
-            bytes += row_bytes(here.record());
+            bytes += row_bytes(current_entry.record());
             entry = cursor.next()?;
         }
         Ok(bytes)
@@ -275,7 +275,7 @@ fn read_offsets(blob: &[u8]) -> Option<Vec<u32>> {
 /// of the same state of the store.
 #[derive(Debug, Default)]
 pub(crate) struct DeadRowLookup {
-    here: Option<DeadRows>,
+    cached: Option<DeadRows>,
 }
 
 impl DeadRowLookup {
@@ -285,19 +285,19 @@ impl DeadRowLookup {
             return Ok(false);
         };
         let stretch = Stretch::of(revision);
-        if let Some(here) = &self.here
-            && here.stretch == stretch
+        if let Some(cached) = &self.cached
+            && cached.stretch == stretch
         {
-            return Ok(here.contains(revision));
+            return Ok(cached.contains(revision));
         }
-        let here = match view.get(TreeId::Dead, &stretch.key())? {
+        let cached = match view.get(TreeId::Dead, &stretch.key())? {
             Some(record) => DeadRows::decode(stretch, record)?,
             None => DeadRows {
                 stretch,
                 ..DeadRows::default()
             },
         };
-        Ok(self.here.insert(here).contains(revision))
+        Ok(self.cached.insert(cached).contains(revision))
     }
 }
 
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn small_and_large_stretches_are_measured_correctly() {
         let mut store = Store::in_memory(StoreOptions::default());
-        let (thin, thick) = (Stretch(3), Stretch(4));
+        let (small_stretch, large_stretch) = (Stretch(3), Stretch(4));
         let mut put = |stretch: Stretch, value: usize| {
             for main in 0..STRETCH {
                 let key = Revision::new(stretch.start().main + main, 0).key();
@@ -350,12 +350,12 @@ mod tests {
                     .unwrap();
             }
         };
-        put(thin, 60);
-        put(thick, 3960);
-        put(thick.next(), 60);
+        put(small_stretch, 60);
+        put(large_stretch, 3960);
+        put(large_stretch.next(), 60);
         let rows = STRETCH.unsigned_abs();
-        assert_eq!(thin.measure(&store).unwrap(), rows * 100);
-        let bytes = thick.measure(&store).unwrap();
+        assert_eq!(small_stretch.measure(&store).unwrap(), rows * 100);
+        let bytes = large_stretch.measure(&store).unwrap();
         assert!(
             bytes.abs_diff(rows * 4000) <= 2 * PAGE_BYTES as u64,
             "inaccurate size: {bytes} bytes"

@@ -22,7 +22,7 @@ use super::state::{CompactionProgress, State};
 use crate::btree::{TreeId, View};
 use crate::pages::Outcome;
 use crate::rows::{Budget, Step, Writer};
-use superseded::Superseded;
+use superseded::SupersededScan;
 use sweep::Sweep;
 
 /// How many of the dead rows a compaction removes.
@@ -42,7 +42,7 @@ pub struct CompactTask {
     progress: Option<CompactionProgress>,
     /// The progress as last saved in the store.
     saved: Option<CompactionProgress>,
-    superseded: Superseded,
+    superseded: SupersededScan,
     sweep: Sweep,
     /// Changes discarded since the last call of `take_compacted_count`.
     compacted_count: u64,
@@ -95,7 +95,7 @@ impl CompactTask {
             None => {
                 let progress = CompactionProgress::load(store)?;
                 self.saved = Some(progress);
-                self.superseded = Superseded::from(progress.next);
+                self.superseded = SupersededScan::from(progress.next);
                 progress
             }
         };
@@ -127,7 +127,7 @@ impl CompactTask {
                 // until now.
                 progress.target = compacted;
                 progress.next = Revision::new(progress.finished.max(0), 0);
-                self.superseded = Superseded::from(progress.next);
+                self.superseded = SupersededScan::from(progress.next);
                 // The scan will add dead rows, which makes the sweep's cached list stale.
                 self.sweep = Sweep::default();
             }
@@ -141,7 +141,7 @@ impl CompactTask {
             if self.superseded.reached_target() {
                 progress.finished = progress.target;
             }
-            self.superseded = Superseded::from(progress.next);
+            self.superseded = SupersededScan::from(progress.next);
         }
     }
 }

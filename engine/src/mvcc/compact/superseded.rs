@@ -14,7 +14,7 @@ use super::dead_rows::{DeadRows, Stretch, can_be_listed, row_bytes};
 use crate::btree::{Record, TreeId, View};
 use crate::mvcc::history::{changed_key, decode_revision_row, stored_key_row};
 use crate::mvcc::pieces::{next_change, remove_change, seek_change};
-use crate::mvcc::prefetch::{also_missing, collect_faults};
+use crate::mvcc::prefetch::{add_prefetch_faults, collect_faults};
 use crate::mvcc::revision_row::{ChangeKind, RevisionRow};
 use crate::mvcc::{Revision, key_metadata};
 use crate::pages::{Outcome, PAGE_BYTES, PageAccessError};
@@ -22,7 +22,7 @@ use crate::rows::{Writer, bad_record};
 use std::collections::BTreeMap;
 
 /// Changes read per batch. Batches are needed because the tree cannot be modified while a cursor is open.
-const BATCH: usize = 128;
+const BATCH_CHANGES: usize = 128;
 
 /// The number of obsolete rows to collect before recording them. A higher number means that each list of dead rows is rewritten
 /// less often.
@@ -50,7 +50,7 @@ struct Change {
 
 /// A change to be discarded.
 #[derive(Clone, Copy, Debug)]
-struct Obsolete {
+struct ObsoleteChange {
     /// Approximate size of its row.
     bytes: u64,
     /// Whether to remove it immediately instead of waiting for the sweep.
@@ -58,7 +58,7 @@ struct Obsolete {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Superseded {
+pub(super) struct SupersededScan {
     /// The first revision that has not been processed.
     next: Revision,
     /// The current batch of changes.
@@ -69,14 +69,14 @@ pub(super) struct Superseded {
     /// Whether collecting has ended, so that `obsolete` can be recorded.
     is_full: bool,
     /// Obsolete changes that are neither listed nor removed yet.
-    obsolete: BTreeMap<Revision, Obsolete>,
+    obsolete: BTreeMap<Revision, ObsoleteChange>,
     /// Listed changes that must also be removed immediately.
     removals: Vec<Revision>,
     /// The number of obsolete changes found.
     count: u64,
 }
 
-impl From<Revision> for Superseded {
+impl From<Revision> for SupersededScan {
     /// Starts a scan at this revision.
     fn from(next: Revision) -> Self {
         Self {
@@ -86,7 +86,7 @@ impl From<Revision> for Superseded {
     }
 }
 
-impl Superseded {
+impl SupersededScan {
     /// The first revision that has not been scanned.
     pub(super) fn next(&self) -> Revision {
         self.next
@@ -141,7 +141,7 @@ impl Superseded {
             let Some(revision) = Revision::from_key(key) else {
                 return bad_record(TreeId::Revisions, key, "the key is not a revision");
             };
-            if revision.main > target || self.changes.len() == BATCH {
+            if revision.main > target || self.changes.len() == BATCH_CHANGES {
                 break;
             }
             let change = decode_revision_row(revision, record)?;
@@ -207,7 +207,7 @@ impl Superseded {
                 let remove_now = obsolete.main == target || bytes > LARGE_ROW;
                 let known = self
                     .obsolete
-                    .insert(obsolete, Obsolete { bytes, remove_now });
+                    .insert(obsolete, ObsoleteChange { bytes, remove_now });
                 self.count += u64::from(known.is_none());
             }
             self.next = Revision::new(revision.main, revision.sub + 1);
@@ -276,7 +276,7 @@ impl Superseded {
 
     /// Extends `error` with the missing pages for the rest of the batch.
     fn with_pages_of_batch(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
-        also_missing(error, |faults| {
+        add_prefetch_faults(error, |faults| {
             for change in self.changes.iter().skip(self.changes_done) {
                 if let Some(previous) = change.previous.filter(|_| !change.is_put) {
                     collect_faults(view, TreeId::Revisions, &previous.key(), faults);

@@ -6,19 +6,19 @@ use super::{Budget, Step, SweepMode};
 use crate::btree::{TreeId, View};
 use crate::mvcc::Revision;
 use crate::mvcc::pieces::remove_change;
-use crate::mvcc::prefetch::{also_missing, collect_faults};
+use crate::mvcc::prefetch::{add_prefetch_faults, collect_faults};
 use crate::pages::{Outcome, PageAccessError};
 use crate::rows::Writer;
 
 /// After a page fault, this many of the following dead rows are checked for further missing pages.
-const ROWS_AHEAD: usize = 256;
+const PREFETCH_ROWS: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// The first stretch that has not been examined.
     next: Stretch,
     /// The stretch whose dead rows are being removed.
-    current: Option<Current>,
+    current: Option<StretchRemoval>,
     /// Whether this is the second pass, which also sweeps stretches that are mostly live.
     is_full_sweep: bool,
     /// Whether a stretch was skipped, so that dead rows remain.
@@ -26,10 +26,10 @@ pub(super) struct Sweep {
 }
 
 #[derive(Debug)]
-struct Current {
+struct StretchRemoval {
     stretch: Stretch,
     rows: Vec<Revision>,
-    done: usize,
+    removed_count: usize,
 }
 
 /// The result of searching for a stretch to sweep.
@@ -110,34 +110,38 @@ impl Sweep {
                 return Ok(());
             }
         }
-        self.current = Some(Current {
+        self.current = Some(StretchRemoval {
             stretch,
             rows: dead.revisions(),
-            done: 0,
+            removed_count: 0,
         });
         Ok(())
     }
 }
 
-impl Current {
+impl StretchRemoval {
     /// Removes the dead rows, then their list. Returns false if the budget ran out first.
     fn remove<W: Writer>(&mut self, store: &mut W, budget: &mut Budget) -> Outcome<bool> {
-        while let Some(revision) = self.rows.get(self.done) {
+        while let Some(revision) = self.rows.get(self.removed_count) {
             if !budget.take() {
                 return Ok(false);
             }
             let removed = remove_change(store, *revision);
-            removed.map_err(|error| self.with_pages_ahead(store, error))?;
-            self.done += 1;
+            removed.map_err(|error| self.with_page_prefetch(store, error))?;
+            self.removed_count += 1;
         }
         store.remove(TreeId::Dead, &self.stretch.key())?;
         Ok(true)
     }
 
-    fn with_pages_ahead(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
-        also_missing(error, |faults| {
-            let ahead = self.rows.iter().skip(self.done + 1).take(ROWS_AHEAD);
-            for revision in ahead.step_by(4) {
+    fn with_page_prefetch(&self, view: &impl View, error: PageAccessError) -> PageAccessError {
+        add_prefetch_faults(error, |faults| {
+            let next_rows = self
+                .rows
+                .iter()
+                .skip(self.removed_count + 1)
+                .take(PREFETCH_ROWS);
+            for revision in next_rows.step_by(4) {
                 collect_faults(view, TreeId::Revisions, &revision.key(), faults);
             }
         })

@@ -59,7 +59,7 @@ pub(super) struct Member {
     index: u64,
 }
 
-type View_<'a> = FaultyView<'a, ReadView<'a>>;
+type FaultyReadView<'a> = FaultyView<'a, ReadView<'a>>;
 
 impl Member {
     pub(super) fn new(seed: u64, conditions: Conditions) -> Self {
@@ -282,7 +282,7 @@ impl Member {
     /// Runs a read to completion, with a new view for each slice.
     fn read<T>(
         &mut self,
-        mut step: impl FnMut(&View_<'_>, &mut Budget) -> Outcome<Step<T>>,
+        mut step: impl FnMut(&FaultyReadView<'_>, &mut Budget) -> Outcome<Step<T>>,
     ) -> Result<T, Refusal> {
         let (reader, faults) = (&self.reader, &self.faults);
         Self::finish(&mut self.random, self.conditions, |budget| {

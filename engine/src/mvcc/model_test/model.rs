@@ -268,8 +268,9 @@ impl Model {
         for change in &before {
             newest.insert(change.key.clone(), change.clone());
         }
-        let stays = |change: &&HistoryEntry| change.pair.is_none() && change.main == revision;
-        self.kept_tombstones = newest.values().filter(stays).count();
+        let is_kept_tombstone =
+            |change: &&HistoryEntry| change.pair.is_none() && change.main == revision;
+        self.kept_tombstones = newest.values().filter(is_kept_tombstone).count();
         self.history = after;
         self.base = before;
         self.base.retain(|change| change.is_in(&kept));
