@@ -174,7 +174,7 @@ impl Pool {
     ) -> Bytes {
         let mut charge = self.charge();
         charge.set_exactly(bytes);
-        Bytes::from_owner(Counted {
+        Bytes::from_owner(ChargedBuffer {
             buffer,
             _charge: charge,
         })
@@ -218,12 +218,12 @@ impl Drop for Charge {
     }
 }
 
-struct Counted<B> {
+struct ChargedBuffer<B> {
     buffer: B,
     _charge: Charge,
 }
 
-impl<B: AsRef<[u8]>> AsRef<[u8]> for Counted<B> {
+impl<B: AsRef<[u8]>> AsRef<[u8]> for ChargedBuffer<B> {
     fn as_ref(&self) -> &[u8] {
         self.buffer.as_ref()
     }

@@ -62,7 +62,7 @@ impl Console {
             // The redirect target is relative, so that it also works behind a reverse proxy with a path prefix.
             Response::empty(307).with("Location", ROOT.trim_start_matches('/'))
         };
-        Some(Self::secured(response))
+        Some(Self::with_security_headers(response))
     }
 
     /// An error in the format of the JSON gateway.
@@ -71,7 +71,7 @@ impl Console {
     }
 
     /// Adds the security headers. CORS headers are never added: `--cors` does not apply to the console.
-    pub(crate) fn secured(response: Response) -> Response {
+    pub(crate) fn with_security_headers(response: Response) -> Response {
         let headers = HEADERS.into_iter();
         headers.fold(response, |response, (name, value)| {
             response.with(name, value)

@@ -11,7 +11,7 @@ macro_rules! bugs {
         }
 
         #[cfg(feature = "simulation")]
-        const NAMED: &[(&str, Bug)] = &[$(($name, Bug::$bug),)*];
+        const BUGS_BY_NAME: &[(&str, Bug)] = &[$(($name, Bug::$bug),)*];
     };
 }
 
@@ -70,14 +70,14 @@ thread_local! {
 /// The names of the bugs that this build can enable.
 #[cfg(feature = "simulation")]
 pub fn planted_bugs() -> impl Iterator<Item = &'static str> {
-    let names = NAMED.iter().map(|(name, _)| *name);
+    let names = BUGS_BY_NAME.iter().map(|(name, _)| *name);
     names.filter(|_| cfg!(debug_assertions))
 }
 
 /// Enables the bug with this name on the current thread. Any other name disables all bugs.
 #[cfg(feature = "simulation")]
 pub fn plant_bug(name: &str) {
-    let found = NAMED.iter().find(|(known, _)| *known == name);
+    let found = BUGS_BY_NAME.iter().find(|(known, _)| *known == name);
     PLANTED.set(found.map(|(_, bug)| *bug));
 }
 

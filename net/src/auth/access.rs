@@ -31,9 +31,9 @@ pub(crate) enum Proposer<'a> {
 #[derive(Debug)]
 pub(crate) struct Access {
     pub(crate) authentication: Arc<Authentication>,
-    permits: RefCell<PermissionCache>,
+    permission_cache: RefCell<PermissionCache>,
     /// Verified JWTs, cached because checking a signature costs more than the rest of a request.
-    verified: RefCell<HashMap<Vec<u8>, CallerIdentity>>,
+    verified_jwts: RefCell<HashMap<Vec<u8>, CallerIdentity>>,
     /// The generation of the JWT keys that verified the cached tokens.
     key_generation: Cell<u64>,
 }
@@ -42,8 +42,8 @@ impl Access {
     pub(crate) fn new(authentication: Arc<Authentication>) -> Self {
         Access {
             authentication,
-            permits: RefCell::default(),
-            verified: RefCell::default(),
+            permission_cache: RefCell::default(),
+            verified_jwts: RefCell::default(),
             key_generation: Cell::default(),
         }
     }
@@ -62,9 +62,9 @@ impl Access {
             return self.authentication.identify(&credentials, state);
         };
         if self.key_generation.replace(key_generation) != key_generation {
-            self.verified.borrow_mut().clear();
+            self.verified_jwts.borrow_mut().clear();
         }
-        if let Some(known) = self.verified.borrow().get(token)
+        if let Some(known) = self.verified_jwts.borrow().get(token)
             && known
                 .expires_at
                 .is_none_or(|expires_at| SystemTime::now() < expires_at)
@@ -72,11 +72,11 @@ impl Access {
             return Ok(known.clone());
         }
         let identity = self.authentication.identify(&credentials, state)?;
-        let mut verified = self.verified.borrow_mut();
-        if verified.len() >= MAX_CACHED_TOKENS {
-            verified.clear();
+        let mut verified_jwts = self.verified_jwts.borrow_mut();
+        if verified_jwts.len() >= MAX_CACHED_TOKENS {
+            verified_jwts.clear();
         }
-        verified.insert(token.to_vec(), identity.clone());
+        verified_jwts.insert(token.to_vec(), identity.clone());
         Ok(identity)
     }
 
@@ -107,8 +107,8 @@ impl Access {
             user: &identity.user,
             revision: identity.revision,
         };
-        let permits = &mut self.permits.borrow_mut();
-        check.step(view, permits, &state, &caller, needs, budget)
+        let permission_cache = &mut self.permission_cache.borrow_mut();
+        check.step(view, permission_cache, &state, &caller, needs, budget)
     }
 
     /// Checks a short list of permissions in one step. Returns the refusal, if any.
@@ -145,9 +145,19 @@ impl Access {
             user: &identity.user,
             revision: identity.revision,
         };
-        let (permits, budget) = (&mut self.permits.borrow_mut(), &mut Budget::unlimited());
+        let (permission_cache, budget) = (
+            &mut self.permission_cache.borrow_mut(),
+            &mut Budget::unlimited(),
+        );
         let mut check = PermissionCheck::default();
-        let step = check.step(view, permits, &state, &caller, &[Need::Root], budget)?;
+        let step = check.step(
+            view,
+            permission_cache,
+            &state,
+            &caller,
+            &[Need::Root],
+            budget,
+        )?;
         Ok(match step {
             Step::Refused(refusal) => Some(refusal),
             Step::Done(()) | Step::Yield => None,

@@ -1,7 +1,7 @@
 //! The authentication state that all reactors share: the tokens and the password hashing thread.
 
 use super::credentials::CallCredentials;
-use super::hashing::{Busy, Hashing};
+use super::hashing::{Busy, HashingThread};
 use super::jwt::{JwtError, JwtTokens};
 use super::simple::SimpleTokens;
 use reeve_engine::auth::{AuthRefusal, AuthState, Secret, TokenChange};
@@ -94,7 +94,7 @@ pub(crate) struct CallerIdentity {
 #[derive(Debug)]
 pub(crate) struct Authentication {
     tokens: Tokens,
-    hashing: Hashing,
+    hashing: HashingThread,
     cost: u32,
 }
 
@@ -109,7 +109,7 @@ impl Authentication {
             TokenOptions::Jwt(options) => Tokens::Jwt(Box::new(JwtTokens::open(options)?)),
             TokenOptions::None => Tokens::None,
         };
-        let hashing = Hashing::start().map_err(JwtError::Thread)?;
+        let hashing = HashingThread::start().map_err(JwtError::Thread)?;
         Ok(Authentication {
             tokens,
             hashing,

@@ -26,7 +26,7 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// A handle to the hashing thread, which exits when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Hashing(Arc<StopOnDrop>);
+pub(crate) struct HashingThread(Arc<StopOnDrop>);
 
 struct StopOnDrop(Arc<SharedQueue>);
 
@@ -87,19 +87,19 @@ impl Queue {
     }
 }
 
-impl std::fmt::Debug for Hashing {
+impl std::fmt::Debug for HashingThread {
     fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         to.write_str("Hashing")
     }
 }
 
-impl Hashing {
+impl HashingThread {
     /// Starts the thread.
     pub(crate) fn start() -> std::io::Result<Self> {
         let shared = Arc::<SharedQueue>::default();
         #[cfg(feature = "simulation")]
         if crate::simulation::host().is_some() {
-            return Ok(Hashing(Arc::new(StopOnDrop(shared))));
+            return Ok(HashingThread(Arc::new(StopOnDrop(shared))));
         }
         let for_thread = Arc::clone(&shared);
         std::thread::Builder::new()
@@ -109,7 +109,7 @@ impl Hashing {
                 let _ = rustix::process::nice(NICENESS);
                 serve(&for_thread);
             })?;
-        Ok(Hashing(Arc::new(StopOnDrop(shared))))
+        Ok(HashingThread(Arc::new(StopOnDrop(shared))))
     }
 
     /// Runs `work` on the thread, in the queue of `user`. The job is skipped if the future is dropped before it starts.
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_jobs_delays_only_its_own_user() {
-        let hashing = Hashing::start().unwrap();
+        let hashing = HashingThread::start().unwrap();
         let (go, gate) = mpsc::channel::<()>();
         let done = Arc::new(Mutex::new(Vec::new()));
         let record = |name: &'static str| {

@@ -65,18 +65,18 @@ impl Keys {
     /// The files are unreadable or invalid.
     pub(super) fn open(files: KeyFiles) -> Result<Arc<Self>, JwtError> {
         let (keys, mut reloader) = Reloader::begin(files)?;
-        let used = Arc::downgrade(&keys);
+        let weak_keys = Arc::downgrade(&keys);
         let poll = move || {
             loop {
                 thread::sleep(POLL_INTERVAL);
-                let Some(keys) = Weak::upgrade(&used) else {
+                let Some(keys) = Weak::upgrade(&weak_keys) else {
                     return;
                 };
                 reloader.poll(&keys);
             }
         };
-        let named = thread::Builder::new().name("jwt-keys".to_owned());
-        named.spawn(poll).map_err(JwtError::Thread)?;
+        let builder = thread::Builder::new().name("jwt-keys".to_owned());
+        builder.spawn(poll).map_err(JwtError::Thread)?;
         Ok(keys)
     }
 

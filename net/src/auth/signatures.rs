@@ -57,10 +57,14 @@ impl Signatures {
     /// Parses the keys from the contents of their files.
     pub(super) fn new(method: &str, public: File<'_>, private: File<'_>) -> Result<Self, KeyError> {
         let scheme: Box<dyn Scheme> = match method {
-            "HS256" => shared(hmac::HMAC_SHA256, private)?,
-            "HS384" => shared(hmac::HMAC_SHA384, private)?,
-            "HS512" => shared(hmac::HMAC_SHA512, private)?,
-            _ => Box::new(Asymmetric::new(Algorithm::named(method)?, public, private)?),
+            "HS256" => hmac_scheme(hmac::HMAC_SHA256, private)?,
+            "HS384" => hmac_scheme(hmac::HMAC_SHA384, private)?,
+            "HS512" => hmac_scheme(hmac::HMAC_SHA512, private)?,
+            _ => Box::new(Asymmetric::new(
+                Algorithm::from_name(method)?,
+                public,
+                private,
+            )?),
         };
         Ok(Signatures {
             method: method.to_owned(),
@@ -93,18 +97,21 @@ fn unusable(which: &'static str, why: &str) -> KeyError {
 
 /// Chooses the verification key from the configured public key and the one derived from the private key. If both exist, they must
 /// be equal.
-fn verification_key<T: PartialEq>(given: Option<T>, own: Option<T>) -> Result<T, KeyError> {
-    match (given, own) {
+fn verification_key<T: PartialEq>(
+    configured_key: Option<T>,
+    own: Option<T>,
+) -> Result<T, KeyError> {
+    match (configured_key, own) {
         (None, None) => Err(KeyError::Missing),
         (Some(key), None) | (None, Some(key)) => Ok(key),
-        (Some(given), Some(own)) if given == own => Ok(own),
+        (Some(configured_key), Some(own)) if configured_key == own => Ok(own),
         _ => Err(KeyError::Mismatch),
     }
 }
 
 struct HmacScheme(hmac::Key);
 
-fn shared(algorithm: hmac::Algorithm, private: File<'_>) -> Result<Box<dyn Scheme>, KeyError> {
+fn hmac_scheme(algorithm: hmac::Algorithm, private: File<'_>) -> Result<Box<dyn Scheme>, KeyError> {
     // As in etcd, the secret is the raw content of the file.
     let key = private.filter(|key| !key.0.is_empty());
     let key = key.ok_or(KeyError::Missing)?;
@@ -123,18 +130,18 @@ impl Scheme for HmacScheme {
 
 /// How a public-key algorithm signs.
 #[derive(Clone, Copy)]
-enum Signing {
+enum SigningKind {
     Rsa(&'static dyn RsaEncoding),
     Ecdsa(&'static EcdsaSigningAlgorithm),
     Ed25519,
 }
 
 #[derive(Clone, Copy)]
-struct Algorithm(Signing, &'static dyn VerificationAlgorithm);
+struct Algorithm(SigningKind, &'static dyn VerificationAlgorithm);
 
 impl Algorithm {
-    fn named(method: &str) -> Result<Self, KeyError> {
-        use Signing::{Ecdsa, Ed25519, Rsa};
+    fn from_name(method: &str) -> Result<Self, KeyError> {
+        use SigningKind::{Ecdsa, Ed25519, Rsa};
         use signature::*;
         Ok(match method {
             "RS256" => Algorithm(Rsa(&RSA_PKCS1_SHA256), &RSA_PKCS1_2048_8192_SHA256),
@@ -162,9 +169,9 @@ impl Algorithm {
 
     fn wrong_key(self, which: &'static str) -> KeyError {
         let expected = match self.0 {
-            Signing::Rsa(_) => "an RSA key of 2048 to 8192 bits",
-            Signing::Ecdsa(_) => "an ECDSA key on the curve of the signing method",
-            Signing::Ed25519 => "an Ed25519 key",
+            SigningKind::Rsa(_) => "an RSA key of 2048 to 8192 bits",
+            SigningKind::Ecdsa(_) => "an ECDSA key on the curve of the signing method",
+            SigningKind::Ed25519 => "an Ed25519 key",
         };
         unusable(which, &format!("it is not {expected}"))
     }
@@ -179,13 +186,13 @@ impl Algorithm {
         }
         let der = block.der.unwrap_or_default();
         let key = match self.0 {
-            Signing::Rsa(padding) => RsaKeyPair::from_pkcs8(&der)
+            SigningKind::Rsa(padding) => RsaKeyPair::from_pkcs8(&der)
                 .or_else(|_| RsaKeyPair::from_der(&der))
                 .map(|pair| PrivateKey::Rsa(pair, padding)),
-            Signing::Ecdsa(curve) => {
+            SigningKind::Ecdsa(curve) => {
                 EcdsaKeyPair::from_private_key_der(curve, &der).map(PrivateKey::Ecdsa)
             }
-            Signing::Ed25519 => {
+            SigningKind::Ed25519 => {
                 Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der).map(PrivateKey::Ed25519)
             }
         };
@@ -196,11 +203,11 @@ impl Algorithm {
     fn public_key(self, file: &[u8]) -> Result<Vec<u8>, KeyError> {
         let raw_key = |der: Vec<u8>| {
             let info = SubjectPublicKeyInfo::from_der(&der).map(|(_, info)| info);
-            let certified = || {
+            let from_certificate = || {
                 X509Certificate::from_der(&der)
                     .map(|(_, parsed)| parsed.tbs_certificate.subject_pki)
             };
-            match info.or_else(|_| certified()) {
+            match info.or_else(|_| from_certificate()) {
                 Ok(info) => Some((info.raw.to_vec(), info.subject_public_key.data.to_vec())),
                 Err(_) => RSAPublicKey::from_der(&der)
                     .is_ok()
@@ -215,7 +222,7 @@ impl Algorithm {
             .ok_or_else(|| unusable(PUBLIC, "failed to find any PEM public key or certificate"))?;
         // Check the key's type and size now; otherwise every token would be rejected later.
         let has_valid_size = match (self.0, RSAPublicKey::from_der(&raw)) {
-            (Signing::Rsa(_), Ok((_, key))) => (2048..=8192).contains(&key.key_size()),
+            (SigningKind::Rsa(_), Ok((_, key))) => (2048..=8192).contains(&key.key_size()),
             _ => true,
         };
         if !has_valid_size || ParsedPublicKey::new(self.1, encoded).is_err() {
@@ -251,10 +258,10 @@ impl Asymmetric {
         let private = private
             .map(|file| algorithm.private_key(&file.0))
             .transpose()?;
-        let given = public
+        let configured_key = public
             .map(|file| algorithm.public_key(&file.0))
             .transpose()?;
-        let raw = verification_key(given, private.as_ref().map(PrivateKey::public_key))?;
+        let raw = verification_key(configured_key, private.as_ref().map(PrivateKey::public_key))?;
         let public =
             ParsedPublicKey::new(algorithm.1, raw).map_err(|_| algorithm.wrong_key(PUBLIC))?;
         Ok(Asymmetric { private, public })

@@ -10,7 +10,7 @@ use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 /// The number of random letters in a token, about 91 bits.
-const LETTERS: usize = 16;
+const TOKEN_LETTERS: usize = 16;
 
 const ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
@@ -23,7 +23,7 @@ pub(crate) struct SimpleTokens {
     lifetime: Duration,
     /// The origin of the millisecond timestamps.
     start: Instant,
-    known: RwLock<TokenTable>,
+    table: RwLock<TokenTable>,
 }
 
 #[derive(Default)]
@@ -53,20 +53,20 @@ impl SimpleTokens {
         SimpleTokens {
             lifetime,
             start: Instant::now(),
-            known: RwLock::default(),
+            table: RwLock::default(),
         }
     }
 
     /// Generates the random part of a new token.
     pub(crate) fn generate_token_prefix() -> Result<Secret<String>, getrandom::Error> {
-        let mut letters = String::with_capacity(LETTERS);
-        while letters.len() < LETTERS {
-            let mut bytes = [0; 2 * LETTERS];
+        let mut letters = String::with_capacity(TOKEN_LETTERS);
+        while letters.len() < TOKEN_LETTERS {
+            let mut bytes = [0; 2 * TOKEN_LETTERS];
             getrandom::fill(&mut bytes)?;
             // Reject bytes above the largest multiple of 52, to avoid modulo bias.
             let unbiased = bytes.iter().filter(|byte| **byte < 4 * 52);
             let drawn = unbiased.map(|byte| char::from(ALPHABET[usize::from(byte % 52)]));
-            letters.extend(drawn.take(LETTERS - letters.len()));
+            letters.extend(drawn.take(TOKEN_LETTERS - letters.len()));
         }
         Ok(Secret(letters))
     }
@@ -81,8 +81,8 @@ impl SimpleTokens {
 
     /// Returns the user of a valid token, and extends the token's lifetime.
     pub(crate) fn user_of(&self, token: &str, now: Instant) -> Option<Vec<u8>> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        let token = known.by_token.get(token)?;
+        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        let token = table.by_token.get(token)?;
         let now = self.milliseconds(now);
         if token.expires_at.load(Ordering::Relaxed) < now {
             return None;
@@ -96,21 +96,21 @@ impl SimpleTokens {
     /// Issues or revokes tokens.
     pub(crate) fn apply(&self, change: TokenChange, now: Instant) {
         let now = self.milliseconds(now);
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
         match change {
             TokenChange::Issued { user, token } => {
-                if known.by_token.len() >= MIN_SWEEP_SIZE.max(2 * known.size_after_sweep) {
-                    known
+                if table.by_token.len() >= MIN_SWEEP_SIZE.max(2 * table.size_after_sweep) {
+                    table
                         .by_token
                         .retain(|_, token| token.expires_at.load(Ordering::Relaxed) >= now);
-                    known.size_after_sweep = known.by_token.len();
+                    table.size_after_sweep = table.by_token.len();
                 }
                 let expires_at = AtomicU64::new(self.expiry_from(now));
-                known.by_token.insert(token.0, Token { user, expires_at });
+                table.by_token.insert(token.0, Token { user, expires_at });
             }
             TokenChange::RevokedOf(_) if is_planted(Bug::TokenSurvivesPasswordChange) => {}
-            TokenChange::RevokedOf(user) => known.by_token.retain(|_, token| token.user != user),
-            TokenChange::AllRevoked => known.by_token.clear(),
+            TokenChange::RevokedOf(user) => table.by_token.retain(|_, token| token.user != user),
+            TokenChange::AllRevoked => table.by_token.clear(),
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
             let now = tokens.start + Duration::from_millis(number);
             tokens.apply(issued("ann", &format!("t.{number}")), now);
         }
-        assert!(tokens.known.read().unwrap().by_token.len() <= 3 * MIN_SWEEP_SIZE);
+        assert!(tokens.table.read().unwrap().by_token.len() <= 3 * MIN_SWEEP_SIZE);
     }
 
     #[test]
@@ -180,7 +180,7 @@ mod tests {
             SimpleTokens::generate_token_prefix().unwrap(),
         );
         assert!(one != other);
-        assert!(one.0.len() == LETTERS && one.0.bytes().all(|byte| ALPHABET.contains(&byte)));
+        assert!(one.0.len() == TOKEN_LETTERS && one.0.bytes().all(|byte| ALPHABET.contains(&byte)));
         assert_eq!(SimpleTokens::index_of("abc.77"), Some(77));
         for token in [
             "",

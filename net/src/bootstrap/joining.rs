@@ -58,7 +58,7 @@ pub(super) fn join(
         return Err(format!(
             "the members at {} run etcd, and Reeve cannot join an etcd cluster: start a new cluster and copy the keys to it \
              (etcdctl make-mirror)",
-            texts(&urls).join(",")
+            url_strings(&urls).join(",")
         ));
     }
     check_versions(&client, &remote, own)?;
@@ -163,7 +163,7 @@ fn find_own(
     for member in existing {
         let matching = listed
             .iter()
-            .find(|(_, urls)| urls_equivalent(&member.peer_urls, &texts(urls)));
+            .find(|(_, urls)| urls_equivalent(&member.peer_urls, &url_strings(urls)));
         let Some((name, _)) = matching else {
             return Err(format!(
                 "PeerURLs: no match found for existing member ({:x}, [{}])",
@@ -184,7 +184,7 @@ fn find_own(
 fn as_record((name, urls): (&String, &Vec<Url>)) -> MemberRecord {
     MemberRecord {
         name: name.clone(),
-        peer_urls: texts(urls),
+        peer_urls: url_strings(urls),
         ..MemberRecord::default()
     }
 }
@@ -233,7 +233,7 @@ fn major_minor(version: &str) -> Option<(u64, u64)> {
 }
 
 /// Formats URLs as they are advertised to peers.
-pub(super) fn texts(urls: &[Url]) -> Vec<String> {
+pub(super) fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }
 
@@ -307,7 +307,7 @@ mod tests {
             ("a", "http://127.0.0.1:3"),
             ("c", "http://127.0.0.1:2"),
         ]);
-        let urls = texts(&remote_urls(&listed, "a"));
+        let urls = url_strings(&remote_urls(&listed, "a"));
         assert_eq!(urls, ["http://127.0.0.1:2", "http://127.0.0.1:9"]);
     }
 

@@ -22,14 +22,14 @@ pub use record::RecordError;
 
 pub(crate) use command_format::command_format;
 pub(crate) use discovery::find_by_srv;
-pub(crate) use publication::{publish, regain_vote};
+pub(crate) use publication::{publish, request_promotion};
 pub(crate) use rebuild::{check_no_pending_rebuild, finish_interrupted};
 
 use crate::config::{ClusterState, Config, Url, urls_equivalent};
 use crate::storage::{FatalError, REBUILD, has_wal};
 use crate::tls::Credentials;
 use difference::difference;
-use joining::{FetchError, RemoteCluster, texts};
+use joining::{FetchError, RemoteCluster, url_strings};
 use reeve_engine::disk::{Access, FileDisk};
 use reeve_engine::wal::{Identity, Wal};
 use reeve_node::{MemberRecord, identity};
@@ -129,7 +129,10 @@ impl Bootstrap {
             && own.is_some_and(|own| {
                 let token = &config.initial_cluster_token;
                 self.member == identity::bootstrap_member_id(&own.peer_urls, token)
-                    && urls_equivalent(&own.peer_urls, &texts(&config.initial_advertise_peer_urls))
+                    && urls_equivalent(
+                        &own.peer_urls,
+                        &url_strings(&config.initial_advertise_peer_urls),
+                    )
             })
     }
 
@@ -352,7 +355,7 @@ impl Bootstrap {
 /// The initial member records of a new cluster, which are identical on all members.
 fn founders(members: &BTreeMap<String, Vec<Url>>, token: &str) -> Vec<MemberRecord> {
     let founder = |(name, urls): (&String, &Vec<Url>)| {
-        let peer_urls = texts(urls);
+        let peer_urls = url_strings(urls);
         MemberRecord {
             name: name.clone(),
             peer_urls: peer_urls.clone(),

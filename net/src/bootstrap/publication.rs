@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Publishes the attributes, retrying until they are applied.
 pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
-    let client_urls = texts(&config.advertise_client_urls);
+    let client_urls = url_strings(&config.advertise_client_urls);
     let joined = client_urls.join("\n");
     let body = Body::MemberAttributes(MemberAttributes {
         member: handle.identity.member,
@@ -47,7 +47,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
         };
         if failure == Failure::Refused(Refusal::MemberNotFound) {
             // The cluster was bootstrapped by an early release that stored no member records.
-            let peer_urls = texts(&config.initial_advertise_peer_urls);
+            let peer_urls = url_strings(&config.initial_advertise_peer_urls);
             let update = MemberAction::Update { peer_urls };
             if handle
                 .change_member(handle.identity.member, update)
@@ -71,7 +71,7 @@ pub(crate) async fn publish(handle: &SequencerHandle, config: &Config) {
 const PROMOTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Promotes a rebuilt member back to a voter once it has caught up.
-pub(crate) async fn regain_vote(handle: Rc<SequencerHandle>, cluster: Rc<Cluster>) {
+pub(crate) async fn request_promotion(handle: Rc<SequencerHandle>, cluster: Rc<Cluster>) {
     let own = handle.identity.member;
     while handle.published.is_learner() {
         if handle.published.check_serving().is_err() {
@@ -96,6 +96,6 @@ pub(crate) async fn regain_vote(handle: Rc<SequencerHandle>, cluster: Rc<Cluster
     }
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(Url::to_string).collect()
 }

@@ -115,19 +115,22 @@ impl Bootstrap {
     }
 
     fn read(path: &Path) -> Result<Option<Self>, RecordError> {
-        let shown = || path.display().to_string();
+        let display_path = || path.display().to_string();
         let text = match std::fs::read(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(source) => {
                 return Err(RecordError::Disk {
-                    path: shown(),
+                    path: display_path(),
                     source,
                 });
             }
         };
         let read = Self::from_text(&text);
-        let read = read.map_err(|why| RecordError::Unreadable { path: shown(), why });
+        let read = read.map_err(|why| RecordError::Unreadable {
+            path: display_path(),
+            why,
+        });
         read.map(Some)
     }
 

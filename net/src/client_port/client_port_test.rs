@@ -21,7 +21,7 @@ const WINDOW: u32 = 2 << 20;
 const LARGE: usize = 1 << 20;
 
 /// A running server of two reactors; it stops when this is dropped.
-struct Running {
+struct RunningServer {
     at: SocketAddr,
     stop: StopSignal,
     reactors: Option<Reactors>,
@@ -90,7 +90,7 @@ fn router(cancelled: &Arc<AtomicUsize>, unsent: &Arc<AtomicUsize>) -> Router {
     router
 }
 
-fn serve(listener: Listener, limits: Limits, descriptors: u64) -> Running {
+fn serve(listener: Listener, limits: Limits, descriptors: u64) -> RunningServer {
     const COUNT: usize = 2;
     let at = match listener.address().unwrap() {
         ListenAddress::Tcp(at) => at,
@@ -120,7 +120,7 @@ fn serve(listener: Listener, limits: Limits, descriptors: u64) -> Running {
             server.stop(Duration::from_secs(2)).await;
         }
     });
-    Running {
+    RunningServer {
         at,
         stop,
         reactors: Some(reactors.unwrap()),
@@ -141,17 +141,17 @@ fn local() -> Listener {
     Listener::bind(&ListenAddress::Tcp(([127, 0, 0, 1], 0).into()), false).unwrap()
 }
 
-fn start(limits: Limits) -> Running {
+fn start(limits: Limits) -> RunningServer {
     serve(local(), limits, 10_000)
 }
 
-impl Running {
+impl RunningServer {
     fn client(&self) -> Client {
         Client::connect(self.at, WINDOW)
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningServer {
     fn drop(&mut self) {
         self.stop.raise(1);
         if let Some(reactors) = self.reactors.take() {

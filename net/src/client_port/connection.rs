@@ -79,10 +79,10 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
 /// Whether the client begins with a TLS handshake record. A silent client is disconnected after the handshake timeout.
 async fn starts_with_tls(server: &Server, socket: &Rc<Socket>) -> bool {
     const HANDSHAKE_RECORD: u8 = 22;
-    let waiting = Handshake::new(socket, server.limits.handshake_timeout);
+    let pending_handshake = Handshake::new(socket, server.limits.handshake_timeout);
     server
         .connections
-        .supervise(Handshake::supervised(&waiting));
+        .supervise(Handshake::supervised(&pending_handshake));
     matches!(socket.peek().await, Ok(Some(HANDSHAKE_RECORD)))
 }
 

@@ -25,15 +25,15 @@ const LINGER: Duration = Duration::from_millis(500);
 pub(super) struct TlsAcceptor {
     credentials: Arc<Credentials>,
     /// The most recently loaded TLS settings.
-    current: RefCell<Option<Current>>,
+    current: RefCell<Option<CachedSettings>>,
     handshakes: Background,
     rejections: Rejections,
 }
 
 #[derive(Clone, Debug)]
-struct Current {
+struct CachedSettings {
     settings: ServerSettings,
-    checked: Instant,
+    checked_at: Instant,
 }
 
 impl TlsAcceptor {
@@ -109,7 +109,7 @@ impl TlsAcceptor {
         let now = Instant::now();
         let known = self.current.borrow().clone();
         if let Some(known) = &known
-            && now.duration_since(known.checked) < RELOAD_INTERVAL
+            && now.duration_since(known.checked_at) < RELOAD_INTERVAL
         {
             return Ok(known.settings.clone());
         }
@@ -129,9 +129,9 @@ impl TlsAcceptor {
                 known.settings
             }
         };
-        *self.current.borrow_mut() = Some(Current {
+        *self.current.borrow_mut() = Some(CachedSettings {
             settings: settings.clone(),
-            checked: now,
+            checked_at: now,
         });
         Ok(settings)
     }

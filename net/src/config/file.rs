@@ -2,7 +2,7 @@
 
 use super::{
     defaults::Config,
-    file_keys::{FILE_ONLY, NESTED},
+    file_keys::{FILE_ONLY, NESTED_KEYS},
     flags::{self, Flag, Kind},
     load::{Notice, notice},
     yaml::{self, Value},
@@ -100,14 +100,17 @@ impl Reader<'_> {
 
     fn entry(&mut self, written: &str, key: &str, value: Value) -> Result<(), String> {
         let below = format!("{key}.");
-        if NESTED.iter().any(|(known, _)| known.starts_with(&below)) {
+        if NESTED_KEYS
+            .iter()
+            .any(|(known, _)| known.starts_with(&below))
+        {
             return match value {
                 Value::Entries(entries) => self.entries(&below, entries),
                 Value::Scalar(_, yaml::ScalarType::Null) => Ok(()),
                 _ => Err("not a mapping".to_owned()),
             };
         }
-        let name = NESTED.iter().find(|(known, _)| *known == key);
+        let name = NESTED_KEYS.iter().find(|(known, _)| *known == key);
         let name = name.map_or(key, |(_, flag)| *flag);
         let flag = FILE_ONLY.iter().find(|flag| flag.name == name);
         let flag = flag.or_else(|| flags::find(name).filter(|flag| is_valid_in_file(flag)));

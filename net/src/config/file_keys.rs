@@ -3,7 +3,7 @@
 use super::flags::{Flag, Kind};
 
 /// Nested keys in lowercase, with the flag that each maps to.
-pub(super) const NESTED: &[(&str, &str)] = &[
+pub(super) const NESTED_KEYS: &[(&str, &str)] = &[
     ("client-transport-security.cert-file", "cert-file"),
     ("client-transport-security.key-file", "key-file"),
     (

@@ -80,7 +80,7 @@ pub fn load(
         let value = unquoted(given.flag, &name, &given.value, &mut notices);
         given.flag.set(&mut config, value).map_err(refused)?;
     }
-    if let Some(outcome) = special(&line)? {
+    if let Some(outcome) = handle_special_flags(&line)? {
         return Ok(outcome);
     }
     let file = value_of(&line, "config-file")
@@ -102,7 +102,7 @@ pub fn load(
 }
 
 /// Handles `--help`, `--version` and positional arguments.
-fn special(line: &CommandLine) -> Result<Option<Outcome>, ConfigError> {
+fn handle_special_flags(line: &CommandLine) -> Result<Option<Outcome>, ConfigError> {
     if line.help {
         let (stderr, stdout) = (help::USAGE.to_owned(), help::flags());
         return Ok(Some(Outcome::Print { stderr, stdout }));
@@ -204,7 +204,7 @@ pub fn without_secrets(arguments: &[String]) -> Vec<String> {
 }
 
 /// The environment variable for a flag: `max-txn-ops` becomes `ETCD_MAX_TXN_OPS`.
-pub(super) fn variable(flag: &str) -> String {
+pub(super) fn variable_name(flag: &str) -> String {
     format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
 }
 
@@ -217,7 +217,7 @@ fn apply_environment(
 ) -> Result<(), ConfigError> {
     let flags = SECTIONS.iter().flat_map(|(_, flags)| *flags);
     let by_variable: BTreeMap<String, &Flag> =
-        flags.map(|flag| (variable(flag.name), flag)).collect();
+        flags.map(|flag| (variable_name(flag.name), flag)).collect();
     let mut conflict = None;
     for (name, value) in environment
         .iter()

@@ -18,7 +18,7 @@ fn list(value: &str) -> Vec<String> {
         .collect()
 }
 
-fn state(config: &mut Config, value: &str) -> Result<(), String> {
+fn parse_cluster_state(config: &mut Config, value: &str) -> Result<(), String> {
     config.initial_cluster_state = match value {
         "new" => ClusterState::New,
         "existing" => ClusterState::Existing,
@@ -101,7 +101,7 @@ fn origins(value: &str) -> Result<BTreeSet<String>, String> {
 }
 
 /// Parses `--max-concurrent-streams`, whose errors in etcd differ from those of other numbers.
-fn streams(value: &str) -> Result<u32, String> {
+fn parse_max_streams(value: &str) -> Result<u32, String> {
     parse_number(value).map_err(|reason| {
         let reason = reason.replace("parse error", "invalid syntax");
         format!("strconv.ParseUint: parsing {value:?}: {reason}")
@@ -109,21 +109,24 @@ fn streams(value: &str) -> Result<u32, String> {
 }
 
 /// The stages of etcd's v2 deprecation.
-const STAGES: [&str; 4] = [
+const V2_DEPRECATION_STAGES: [&str; 4] = [
     "gone",
     "write-only",
     "write-only-drop-data",
     "write-only-skip-check",
 ];
 
-fn stage(_: &mut Config, value: &str) -> Result<(), String> {
-    match value.split(',').find(|stage| !STAGES.contains(stage)) {
+fn parse_v2_deprecation(_: &mut Config, value: &str) -> Result<(), String> {
+    match value
+        .split(',')
+        .find(|stage| !V2_DEPRECATION_STAGES.contains(stage))
+    {
         Some(unknown) => Err(format!("invalid value {unknown:?}")),
         None => Ok(()),
     }
 }
 
-fn fallback(config: &mut Config, value: &str) -> Result<(), String> {
+fn parse_discovery_fallback(config: &mut Config, value: &str) -> Result<(), String> {
     if !["exit", "proxy"].contains(&value) {
         return Err("invalid value".to_owned());
     }
@@ -167,7 +170,7 @@ const MEMBER: &[Flag] = &[
     Flag::new("quota-backend-bytes", "0", number!(quota_backend_bytes), "Raise the NOSPACE alarm when the data in use exceeds this many bytes (0 means 2 GiB, negative disables the quota)."),
     Flag::new("max-txn-ops", "128", number!(max_txn_ops), "Maximum number of operations in a transaction."),
     Flag::new("max-request-bytes", "1572864", number!(max_request_bytes), "Maximum size of a client request in bytes."),
-    Flag::new("max-concurrent-streams", "4294967295", text!(max_concurrent_streams, streams), "Maximum number of concurrent streams per client connection (capped at 16384)."),
+    Flag::new("max-concurrent-streams", "4294967295", text!(max_concurrent_streams, parse_max_streams), "Maximum number of concurrent streams per client connection (capped at 16384)."),
     Flag::new("grpc-keepalive-min-time", "5s", time!(grpc_keepalive_min_time), "Minimum interval between keepalive pings from a client."),
     Flag::new("grpc-keepalive-interval", "2h0m0s", time!(grpc_keepalive_interval), "Idle time after which the server pings a client (0 disables pings)."),
     Flag::new("grpc-keepalive-timeout", "20s", time!(grpc_keepalive_timeout), "Time to wait for a ping response before closing the connection."),
@@ -184,7 +187,7 @@ const CLUSTERING: &[Flag] = &[
     Flag::new("initial-advertise-peer-urls", "http://localhost:2380", urls!(initial_advertise_peer_urls, Url::parse_list), "Peer URLs of this member to advertise to the rest of the cluster."),
     Flag::new("advertise-client-urls", "http://localhost:2379", urls!(advertise_client_urls, Url::parse_list), "Client URLs of this member to advertise to clients."),
     Flag::new("initial-cluster", "default=http://localhost:2380", any!(initial_cluster, str::to_owned), "Initial cluster membership for bootstrapping: name=url,..."),
-    Flag::new("initial-cluster-state", "new", Kind::Text(state), "'new' to bootstrap a cluster, 'existing' to join one. Ignored once the data directory is initialized."),
+    Flag::new("initial-cluster-state", "new", Kind::Text(parse_cluster_state), "'new' to bootstrap a cluster, 'existing' to join one. Ignored once the data directory is initialized."),
     Flag::new("initial-cluster-token", "etcd-cluster", any!(initial_cluster_token, str::to_owned), "Bootstrap token that distinguishes clusters with the same initial membership."),
     Flag::new("strict-reconfig-check", "true", switch!(strict_reconfig_check), "Reject membership changes that would cause quorum loss."),
     Flag::new("pre-vote", "true", switch!(pre_vote), "Enable Raft PreVote, so that a partitioned member does not disrupt the cluster when it rejoins."),
@@ -241,7 +244,7 @@ const DISCOVERY: &[Flag] = &[
     Flag::new("discovery-cacert", "", any!(discovery.cacert, PathBuf::from), "Path to the CA bundle used to verify the discovery cluster (defaults to the system's CAs)."),
     Flag::new("discovery-user", "", any!(discovery.user, str::to_owned), "User for the discovery cluster: name or name:password."),
     Flag::new("discovery-password", "", any!(discovery.password, str::to_owned), "Password for --discovery-user."),
-    Flag::new("discovery-fallback", "exit", Kind::Text(fallback), "Action when discovery fails. Only 'exit' is supported."),
+    Flag::new("discovery-fallback", "exit", Kind::Text(parse_discovery_fallback), "Action when discovery fails. Only 'exit' is supported."),
 ];
 
 #[rustfmt::skip]
@@ -316,7 +319,7 @@ const WITHOUT_EFFECT: &[Flag] = &[
     Flag::new("max-wals", "5", Kind::Number(unused_count), "Maximum number of WAL files to retain."),
     Flag::new("raft-read-timeout", "5s", Kind::Time(|_, _| {}), "Read timeout on peer connections."),
     Flag::new("raft-write-timeout", "5s", Kind::Time(|_, _| {}), "Write timeout on peer connections."),
-    Flag::new("v2-deprecation", "write-only", Kind::Text(stage), "Deprecation stage of the v2 store."),
+    Flag::new("v2-deprecation", "write-only", Kind::Text(parse_v2_deprecation), "Deprecation stage of the v2 store."),
 ];
 
 fn unused_number(_: &mut Config, value: &str) -> Result<(), String> {

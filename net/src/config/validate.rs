@@ -137,7 +137,7 @@ pub(super) fn check(config: &Config, notices: &mut Vec<Notice>) -> Result<(), St
         form,
     )?;
     check_discovery(config)?;
-    check_times(config)?;
+    check_timeouts(config)?;
     if config.advertise_client_urls.is_empty() {
         let text =
             "--advertise-client-urls is required when --listen-client-urls is set explicitly";
@@ -237,7 +237,7 @@ fn check_discovery(config: &Config) -> Result<(), String> {
     }
 }
 
-fn check_times(config: &Config) -> Result<(), String> {
+fn check_timeouts(config: &Config) -> Result<(), String> {
     let (heartbeat, election) = (config.heartbeat_interval, config.election_timeout);
     if heartbeat == 0 {
         return Err("--heartbeat-interval must be >0 (set to 0ms)".to_owned());

@@ -254,14 +254,14 @@ impl Endpoints {
     async fn metrics(&self, request: &Request) -> Response {
         let accepts_gzip = accepts_gzip(request.header("accept-encoding").unwrap_or_default());
         let readings = self.source.readings().await;
-        let made = reactor::spawn_blocking(move || {
+        let render_task = reactor::spawn_blocking(move || {
             let text = metrics::expose(readings).into_bytes();
             match accepts_gzip.then(|| compress(&text)).flatten() {
                 Some(compressed) => (compressed.into(), true),
                 None => (text, false),
             }
         });
-        let (body, is_compressed): (Vec<u8>, bool) = made.await;
+        let (body, is_compressed): (Vec<u8>, bool) = render_task.await;
         let kind = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores";
         let response = Response::new(200, kind, body);
         if is_compressed {

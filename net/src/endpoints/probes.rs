@@ -5,10 +5,10 @@ use crate::http::{Request, Response};
 use crate::metrics::record_check;
 use std::fmt::Write as _;
 
-type Named = (&'static str, Check);
+type NamedCheck = (&'static str, Check);
 
-const LIVE: [Named; 1] = [("serializable_read", Check::SerializableRead)];
-const READY: [Named; 4] = [
+const LIVENESS_CHECKS: [NamedCheck; 1] = [("serializable_read", Check::SerializableRead)];
+const READINESS_CHECKS: [NamedCheck; 4] = [
     ("data_corruption", Check::DataCorruption),
     ("serializable_read", Check::SerializableRead),
     ("linearizable_read", Check::LinearizableRead),
@@ -19,14 +19,17 @@ const READY: [Named; 4] = [
 pub(super) struct Probe {
     /// The probe's label in metrics.
     kind: &'static str,
-    checks: &'static [Named],
+    checks: &'static [NamedCheck],
     /// Whether this is the full probe, from which `?exclude=` may remove checks.
     is_full_probe: bool,
 }
 
 /// The probe for a path, if there is one.
 pub(super) fn find(path: &str) -> Option<Probe> {
-    for (kind, checks) in [("livez", &LIVE[..]), ("readyz", &READY[..])] {
+    for (kind, checks) in [
+        ("livez", &LIVENESS_CHECKS[..]),
+        ("readyz", &READINESS_CHECKS[..]),
+    ] {
         let Some(rest) = path.strip_prefix('/')?.strip_prefix(kind) else {
             continue;
         };

@@ -35,7 +35,7 @@ impl Gateway {
             request,
         };
         let response = caller.respond(body).await;
-        Console::secured(response.unwrap_or_else(|error| Console::failure(&error)))
+        Console::with_security_headers(response.unwrap_or_else(|error| Console::failure(&error)))
     }
 }
 

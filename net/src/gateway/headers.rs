@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// The headers in IANA's permanent registry that grpc-gateway forwards. They get the prefix `grpcgateway-`, so that they cannot be
 /// mistaken for gRPC's own headers.
-const PERMANENT: [&str; 24] = [
+const PERMANENT_HEADERS: [&str; 24] = [
     "accept",
     "accept-charset",
     "accept-language",
@@ -43,7 +43,7 @@ pub(super) fn metadata(request: &Request, remote: &RemoteAddress) -> Metadata {
         }
         if let Some(own) = name.strip_prefix("grpc-metadata-") {
             fields.push((own.to_owned(), value.to_vec()));
-        } else if PERMANENT.contains(&name) && name != "host" {
+        } else if PERMANENT_HEADERS.contains(&name) && name != "host" {
             fields.push((format!("grpcgateway-{name}"), value.to_vec()));
         }
     }

@@ -16,7 +16,7 @@ pub(crate) struct LocalCall {
     responses: ResponseReceiver,
     message: BytesMut,
     /// The bytes that `message` still lacks.
-    missing: usize,
+    remaining_bytes: usize,
     has_ended: bool,
 }
 
@@ -51,7 +51,7 @@ impl LocalCall {
         Ok(LocalCall {
             responses,
             message: BytesMut::new(),
-            missing: 0,
+            remaining_bytes: 0,
             has_ended: false,
         })
     }
@@ -65,10 +65,10 @@ impl Stream for LocalCall {
             match ready!(self.responses.poll_next(cx)) {
                 ResponseEvent::Begin(length) => {
                     self.message = BytesMut::with_capacity(length);
-                    self.missing = length;
+                    self.remaining_bytes = length;
                 }
                 ResponseEvent::More(piece) => {
-                    self.missing = self.missing.saturating_sub(piece.len());
+                    self.remaining_bytes = self.remaining_bytes.saturating_sub(piece.len());
                     self.message.extend_from_slice(&piece);
                 }
                 ResponseEvent::End(outcome) => {
@@ -76,7 +76,7 @@ impl Stream for LocalCall {
                     return Poll::Ready(outcome.err().map(Err));
                 }
             }
-            if self.missing == 0 {
+            if self.remaining_bytes == 0 {
                 return Poll::Ready(Some(Ok(std::mem::take(&mut self.message).freeze())));
             }
         }

@@ -66,7 +66,7 @@ pub(super) fn respond(gateway: Gateway, request: &Request, body: BodyStream) -> 
             gateway.respond_plain(&inner, inbound_body).await
         })),
         line: BytesMut::new(),
-        searched: 0,
+        searched_bytes: 0,
         is_fragmented: false,
     };
     let response = Response::upgrade("websocket", Box::pin(session));
@@ -90,10 +90,10 @@ fn inner_request(request: &Request) -> Request {
         .next();
     let token = by_cookie.or(by_protocol);
     let token = token.map(|token| format!("Bearer {}", token.trim()));
-    let kept = ["origin", "referer", "host"];
-    let kept = kept.map(|name| (name, request.header(name)));
+    let forwarded_headers = ["origin", "referer", "host"];
+    let forwarded_headers = forwarded_headers.map(|name| (name, request.header(name)));
     let authorization = ("authorization", token.as_deref());
-    let headers = kept.into_iter().chain([authorization]);
+    let headers = forwarded_headers.into_iter().chain([authorization]);
     let headers = headers.filter_map(|(name, value)| Some((name, value?)));
     Request::synthetic("POST", &request.path, headers)
 }
@@ -176,9 +176,9 @@ struct Session {
     body: BodyStream,
     inbound: Rc<RefCell<Inbound>>,
     stage: Stage,
-    /// An incomplete line of the response. Its first `searched` bytes contain no newline.
+    /// An incomplete line of the response. Its first `searched_bytes` bytes contain no newline.
     line: BytesMut,
-    searched: usize,
+    searched_bytes: usize,
     /// The start of that line has already been sent.
     is_fragmented: bool,
 }
@@ -254,9 +254,9 @@ impl Session {
 
     fn send_lines(&mut self) -> Result<(), Error> {
         let new = |line: &BytesMut, from| line.get(from..)?.iter().position(|byte| *byte == b'\n');
-        while let Some(end) = new(&self.line, self.searched) {
-            let mut line = self.line.split_to(self.searched + end + 1);
-            self.searched = 0;
+        while let Some(end) = new(&self.line, self.searched_bytes) {
+            let mut line = self.line.split_to(self.searched_bytes + end + 1);
+            self.searched_bytes = 0;
             line.truncate(line.len() - 1);
             if !line.is_empty() || self.is_fragmented {
                 self.send_fragment(line, true)?;
@@ -266,7 +266,7 @@ impl Session {
             let start = std::mem::take(&mut self.line);
             self.send_fragment(start, false)?;
         }
-        self.searched = self.line.len();
+        self.searched_bytes = self.line.len();
         Ok(())
     }
 

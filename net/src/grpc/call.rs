@@ -202,7 +202,7 @@ impl Responder {
             transport: self.transport.take(),
             call: self.call,
             request_bytes: self.request_bytes,
-            missing: length as usize,
+            remaining_bytes: length as usize,
             prefix_sent: false,
         }
     }
@@ -254,7 +254,7 @@ pub struct MessageWriter {
     transport: Option<Rc<dyn CallTransport>>,
     call: CallId,
     request_bytes: usize,
-    missing: usize,
+    remaining_bytes: usize,
     /// Whether the message prefix has been sent to the client.
     prefix_sent: bool,
 }
@@ -294,10 +294,13 @@ impl MessageWriter {
     /// # Panics
     /// If the pieces exceed the announced length.
     pub async fn write(&mut self, piece: Bytes) -> Result<(), Disconnected> {
-        assert!(piece.len() <= self.missing, "more bytes than announced");
+        assert!(
+            piece.len() <= self.remaining_bytes,
+            "more bytes than announced"
+        );
         let transport = self.transport.as_deref().ok_or(Disconnected)?;
         poll_fn(|cx| transport.poll_unsent_below(self.call, SINK_HIGH_WATER, cx)).await?;
-        self.missing -= piece.len();
+        self.remaining_bytes -= piece.len();
         transport.send(self.call, None, piece)
     }
 
@@ -306,7 +309,7 @@ impl MessageWriter {
     /// # Panics
     /// If fewer bytes were written than announced.
     pub fn finish(mut self) {
-        assert_eq!(self.missing, 0, "fewer bytes than announced");
+        assert_eq!(self.remaining_bytes, 0, "fewer bytes than announced");
         self.end(Ok(()));
     }
 }

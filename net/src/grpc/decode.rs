@@ -20,9 +20,9 @@ pub(crate) fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> 
     let Some(schema) = schema_of::<M>().filter(|_| is_wrong_wire_type(&error)) else {
         return Err(error.into());
     };
-    let mut kept = Vec::with_capacity(message.len());
-    copy_valid_fields(schema, &message, MAX_DEPTH, &mut kept)?;
-    Ok(M::decode(Bytes::from(kept))?)
+    let mut valid_fields = Vec::with_capacity(message.len());
+    copy_valid_fields(schema, &message, MAX_DEPTH, &mut valid_fields)?;
+    Ok(M::decode(Bytes::from(valid_fields))?)
 }
 
 /// Decodes a message of a long-lived stream. An invalid message ends the stream, and is counted in etcd's stream failure metric

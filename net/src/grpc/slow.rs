@@ -61,7 +61,7 @@ pub(super) struct Timer {
     context: RequestContext,
     request: Option<Bytes>,
     request_bytes: usize,
-    since: Instant,
+    started_at: Instant,
     stages: Vec<Stage>,
     trace: Option<EndTrace>,
 }
@@ -73,7 +73,7 @@ impl Timer {
             context: context.clone(),
             request: (request.len() <= MAX_RETAINED_REQUEST_BYTES).then(|| request.clone()),
             request_bytes: request.len(),
-            since: Instant::now(),
+            started_at: Instant::now(),
             stages: Vec::new(),
             trace: calls.trace.as_ref().and_then(|begin| begin(context)),
         }
@@ -93,7 +93,7 @@ impl Timer {
 
     /// Records the call's duration and outcome, and reports it if it was slow.
     pub(super) fn stop(mut self, outcome: CallOutcome<'_>) {
-        let took = self.since.elapsed();
+        let took = self.started_at.elapsed();
         let is_success = !matches!(outcome, CallOutcome::Failure(_));
         self.context.counts.record_latency(took, is_success);
         if let Some(end) = self.trace.take() {

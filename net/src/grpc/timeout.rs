@@ -6,17 +6,17 @@ use std::time::Duration;
 ///
 /// The error is the text that grpc-go reports after `malformed grpc-timeout: `.
 pub(crate) fn parse_timeout(value: &[u8]) -> Result<Duration, String> {
-    let shown = || format!("{:?}", String::from_utf8_lossy(value));
+    let quoted_value = || format!("{:?}", String::from_utf8_lossy(value));
     let Some((&unit, digits)) = value.split_last().filter(|(_, digits)| !digits.is_empty()) else {
         return Err(format!(
             "transport: timeout string is too short: {}",
-            shown()
+            quoted_value()
         ));
     };
     if digits.len() > 8 {
         return Err(format!(
             "transport: timeout string is too long: {}",
-            shown()
+            quoted_value()
         ));
     }
     let nanoseconds: u64 = match unit {
@@ -29,7 +29,7 @@ pub(crate) fn parse_timeout(value: &[u8]) -> Result<Duration, String> {
         _ => {
             return Err(format!(
                 "transport: timeout unit is not recognized: {}",
-                shown()
+                quoted_value()
             ));
         }
     };

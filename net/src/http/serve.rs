@@ -33,7 +33,7 @@ pub(crate) async fn serve(
     timeout: Duration,
 ) {
     let inbox = Inbox::new(connection, first);
-    let filling = reactor::spawn(Rc::clone(&inbox).fill(Rc::clone(connections)));
+    let read_task = reactor::spawn(Rc::clone(&inbox).fill(Rc::clone(connections)));
     let session = Session {
         connection,
         handler,
@@ -50,7 +50,7 @@ pub(crate) async fn serve(
         session.linger().await;
     }
     connection.stream.shutdown(Shutdown::Both);
-    drop(filling);
+    drop(read_task);
 }
 
 struct Session<'a> {

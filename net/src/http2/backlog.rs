@@ -1,7 +1,7 @@
 //! Calls that have arrived and cannot start at once: because memory is short, because the client does not read its responses, or
 //! because starting them would block the reactor for too long.
 
-use super::calls::Ready;
+use super::calls::ReadyCall;
 use super::serve::Connection;
 use crate::reactor::{self, Signal};
 use futures_lite::future;
@@ -25,15 +25,15 @@ const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub(super) struct Backlog {
     /// Calls that need no further memory. They may start before earlier calls that are still waiting for memory.
-    runnable: RefCell<VecDeque<Ready>>,
-    awaiting_memory: RefCell<VecDeque<Ready>>,
+    runnable: RefCell<VecDeque<ReadyCall>>,
+    awaiting_memory: RefCell<VecDeque<ReadyCall>>,
     has_task: Cell<bool>,
     changed: Signal,
 }
 
 impl Connection {
     /// Starts or queues the calls of a read that began at `started_at`.
-    pub(super) fn start_calls(&self, ready: Vec<Ready>, started_at: Instant) {
+    pub(super) fn start_calls(&self, ready: Vec<ReadyCall>, started_at: Instant) {
         let backlog = &self.backlog;
         let mut is_late = false;
         for (call, number) in ready.into_iter().zip(1_usize..) {
@@ -41,8 +41,10 @@ impl Connection {
                 || number.is_multiple_of(CALLS_PER_CHECK)
                     && started_at.elapsed() > INLINE_TIME_SLICE;
             let (needs_memory, bytes) = match &call {
-                Ready::Unary { request, .. } => (request.needs_memory(), request.serving_bytes()),
-                Ready::Streaming { .. } | Ready::Plain { .. } => (false, 0),
+                ReadyCall::Unary { request, .. } => {
+                    (request.needs_memory(), request.serving_bytes())
+                }
+                ReadyCall::Streaming { .. } | ReadyCall::Plain { .. } => (false, 0),
             };
             let queue = if needs_memory {
                 &backlog.awaiting_memory
@@ -103,14 +105,14 @@ impl Connection {
         self.backlog.has_task.set(false);
     }
 
-    fn next_to_start(&self) -> Option<Ready> {
+    fn next_to_start(&self) -> Option<ReadyCall> {
         let mut calls = self.calls.borrow_mut();
         if calls.is_congested() {
             return None;
         }
         let mut awaiting = self.backlog.awaiting_memory.borrow_mut();
         let may_start = match awaiting.front() {
-            Some(Ready::Unary { call, request, .. }) => {
+            Some(ReadyCall::Unary { call, request, .. }) => {
                 !calls.is_open(*call) || calls.may_serve(request.serving_bytes())
             }
             _ => false,

@@ -10,7 +10,7 @@ use std::{collections::VecDeque, rc::Rc, task::Waker, time::Instant};
 
 /// How the request body is handled.
 #[derive(Debug)]
-pub(super) enum Purpose {
+pub(super) enum BodyHandling {
     /// The first message starts the unary handler.
     Unary(MethodIndex, RequestContext),
     /// The unary handler has received its message. Further messages are dropped, as in grpc-go.
@@ -92,7 +92,7 @@ pub(super) struct Outgoing {
     /// The bytes of the last message that the handler has not supplied yet.
     pub(super) unsupplied_bytes: usize,
     /// The amount that this call currently contributes to the connection's total of unsent data.
-    pub(super) counted: Unsent,
+    pub(super) counted: UnsentData,
     /// The call is waiting for a `WindowOpened` event.
     pub(super) waits_for_window: bool,
     /// How the call ends once `queue` is empty.
@@ -101,7 +101,7 @@ pub(super) struct Outgoing {
 
 /// The amount of data in send queues.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Unsent {
+pub(super) struct UnsentData {
     /// The number of bytes. Streaming calls are excluded, because their handlers limit their own queues.
     pub(super) bytes: usize,
     /// The number of queued buffers, including those of streaming calls.
@@ -165,7 +165,7 @@ impl Outgoing {
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) id: CallId,
-    pub(super) purpose: Purpose,
+    pub(super) purpose: BodyHandling,
     head: Rc<RequestHead>,
     /// The client's deadline.
     pub(super) deadline: Option<Instant>,
@@ -181,7 +181,7 @@ pub(super) struct Call {
 
 impl Call {
     /// Creates the state of a new call.
-    pub(super) fn new(id: CallId, head: Rc<RequestHead>, purpose: Purpose) -> Self {
+    pub(super) fn new(id: CallId, head: Rc<RequestHead>, purpose: BodyHandling) -> Self {
         Call {
             id,
             purpose,
@@ -203,7 +203,10 @@ impl Call {
 
     /// Whether a handler still wants messages from the request body.
     pub(super) fn wants_messages(&self) -> bool {
-        matches!(self.purpose, Purpose::Unary(..) | Purpose::Streaming) && self.takes_input()
+        matches!(
+            self.purpose,
+            BodyHandling::Unary(..) | BodyHandling::Streaming
+        ) && self.takes_input()
     }
 
     /// False once the call has failed, even if the rest of a response message is still being sent.

@@ -5,11 +5,11 @@
 //! run. Responses accumulate in [`output`](Calls::output), which the driver (`serve`) writes to the socket once per iteration of
 //! the event loop.
 
-use super::call::{Call, CallTable, Purpose, Unsent};
+use super::call::{BodyHandling, Call, CallTable, UnsentData};
 use super::debug_log;
 use super::inflow::Inflow;
 use super::limits::{Limits, UNSENT_HIGH_WATER, UNSENT_LOW_WATER};
-use super::request::{Admitted, Refusal, admit};
+use super::request::{AdmittedRequest, Refusal, admit};
 use crate::budget::{Charge, MemoryBudget};
 use crate::grpc::{
     CallId, ConnectionInfo, Metadata, Method, MethodIndex, RequestContext, Router, Status,
@@ -31,13 +31,13 @@ const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call that is ready to run.
 #[derive(Debug)]
-pub(super) enum Ready {
+pub(super) enum ReadyCall {
     /// A unary call. Its request counts against the budget until it is passed to [`Calls::begin_service`].
     Unary {
         call: CallId,
         method: MethodIndex,
         context: RequestContext,
-        request: Received,
+        request: UnaryRequest,
     },
     /// A streaming call; its messages are fetched by [`Calls::poll_message`].
     Streaming {
@@ -51,20 +51,20 @@ pub(super) enum Ready {
 
 /// The request message of a unary call as it arrived.
 #[derive(Debug)]
-pub(super) struct Received {
+pub(super) struct UnaryRequest {
     pub(super) message: Bytes,
     pub(super) is_compressed: bool,
     /// The memory that was reserved for this request while it was arriving, or 0.
     pub(super) reserved: usize,
 }
 
-impl Ready {
+impl ReadyCall {
     /// The ID of the call.
     pub(super) fn call(&self) -> CallId {
         match self {
-            Ready::Unary { call, .. }
-            | Ready::Streaming { call, .. }
-            | Ready::Plain { call, .. } => *call,
+            ReadyCall::Unary { call, .. }
+            | ReadyCall::Streaming { call, .. }
+            | ReadyCall::Plain { call, .. } => *call,
         }
     }
 }
@@ -74,7 +74,7 @@ struct ReadContext<'a> {
     input: &'a [u8],
     router: &'a Router,
     now: Instant,
-    ready: &'a mut Vec<Ready>,
+    ready: &'a mut Vec<ReadyCall>,
 }
 
 /// The calls of one connection.
@@ -98,13 +98,13 @@ pub(super) struct Calls {
     /// Open streaming calls.
     pub(super) streaming: usize,
     /// The total of the calls' send queues.
-    pub(super) unsent: Unsent,
+    pub(super) unsent: UnsentData,
     /// The memory overhead of those queues. The buffers in them are counted separately.
     pub(super) queue_charge: Charge,
     /// A lower bound on the deadlines of all open calls.
     next_deadline: Option<Instant>,
     /// When the graceful shutdown began.
-    draining: Option<Instant>,
+    drain_started_at: Option<Instant>,
 }
 
 impl Calls {
@@ -128,10 +128,10 @@ impl Calls {
             inflow: Inflow::new(budget),
             plain: 0,
             streaming: 0,
-            unsent: Unsent::default(),
+            unsent: UnsentData::default(),
             queue_charge: budget.responses.charge(),
             next_deadline: None,
-            draining: None,
+            drain_started_at: None,
         }
     }
 
@@ -141,7 +141,7 @@ impl Calls {
     }
 
     /// Whether the connection ends once the output is written.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_finished(&self) -> bool {
         self.connection.error().is_some() || self.connection.is_drained()
     }
 
@@ -173,13 +173,13 @@ impl Calls {
     }
 
     /// Processes the bytes of one read, which need not end at a frame boundary, and appends the calls that are ready to run to
-    /// `ready`. Protocol errors are handled internally; see [`is_over`](Self::is_over).
+    /// `ready`. Protocol errors are handled internally; see [`is_finished`](Self::is_finished).
     pub(super) fn receive(
         &mut self,
         input: &[u8],
         router: &Router,
         now: Instant,
-        ready: &mut Vec<Ready>,
+        ready: &mut Vec<ReadyCall>,
     ) {
         let mut events = std::mem::take(&mut self.events);
         let received = self.connection.receive(self.time(now), input, &mut events);
@@ -269,7 +269,7 @@ impl Calls {
         (http, text): (u16, String),
         complete: bool,
     ) {
-        let mut call = Call::new(id, head, Purpose::Refused(http, text));
+        let mut call = Call::new(id, head, BodyHandling::Refused(http, text));
         call.incoming.complete = complete;
         self.table.insert(call);
         if complete {
@@ -282,7 +282,7 @@ impl Calls {
         &mut self,
         id: CallId,
         head: Rc<RequestHead>,
-        admitted: Admitted,
+        admitted: AdmittedRequest,
         complete: bool,
         read_context: &mut ReadContext<'_>,
     ) {
@@ -300,11 +300,11 @@ impl Calls {
             counts: read_context.router.counts(index),
         };
         let streaming = matches!(method, Method::Streaming(_));
-        let mut call = Call::new(id, head, Purpose::Streaming);
+        let mut call = Call::new(id, head, BodyHandling::Streaming);
         call.deadline = deadline;
         call.incoming.complete = complete;
         if !streaming {
-            call.purpose = Purpose::Unary(index, context);
+            call.purpose = BodyHandling::Unary(index, context);
             self.table.insert(call);
             if complete {
                 self.abort(id, Status::internal("the request has no message"));
@@ -313,10 +313,10 @@ impl Calls {
         }
         self.table.insert(call);
         self.streaming += 1;
-        if self.draining.is_some() {
+        if self.drain_started_at.is_some() {
             return self.abort(id, server_stopped());
         }
-        read_context.ready.push(Ready::Streaming {
+        read_context.ready.push(ReadyCall::Streaming {
             call: id,
             method: index,
             context,
@@ -324,7 +324,7 @@ impl Calls {
     }
 
     /// Feeds body bytes to a call, and completes it if they were the last.
-    fn handle_body(&mut self, id: CallId, body: &[u8], complete: bool, ready: &mut Vec<Ready>) {
+    fn handle_body(&mut self, id: CallId, body: &[u8], complete: bool, ready: &mut Vec<ReadyCall>) {
         let Some(call) = self.table.get(id) else {
             return;
         };
@@ -333,7 +333,7 @@ impl Calls {
         let failure = split_messages(call, body, limit, &mut self.inflow, ready);
         self.inflow.recount(&mut call.incoming);
         let is_truncated = complete && !call.incoming.messages.at_boundary();
-        let empty = complete && matches!(call.purpose, Purpose::Unary(..));
+        let empty = complete && matches!(call.purpose, BodyHandling::Unary(..));
         if complete {
             call.wake_message();
         }
@@ -405,10 +405,10 @@ impl Calls {
         let Some(mut call) = self.table.remove(id) else {
             return;
         };
-        self.recount_unsent(call.outgoing.counted, Unsent::default());
+        self.recount_unsent(call.outgoing.counted, UnsentData::default());
         self.inflow.forget(&call.incoming);
-        self.streaming -= usize::from(matches!(call.purpose, Purpose::Streaming));
-        self.plain -= usize::from(matches!(call.purpose, Purpose::Plain { .. }));
+        self.streaming -= usize::from(matches!(call.purpose, BodyHandling::Streaming));
+        self.plain -= usize::from(matches!(call.purpose, BodyHandling::Plain { .. }));
         call.wake_all();
     }
 
@@ -429,15 +429,15 @@ impl Calls {
     /// Starts a graceful shutdown with GOAWAY. Streaming calls may never finish, so they are aborted. The connection closes after
     /// its last unary call.
     pub(super) fn drain(&mut self, now: Instant) {
-        if self.draining.is_some() || self.is_over() {
+        if self.drain_started_at.is_some() || self.is_finished() {
             return;
         }
-        self.draining = Some(now);
+        self.drain_started_at = Some(now);
         self.connection.shut_down();
         let endless = |call: &&Call| {
             matches!(
                 call.purpose,
-                Purpose::Streaming | Purpose::Plain { is_endless: true }
+                BodyHandling::Streaming | BodyHandling::Plain { is_endless: true }
             )
         };
         let endless = self.table.iter().filter(endless);
@@ -453,14 +453,14 @@ impl Calls {
 
     /// Whether a graceful shutdown has begun.
     pub(super) fn is_draining(&self) -> bool {
-        self.draining.is_some()
+        self.drain_started_at.is_some()
     }
 
     /// Aborts calls whose deadline has passed. With `sweep`, which is set about once a second, also checks the connection's
     /// timeouts.
     pub(super) fn tick(&mut self, now: Instant, sweep: bool) {
         self.expire(now);
-        if let Some(drain_started) = self.draining
+        if let Some(drain_started) = self.drain_started_at
             && now.saturating_duration_since(drain_started) >= DRAIN_TIMEOUT
         {
             self.connection.finish_shutdown();
@@ -524,9 +524,9 @@ fn split_messages(
     body: &[u8],
     limit: usize,
     inflow: &mut Inflow,
-    ready: &mut Vec<Ready>,
+    ready: &mut Vec<ReadyCall>,
 ) -> Option<Status> {
-    if matches!(call.purpose, Purpose::Plain { .. }) && !body.is_empty() {
+    if matches!(call.purpose, BodyHandling::Plain { .. }) && !body.is_empty() {
         call.incoming.push(Bytes::copy_from_slice(body), false);
         call.wake_message();
     }
@@ -539,15 +539,15 @@ fn split_messages(
         };
         let is_compressed = call.incoming.messages.is_compressed();
         let reserved = inflow.end_reservation(&mut call.incoming);
-        match std::mem::replace(&mut call.purpose, Purpose::Served) {
-            Purpose::Unary(method, context) => {
-                let request = Received {
+        match std::mem::replace(&mut call.purpose, BodyHandling::Served) {
+            BodyHandling::Unary(method, context) => {
+                let request = UnaryRequest {
                     message,
                     is_compressed,
                     reserved,
                 };
                 inflow.add_ready(&request);
-                ready.push(Ready::Unary {
+                ready.push(ReadyCall::Unary {
                     call: call.id,
                     method,
                     context,

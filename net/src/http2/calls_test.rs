@@ -1,6 +1,6 @@
 //! Tests of calls without a socket: rejections, flow control, deadlines and shutdown.
 
-use super::{calls::Ready, limits::STREAM_WINDOW, test_host::*};
+use super::{calls::ReadyCall, limits::STREAM_WINDOW, test_host::*};
 use crate::grpc::{Code, Status, compress};
 use bytes::Bytes;
 use reeve_http2::grpc::{compressed_prefix, prefix};
@@ -12,7 +12,7 @@ fn a_unary_call_completes() {
     host.headers(1, UNARY, &[GRPC, ("token", "x.7")], 0);
     assert!(host.ready.is_empty());
     host.frame(DATA, END_STREAM, 1, &message(b"request"));
-    let Some(Ready::Unary {
+    let Some(ReadyCall::Unary {
         call,
         context,
         request,
@@ -61,7 +61,7 @@ fn compressed_requests_get_compressed_responses() {
     // Responses on a stream are compressed too, except for small messages.
     host.headers(3, STREAMING, &[GRPC, ("grpc-encoding", "gzip")], 0);
     host.frame(DATA, 0, 3, &framed);
-    let Some(Ready::Streaming { call, .. }) = host.ready.pop() else {
+    let Some(ReadyCall::Streaming { call, .. }) = host.ready.pop() else {
         panic!("expected a ready streaming call")
     };
     assert!(host.poll_message(call) == Poll::Ready(Ok(Some(text.clone().into()))));
@@ -151,7 +151,7 @@ fn rapid_reset_starts_no_handler_and_is_cut_off() {
     // The HTTP/2 Rapid Reset attack, CVE-2023-44487.
     let mut host = Host::new();
     let mut rounds = 0;
-    while !host.calls.is_over() {
+    while !host.calls.is_finished() {
         let stream = 2 * rounds + 1;
         let attack = [
             frame(HEADERS, END_HEADERS, stream, &header_block(UNARY, &[GRPC])),
@@ -359,10 +359,10 @@ fn shutdown_serves_started_unary_calls_and_ends_streams() {
     host.frame(DATA, END_STREAM, 9, &message(b""));
     assert!(host.ready.is_empty());
     for call in [unary, late] {
-        assert!(!host.calls.is_over());
+        assert!(!host.calls.is_finished());
         host.calls.finish(call, Ok(Some(Bytes::new())));
     }
-    assert!(host.calls.is_over());
+    assert!(host.calls.is_finished());
     let frames = host.written();
     let error = frames.iter().find(|frame| frame.kind == GOAWAY).unwrap();
     assert_eq!(error.payload, [0, 0, 0, 7, 0, 0, 0, 0]);
@@ -373,9 +373,9 @@ fn shutdown_does_not_wait_long_for_a_silent_client() {
     let mut host = Host::new();
     host.calls.drain(host.now);
     host.calls.tick(host.now, true);
-    assert!(!host.calls.is_over());
+    assert!(!host.calls.is_finished());
     host.calls.tick(host.now + Duration::from_secs(1), false);
-    assert!(host.calls.is_over());
+    assert!(host.calls.is_finished());
 }
 
 #[test]
@@ -383,7 +383,7 @@ fn a_broken_connection_ends_its_calls() {
     let mut host = Host::new();
     let call = host.call(1, STREAMING);
     host.frame(DATA, 0, 0, b"on no stream");
-    assert!(host.calls.is_over());
+    assert!(host.calls.is_finished());
     assert!(!host.calls.is_open(call));
     let Poll::Ready(Err(status)) = host.poll_message(call) else {
         panic!("the handler must see the error")

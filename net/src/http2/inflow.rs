@@ -7,8 +7,8 @@
 //! soon as memory for serving them can be reserved. This cannot deadlock, because a message with a reservation can complete without
 //! input on any other stream.
 
-use super::call::{Incoming, Purpose};
-use super::calls::{Calls, Received};
+use super::call::{BodyHandling, Incoming};
+use super::calls::{Calls, UnaryRequest};
 use super::limits::{CONNECTION_SHARE_BYTES, windows};
 use crate::budget::{Charge, MemoryBudget, Pool};
 use crate::grpc::{CallId, Status};
@@ -19,15 +19,15 @@ use std::collections::VecDeque;
 pub(super) const THROTTLED_WINDOW: usize = 1024;
 
 /// The total window, in bytes, that the streaming and HTTP calls of a throttled connection share. Each call gets at most
-/// [`LIGHT_BYTES`].
+/// [`LIGHT_CONNECTION_BYTES`].
 const STREAMING_WINDOWS: usize = 1024 * 1024;
 
 /// A connection that uses less memory than this is *light*: it is not slowed down because of the memory that other connections use.
-const LIGHT_BYTES: usize = 32 * 1024;
+const LIGHT_CONNECTION_BYTES: usize = 32 * 1024;
 
 /// If the memory pool for buffered requests is exhausted and this many bytes of complete requests are waiting, the connection
 /// window is withheld as well.
-const HOLD_BYTES: usize = 256 * 1024;
+const WITHHOLD_WINDOW_BYTES: usize = 256 * 1024;
 
 /// While memory is short, a message must arrive within this many timeout checks (one per second) after its memory was reserved.
 const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
@@ -82,7 +82,7 @@ impl Inflow {
     }
 
     /// Counts a complete unary request.
-    pub(super) fn add_ready(&mut self, request: &Received) {
+    pub(super) fn add_ready(&mut self, request: &UnaryRequest) {
         match request.reserved {
             0 => self.ready += request.message.len(),
             reserved => self.in_service += reserved,
@@ -113,7 +113,7 @@ impl Inflow {
     }
 }
 
-impl Received {
+impl UnaryRequest {
     /// Whether the request must wait until [`Calls::may_serve`] allows it.
     pub(super) fn needs_memory(&self) -> bool {
         self.reserved == 0 && (self.is_compressed || self.message.len() > THROTTLED_WINDOW)
@@ -141,16 +141,16 @@ impl Calls {
             &self.budget.serving,
             self.inflow.in_service + self.inflow.reserved,
         );
-        if own < LIGHT_BYTES {
+        if own < LIGHT_CONNECTION_BYTES {
             // Other connections stop at the pool's limit. Light connections may exceed it, so they still make progress.
-            return bytes <= LIGHT_BYTES || pool.used() < 2 * pool.limit();
+            return bytes <= LIGHT_CONNECTION_BYTES || pool.used() < 2 * pool.limit();
         }
         own < share(pool) && !pool.is_exhausted()
     }
 
     /// Returns the message for the handler of a unary call, and counts it as being served until [`Calls::release_request`]. Returns
     /// `None` if the call has ended or its message cannot be decompressed.
-    pub(super) fn begin_service(&mut self, id: CallId, request: Received) -> Option<Bytes> {
+    pub(super) fn begin_service(&mut self, id: CallId, request: UnaryRequest) -> Option<Bytes> {
         match request.reserved {
             0 => self.inflow.ready -= request.message.len(),
             reserved => self.inflow.in_service -= reserved,
@@ -186,7 +186,7 @@ impl Calls {
         let buffered = inflow.held + inflow.ready;
         inflow.buffered_charge.set(buffered);
         inflow.count_serving();
-        if inflow.is_throttled || buffered >= LIGHT_BYTES {
+        if inflow.is_throttled || buffered >= LIGHT_CONNECTION_BYTES {
             self.adjust_windows(buffered);
         }
     }
@@ -208,7 +208,8 @@ impl Calls {
             self.throttle(false);
         }
         // A message with a reservation needs the connection window to finish.
-        let holds = is_exhausted && self.inflow.ready >= HOLD_BYTES && self.inflow.reserved == 0;
+        let holds =
+            is_exhausted && self.inflow.ready >= WITHHOLD_WINDOW_BYTES && self.inflow.reserved == 0;
         if holds != std::mem::replace(&mut self.inflow.holds_window, holds) {
             self.connection.pause_window_updates(holds);
         }
@@ -237,9 +238,9 @@ impl Calls {
         let incoming = &mut call.incoming;
         let full = match call.purpose {
             _ if !self.inflow.is_throttled => self.inflow.stream_window as usize,
-            Purpose::Unary(..) => THROTTLED_WINDOW,
+            BodyHandling::Unary(..) => THROTTLED_WINDOW,
             _ => (STREAMING_WINDOWS / (self.streaming + self.plain).max(1))
-                .clamp(THROTTLED_WINDOW, LIGHT_BYTES),
+                .clamp(THROTTLED_WINDOW, LIGHT_CONNECTION_BYTES),
         };
         if incoming.complete || (incoming.waiting_bytes >= full / 2 && incoming.reserved == 0) {
             return;

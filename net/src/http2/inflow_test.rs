@@ -1,6 +1,6 @@
 //! Back-pressure on requests, against a client that interleaves its streams like grpc-go.
 
-use super::calls::Ready;
+use super::calls::ReadyCall;
 use super::test_host::*;
 use std::collections::BTreeMap;
 
@@ -82,7 +82,7 @@ fn interleaved_requests_all_arrive_within_the_budget() {
                 let used = budget.buffered.used() + budget.serving.used();
                 assert!(used < MEMORY / 6, "{used} bytes are held");
             }
-            let ready: Vec<Ready> = std::mem::take(&mut client.host.ready);
+            let ready: Vec<ReadyCall> = std::mem::take(&mut client.host.ready);
             assert!(!ready.is_empty(), "deadlock after {served} requests");
             for call in ready {
                 assert_eq!(client.host.serve(call).unwrap().len(), bytes);
@@ -106,7 +106,7 @@ fn a_client_that_ignores_the_smaller_windows_gets_no_connection_window() {
     let mut host = Host::with_budget(budget);
     let start = &message(&[0; 100_000])[..16_000];
     let mut stream = 1;
-    while !host.calls.is_over() {
+    while !host.calls.is_finished() {
         host.headers(stream, UNARY, &[GRPC], 0);
         host.frame(DATA, 0, stream, start);
         stream += 2;

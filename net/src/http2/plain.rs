@@ -1,7 +1,7 @@
 //! Plain (non-gRPC) HTTP requests over HTTP/2. Browsers, curl and probes send them when they negotiate HTTP/2 over TLS.
 
-use super::call::{Call, End, Purpose};
-use super::calls::{Calls, Ready};
+use super::call::{BodyHandling, Call, End};
+use super::calls::{Calls, ReadyCall};
 use super::serve::Connection;
 use crate::budget::budget;
 use crate::grpc::{CallId, CallTransport, Disconnected};
@@ -62,18 +62,18 @@ impl Calls {
         head: Rc<RequestHead>,
         timeout: Option<&Field>,
         complete: bool,
-        ready: &mut Vec<Ready>,
+        ready: &mut Vec<ReadyCall>,
     ) {
         if self.plain >= MAX_OPEN_REQUESTS {
             let text = "too many requests at once on one connection\n".to_owned();
             return self.refuse_with_text(id, head, (429, text), complete);
         }
         let request = Box::new(Request::of_head(&head, timeout.map(Field::value)));
-        let mut call = Call::new(id, head, Purpose::Plain { is_endless: false });
+        let mut call = Call::new(id, head, BodyHandling::Plain { is_endless: false });
         call.incoming.complete = complete;
         self.plain += 1;
         self.table.insert(call);
-        ready.push(Ready::Plain { call: id, request });
+        ready.push(ReadyCall::Plain { call: id, request });
     }
 
     /// Sends the response headers, and ends the stream if there is no body.
@@ -93,7 +93,7 @@ impl Calls {
         if is_endless && is_draining {
             return Err(Disconnected);
         }
-        call.purpose = Purpose::Plain { is_endless };
+        call.purpose = BodyHandling::Plain { is_endless };
         call.outgoing.headers_sent = true;
         let sent = self.connection.send_headers(id, status, fields, !has_body);
         if !has_body || sent.is_err() {
@@ -110,7 +110,7 @@ impl Calls {
         if call.outgoing.unsent > 0 {
             // END_STREAM is sent with the last DATA frame.
             call.outgoing.end = Some(End::Plain);
-            return self.pump(id);
+            return self.send_pending(id);
         }
         // An error means that the stream is already closed.
         let _ = self.connection.send_data(id, &mut Bytes::new(), true);
@@ -129,14 +129,16 @@ impl Calls {
 /// Serves a request in its own task, which is cancelled if the client disconnects.
 pub(super) fn start(connection: Rc<Connection>, call: CallId, request: Box<Request>) {
     reactor::spawn(async move {
-        let gone = async {
+        let disconnected = async {
             poll_fn(|cx| connection.poll_closed(call, cx)).await;
             Err(Disconnected)
         };
-        if let Err(Disconnected) = future::or(serve(&connection, call, &request), gone).await {
+        if let Err(Disconnected) =
+            future::or(serve(&connection, call, &request), disconnected).await
+        {
             connection.change().reset_stream(call);
         }
-        connection.end_reader_if_over();
+        connection.end_reader_if_finished();
     })
     .detach();
 }

@@ -1,7 +1,7 @@
 //! Tests of plain HTTP requests over HTTP/2.
 
 use super::{
-    calls::Ready,
+    calls::ReadyCall,
     plain::ResponseHead,
     test_host::{DATA, END_STREAM, GRPC, HEADERS, Host, RESET, STREAMING, body},
 };
@@ -20,7 +20,7 @@ const RESPONSE: ResponseHead<'_> = ResponseHead {
 fn request(host: &mut Host, stream: u32, path: &str, flags: u8) -> Option<(CallId, String)> {
     host.headers(stream, path, &[("content-type", "text/plain")], flags);
     match host.ready.pop() {
-        Some(Ready::Plain { call, request }) => Some((call, request.path)),
+        Some(ReadyCall::Plain { call, request }) => Some((call, request.path)),
         other => {
             assert!(other.is_none(), "{other:?}");
             None
@@ -61,7 +61,10 @@ fn request_and_response_bodies_are_delivered() {
 fn grpc_requests_bypass_the_http_handler() {
     let mut host = Host::with_http();
     host.headers(1, STREAMING, &[GRPC], 0);
-    assert!(matches!(host.ready.pop(), Some(Ready::Streaming { .. })));
+    assert!(matches!(
+        host.ready.pop(),
+        Some(ReadyCall::Streaming { .. })
+    ));
     // The content type resembles gRPC's but is invalid.
     host.headers(
         3,

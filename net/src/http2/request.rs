@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// A validated and routed gRPC request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Admitted {
+pub(super) struct AdmittedRequest {
     /// The method that the request calls.
     pub(super) method: MethodIndex,
     /// The client's `grpc-timeout`.
@@ -27,7 +27,7 @@ pub(super) fn admit(
     head: &RequestHead,
     timeout: Option<&Field>,
     router: &Router,
-) -> Result<Admitted, Refusal> {
+) -> Result<AdmittedRequest, Refusal> {
     if head.content_kind() != ContentKind::Grpc {
         let other = String::from_utf8_lossy(head.content_type().unwrap_or_default());
         let text = format!("invalid gRPC request content-type {other:?}\n");
@@ -49,7 +49,7 @@ pub(super) fn admit(
         return Err(Refusal::Status(200, Status::deadline_exceeded()));
     }
     let method = route(head, router).map_err(|status| Refusal::Status(200, status))?;
-    Ok(Admitted { method, timeout })
+    Ok(AdmittedRequest { method, timeout })
 }
 
 /// The method for the request's path. The result is cached in the `RequestHead`, which requests with identical headers share.

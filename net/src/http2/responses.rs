@@ -1,7 +1,7 @@
 //! The sending half of calls: queues responses and sends them under HTTP/2 flow control.
 
 use super::{
-    call::{Call, End, Purpose, Unsent},
+    call::{BodyHandling, Call, End, UnsentData},
     calls::Calls,
 };
 use crate::grpc::{CallId, Code, Disconnected, GZIP, Status, compress};
@@ -27,7 +27,7 @@ impl Calls {
         if call.outgoing.end.is_some() {
             return;
         }
-        if matches!(call.purpose, Purpose::Plain { .. }) {
+        if matches!(call.purpose, BodyHandling::Plain { .. }) {
             // A plain HTTP client would mistake gRPC trailers for a successful end.
             return self.reset_stream(id);
         }
@@ -47,7 +47,7 @@ impl Calls {
             Err(status) if call.outgoing.unsupplied_bytes > 0 => return self.abort(id, status),
             Err(status) => call.outgoing.end = Some(End::Failure(status)),
         }
-        self.pump(id);
+        self.send_pending(id);
     }
 
     /// Ends a call with an error and drops the messages that have not started to be sent.
@@ -58,7 +58,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        if matches!(call.purpose, Purpose::Plain { .. }) {
+        if matches!(call.purpose, BodyHandling::Plain { .. }) {
             // A plain HTTP response has no trailers to carry the error.
             return self.reset_stream(id);
         }
@@ -77,7 +77,7 @@ impl Calls {
         }
         call.outgoing.drop_unstarted();
         call.outgoing.end = Some(End::Failure(status));
-        self.pump(id);
+        self.send_pending(id);
     }
 
     /// Rejects a request with a gRPC status, without creating any call state.
@@ -105,7 +105,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        let Purpose::Refused(http, text) = &mut call.purpose else {
+        let BodyHandling::Refused(http, text) = &mut call.purpose else {
             return;
         };
         let fields = [("content-type", &b"text/plain; charset=utf-8"[..])];
@@ -117,7 +117,7 @@ impl Calls {
         call.outgoing.headers_sent = true;
         call.outgoing.end = Some(End::Plain);
         self.enqueue(id, None, text);
-        self.pump(id);
+        self.send_pending(id);
     }
 
     /// Queues response bytes of a call, after a message prefix if one is given.
@@ -146,7 +146,7 @@ impl Calls {
         } else {
             self.enqueue(id, length_prefix, body);
         }
-        self.pump(id);
+        self.send_pending(id);
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl Calls {
         self.enqueue(id, Some(prefix), message);
     }
 
-    /// Appends bytes to a call's send queue. The caller must call [`Calls::pump`] afterwards.
+    /// Appends bytes to a call's send queue. The caller must call [`Calls::send_pending`] afterwards.
     fn enqueue(&mut self, id: CallId, prefix: Option<[u8; PREFIX_BYTES]>, body: Bytes) {
         const HEADERS: [(&str, &[u8]); 2] = [
             ("content-type", b"application/grpc"),
@@ -190,12 +190,12 @@ impl Calls {
         if let Some(call) = self.table.get(id) {
             call.outgoing.waits_for_window = false;
             call.wake_space();
-            self.pump(id);
+            self.send_pending(id);
         }
     }
 
     /// Sends as much as the windows and the output buffer allow, and ends the call after its last byte.
-    pub(super) fn pump(&mut self, id: CallId) {
+    pub(super) fn send_pending(&mut self, id: CallId) {
         let Some(call) = self.table.get(id) else {
             return;
         };
@@ -205,8 +205,8 @@ impl Calls {
             }
             call.wake_space();
         }
-        let is_streaming = matches!(call.purpose, Purpose::Streaming);
-        let counted = Unsent {
+        let is_streaming = matches!(call.purpose, BodyHandling::Streaming);
+        let counted = UnsentData {
             bytes: if is_streaming {
                 0
             } else {
@@ -235,7 +235,7 @@ impl Calls {
     }
 
     /// Updates the connection's totals after one call's part of them has changed.
-    pub(super) fn recount_unsent(&mut self, before: Unsent, after: Unsent) {
+    pub(super) fn recount_unsent(&mut self, before: UnsentData, after: UnsentData) {
         self.unsent.bytes = self.unsent.bytes + after.bytes - before.bytes;
         self.unsent.pieces = self.unsent.pieces + after.pieces - before.pieces;
         self.queue_charge.set(self.unsent.pieces * PIECE_OVERHEAD);

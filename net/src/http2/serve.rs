@@ -2,7 +2,7 @@
 //! event loop) are sent in one write.
 
 use super::backlog::Backlog;
-use super::calls::{Calls, Ready};
+use super::calls::{Calls, ReadyCall};
 use super::limits::{Limits, MAX_RESPONSES_IN_PROGRESS};
 use super::plain;
 use super::waiting::SlotWaiters;
@@ -12,9 +12,9 @@ use crate::grpc::{
     start_streaming,
 };
 use crate::http::Handler;
-use crate::metrics::mark_sent;
+use crate::metrics::record_put_sent;
 use crate::reactor;
-use crate::transport::{Connections, Supervised, Traffic, TransportStream, Unwritten};
+use crate::transport::{Connections, PendingOutput, Supervised, Traffic, TransportStream};
 use bytes::Bytes;
 use reeve_http2::Output;
 use reeve_http2::grpc::PREFIX_BYTES;
@@ -61,11 +61,11 @@ pub(crate) struct Connection {
     stream: Rc<TransportStream>,
     pub(super) service: Service,
     /// The connection is queued for a write at the end of the turn.
-    queued: Cell<bool>,
+    is_write_queued: Cell<bool>,
     /// A read is being processed, and the output will be written afterwards.
-    receiving: Cell<bool>,
+    is_receiving: Cell<bool>,
     /// A task is waiting for the socket to become writable.
-    writing: Cell<bool>,
+    is_write_blocked: Cell<bool>,
     pub(super) backlog: Backlog,
     /// Handlers that wait until the output is written.
     awaiting_write: RefCell<Vec<Waker>>,
@@ -73,7 +73,7 @@ pub(crate) struct Connection {
     responses_in_progress: Cell<usize>,
     awaiting_slot: RefCell<SlotWaiters>,
     /// The waker of the reading task, while it waits for the output to shrink.
-    drained: Cell<Option<Waker>>,
+    reader_waker: Cell<Option<Waker>>,
     /// The time at which a lingering connection is closed.
     linger_until: Cell<Option<Instant>>,
     pub(super) this: Weak<Connection>,
@@ -92,14 +92,14 @@ pub(crate) async fn serve(
         calls: RefCell::new(calls),
         stream,
         service,
-        queued: Cell::new(false),
-        receiving: Cell::new(false),
-        writing: Cell::new(false),
+        is_write_queued: Cell::new(false),
+        is_receiving: Cell::new(false),
+        is_write_blocked: Cell::new(false),
         backlog: Backlog::default(),
         awaiting_write: RefCell::default(),
         responses_in_progress: Cell::new(0),
         awaiting_slot: RefCell::default(),
-        drained: Cell::new(None),
+        reader_waker: Cell::new(None),
         linger_until: Cell::new(None),
         this: Weak::clone(this),
     });
@@ -123,14 +123,14 @@ impl Connection {
     async fn read(&self) -> io::Result<()> {
         loop {
             self.wait_for_output_capacity().await;
-            if self.calls.borrow().is_over() {
+            if self.calls.borrow().is_finished() {
                 return self.linger().await;
             }
             let (count, full) = {
                 let mut buffer = self.service.connections.read_buffer.borrow_mut();
                 match self.stream.try_read(&mut buffer) {
                     // The read side was shut down to wake this task, or the client has closed it. Loop again to linger.
-                    Ok(0) if self.calls.borrow().is_over() => (0, true),
+                    Ok(0) if self.calls.borrow().is_finished() => (0, true),
                     Ok(0) => return Ok(()),
                     Ok(count) => {
                         self.receive(&buffer[..count]);
@@ -142,7 +142,7 @@ impl Connection {
             };
             if full {
                 reactor::yield_if_needed().await;
-            } else if count == 0 || !self.calls.borrow().is_over() {
+            } else if count == 0 || !self.calls.borrow().is_finished() {
                 // A short read has emptied the socket, so another read now would be wasted.
                 self.stream.readable().await?;
             }
@@ -151,14 +151,14 @@ impl Connection {
 
     /// Handles the bytes of one read: processes all frames, starts the calls that are ready, and then writes the output once.
     fn receive(&self, bytes: &[u8]) {
-        self.receiving.set(true);
+        self.is_receiving.set(true);
         let mut ready = Vec::new();
         let (router, now) = (&self.service.router, Instant::now());
         self.calls
             .borrow_mut()
             .receive(bytes, router, now, &mut ready);
         self.start_calls(ready, now);
-        self.receiving.set(false);
+        self.is_receiving.set(false);
         self.flush();
         self.wake_backlog();
     }
@@ -176,12 +176,12 @@ impl Connection {
     }
 
     /// Runs the handler of a call, unless the client has reset it meanwhile.
-    pub(super) fn dispatch(&self, ready: Ready) {
+    pub(super) fn dispatch(&self, ready: ReadyCall) {
         let Some(this) = self.this.upgrade() else {
             return;
         };
         match ready {
-            Ready::Unary {
+            ReadyCall::Unary {
                 call,
                 method,
                 context,
@@ -199,25 +199,25 @@ impl Connection {
                 handler(context, message, responder);
             }
             _ if !self.calls.borrow_mut().is_open(ready.call()) => {}
-            Ready::Streaming {
+            ReadyCall::Streaming {
                 call,
                 method,
                 context,
             } => {
                 start_streaming(self.service.router.method(method).1, context, this, call);
             }
-            Ready::Plain { call, request } => plain::start(this, call, request),
+            ReadyCall::Plain { call, request } => plain::start(this, call, request),
         }
     }
 
     /// Borrows the state for a change that may produce output, and schedules a write at the end of the turn.
     pub(super) fn change(&self) -> RefMut<'_, Calls> {
-        if !self.queued.get()
-            && !self.receiving.get()
-            && !self.writing.get()
+        if !self.is_write_queued.get()
+            && !self.is_receiving.get()
+            && !self.is_write_blocked.get()
             && let Some(this) = self.this.upgrade()
         {
-            self.queued.set(true);
+            self.is_write_queued.set(true);
             self.service.connections.write_later(this);
         }
         self.calls.borrow_mut()
@@ -238,7 +238,7 @@ impl Connection {
 
     /// Writes the output. If the socket does not accept all of it, a task writes the rest.
     fn flush(&self) {
-        if self.writing.get() {
+        if self.is_write_blocked.get() {
             return;
         }
         match self.write_some() {
@@ -253,7 +253,7 @@ impl Connection {
     /// Spawns a task that writes the output.
     fn write_in_task(&self) {
         if let Some(this) = self.this.upgrade() {
-            self.writing.set(true);
+            self.is_write_blocked.set(true);
             reactor::spawn(write_rest(this)).detach();
         }
     }
@@ -290,7 +290,7 @@ impl Connection {
 
     /// Wakes the tasks that wait for the output to be written.
     fn after_write(&self) {
-        if let Some(waker) = self.drained.take() {
+        if let Some(waker) = self.reader_waker.take() {
             waker.wake();
         }
         self.awaiting_write.take().into_iter().for_each(Waker::wake);
@@ -300,15 +300,15 @@ impl Connection {
     async fn wait_for_output_capacity(&self) {
         poll_fn(|cx| {
             let mut calls = self.calls.borrow_mut();
-            let may_read = if calls.is_over() {
-                calls.output().is_empty() || !self.writing.get()
+            let may_read = if calls.is_finished() {
+                calls.output().is_empty() || !self.is_write_blocked.get()
             } else {
                 calls.wants_input()
             };
             if may_read {
                 return Poll::Ready(());
             }
-            self.drained.set(Some(cx.waker().clone()));
+            self.reader_waker.set(Some(cx.waker().clone()));
             Poll::Pending
         })
         .await;
@@ -338,7 +338,7 @@ impl Connection {
         calls.output().written(unwritten);
         drop(calls);
         self.stream.shutdown(Shutdown::Both);
-        if let Some(waker) = self.drained.take() {
+        if let Some(waker) = self.reader_waker.take() {
             waker.wake();
         }
     }
@@ -362,7 +362,7 @@ fn write_once(stream: &TransportStream, output: &mut Output) -> io::Result<usize
 async fn write_rest(connection: Rc<Connection>) {
     loop {
         if connection.stream.writable().await.is_err() {
-            connection.writing.set(false);
+            connection.is_write_blocked.set(false);
             return connection.abandon();
         }
         reactor::yield_to_requests().await;
@@ -371,7 +371,7 @@ async fn write_rest(connection: Rc<Connection>) {
         connection.wake_backlog();
         match written {
             Ok(true) => {
-                connection.writing.set(false);
+                connection.is_write_blocked.set(false);
                 let more = !connection.calls.borrow_mut().output().is_empty();
                 if more {
                     drop(connection.change());
@@ -380,37 +380,37 @@ async fn write_rest(connection: Rc<Connection>) {
             }
             Ok(false) => {
                 if connection.calls.borrow().wants_input()
-                    && let Some(waker) = connection.drained.take()
+                    && let Some(waker) = connection.reader_waker.take()
                 {
                     waker.wake();
                 }
             }
             Err(_) => {
-                connection.writing.set(false);
+                connection.is_write_blocked.set(false);
                 return connection.abandon();
             }
         }
     }
 }
 
-impl Unwritten for Connection {
+impl PendingOutput for Connection {
     fn write(&self) {
-        self.queued.set(false);
+        self.is_write_queued.set(false);
         let is_large = self.calls.borrow_mut().output().len() >= LARGE_OUTPUT_BYTES;
-        if is_large && !self.writing.get() && reactor::is_overdue() {
+        if is_large && !self.is_write_blocked.get() && reactor::is_overdue() {
             self.write_in_task();
         }
         self.flush();
-        mark_sent();
+        record_put_sent();
     }
 }
 
 impl Supervised for Connection {
     fn tick(&self, now: Instant, sweep: bool) {
         let mut calls = self.calls.borrow_mut();
-        let was_over = calls.is_over();
+        let was_finished = calls.is_finished();
         calls.tick(now, sweep);
-        let ended = calls.is_over() && !was_over;
+        let ended = calls.is_finished() && !was_finished;
         let output = !calls.output().is_empty();
         drop(calls);
         if sweep && self.linger_until.get().is_some_and(|until| now >= until) {
@@ -422,13 +422,13 @@ impl Supervised for Connection {
         self.wake_slot_waiters();
         self.wake_backlog();
         if ended {
-            self.end_reader_if_over();
+            self.end_reader_if_finished();
         }
     }
 
     fn drain(&self) {
         self.change().drain(Instant::now());
-        self.end_reader_if_over();
+        self.end_reader_if_finished();
     }
 
     fn close(&self) {
@@ -440,8 +440,8 @@ impl Supervised for Connection {
 
 impl Connection {
     /// Wakes the reading task if another task has ended the connection.
-    pub(super) fn end_reader_if_over(&self) {
-        if self.calls.borrow().is_over() {
+    pub(super) fn end_reader_if_finished(&self) {
+        if self.calls.borrow().is_finished() {
             self.flush();
             self.stream.shutdown(Shutdown::Read);
         }
@@ -451,7 +451,7 @@ impl Connection {
 impl CallTransport for Connection {
     fn finish(&self, call: CallId, outcome: Result<Option<Bytes>, Status>) {
         self.change().finish(call, outcome);
-        self.end_reader_if_over();
+        self.end_reader_if_finished();
     }
 
     fn send(

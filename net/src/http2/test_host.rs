@@ -1,6 +1,6 @@
 //! A test harness that drives `Calls` without a socket: it feeds in bytes and parses the output into frames.
 
-use super::calls::{Calls, Ready};
+use super::calls::{Calls, ReadyCall};
 use super::limits::Limits;
 use crate::budget::MemoryBudget;
 use crate::grpc::{CallId, ConnectionInfo, Router, Status};
@@ -48,7 +48,7 @@ pub(super) struct Host {
     pub(super) calls: Calls,
     pub(super) router: Router,
     pub(super) now: Instant,
-    pub(super) ready: Vec<Ready>,
+    pub(super) ready: Vec<ReadyCall>,
     pub(super) headers: Decoder<'static>,
 }
 
@@ -83,8 +83,8 @@ pub(super) fn budget_for(memory: usize) -> &'static MemoryBudget {
 
 impl Host {
     /// Simulates a handler that does not respond. Returns the request if the call is unary and still open.
-    pub(super) fn serve(&mut self, ready: Ready) -> Option<Bytes> {
-        let Ready::Unary { call, request, .. } = ready else {
+    pub(super) fn serve(&mut self, ready: ReadyCall) -> Option<Bytes> {
+        let ReadyCall::Unary { call, request, .. } = ready else {
             return None;
         };
         let message = self.calls.begin_service(call, request)?;
@@ -94,20 +94,20 @@ impl Host {
 
     /// A connection after the handshake, with this window for each stream and a large connection window.
     pub(super) fn with_window(window: u32) -> Host {
-        Host::made(window, Traffic::Grpc, budget_for(8 << 30))
+        Host::build(window, Traffic::Grpc, budget_for(8 << 30))
     }
 
     /// A connection that also accepts plain HTTP requests.
     pub(super) fn with_http() -> Host {
-        Host::made(65_535, Traffic::Any, budget_for(8 << 30))
+        Host::build(65_535, Traffic::Any, budget_for(8 << 30))
     }
 
     /// A connection that shares a memory budget with others.
     pub(super) fn with_budget(budget: &'static MemoryBudget) -> Host {
-        Host::made(65_535, Traffic::Grpc, budget)
+        Host::build(65_535, Traffic::Grpc, budget)
     }
 
-    fn made(window: u32, traffic: Traffic, budget: &'static MemoryBudget) -> Host {
+    fn build(window: u32, traffic: Traffic, budget: &'static MemoryBudget) -> Host {
         let remote = RemoteAddress::Ip(SocketAddr::from(([127, 0, 0, 1], 1)));
         let info = ConnectionInfo {
             remote,

@@ -17,7 +17,7 @@ pub(crate) struct RepeatedLines<Key = String> {
 
 #[derive(Debug)]
 struct LastLine {
-    since: Instant,
+    logged_at: Instant,
     /// The number of occurrences suppressed since the last line.
     suppressed: u64,
 }
@@ -45,13 +45,14 @@ impl<Key: Ord> RepeatedLines<Key> {
     /// Like [`Self::should_log`], at the given time.
     pub(crate) fn should_log_at(&self, key: Key, now: Instant) -> Option<u64> {
         let mut logged = self.logged.borrow_mut();
-        let is_recent = |last: &LastLine| now.saturating_duration_since(last.since) < self.interval;
+        let is_recent =
+            |last: &LastLine| now.saturating_duration_since(last.logged_at) < self.interval;
         if let Some(last) = logged.get_mut(&key) {
             if is_recent(last) {
                 last.suppressed += 1;
                 return None;
             }
-            last.since = now;
+            last.logged_at = now;
             return Some(std::mem::take(&mut last.suppressed));
         }
         if logged.len() >= MAX_KEYS {
@@ -61,7 +62,7 @@ impl<Key: Ord> RepeatedLines<Key> {
             return None;
         }
         let first = LastLine {
-            since: now,
+            logged_at: now,
             suppressed: 0,
         };
         logged.insert(key, first);

@@ -3,7 +3,7 @@
 
 use super::{
     applied, clients, grpc,
-    names::{COUNTS, Count, GAUGES, Gauge, TIMES, Time},
+    names::{COUNTS, Count, DurationHistogram, GAUGES, Gauge, TIMES},
     requests,
 };
 use std::{
@@ -37,12 +37,12 @@ const fn histogram_start(index: usize) -> usize {
 type Cells = [AtomicU64; CELLS];
 
 /// The cells of all threads that have ever recorded a metric.
-static ALL: Mutex<Vec<Arc<Cells>>> = Mutex::new(Vec::new());
+static ALL_THREAD_CELLS: Mutex<Vec<Arc<Cells>>> = Mutex::new(Vec::new());
 
 thread_local! {
     static THREAD_CELLS: Arc<Cells> = {
         let own = Arc::new([const { AtomicU64::new(0) }; CELLS]);
-        ALL.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&own));
+        ALL_THREAD_CELLS.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::clone(&own));
         own
     };
 }
@@ -72,12 +72,12 @@ pub(crate) fn adjust_gauge(metric: Gauge, by: i64) {
 }
 
 /// Records a duration in a histogram.
-pub(crate) fn observe(metric: Time, took: Duration) {
+pub(crate) fn observe(metric: DurationHistogram, took: Duration) {
     observe_all(metric, took, 1);
 }
 
 /// Records `count` observations of the same duration.
-pub(crate) fn observe_all(metric: Time, each: Duration, count: u64) {
+pub(crate) fn observe_all(metric: DurationHistogram, each: Duration, count: u64) {
     let Some((_, _, bounds)) = TIMES.get(metric as usize) else {
         return;
     };
@@ -118,7 +118,10 @@ pub(super) struct Sums(Vec<u64>);
 
 impl Sums {
     pub(super) fn take() -> Self {
-        let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let all = ALL_THREAD_CELLS
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         let mut sums = vec![0_u64; CELLS];
         for cells in all {
             for (sum, cell) in sums.iter_mut().zip(cells.iter()) {

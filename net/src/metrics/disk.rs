@@ -1,6 +1,6 @@
 //! Wraps the disk to measure fsync latency, because the engine reads no clock.
 
-use super::{Gauge, Mark, Time, adjust_gauge, mark, observe};
+use super::{DurationHistogram, Gauge, PutTracePoint, adjust_gauge, observe, record_trace_point};
 use reeve_engine::disk::{Completion, Disk, Operation};
 use std::{
     os::fd::{AsFd, BorrowedFd},
@@ -17,7 +17,7 @@ type Inner = crate::simulation::AnyDisk;
 pub(crate) struct TimedDisk {
     disk: Inner,
     /// The operation token, target histogram and start time of each fsync in flight. There are only a few, so a `Vec` is enough.
-    fsyncs: Vec<(u64, Time, Instant)>,
+    fsyncs: Vec<(u64, DurationHistogram, Instant)>,
 }
 
 impl TimedDisk {
@@ -31,17 +31,17 @@ impl TimedDisk {
 
     fn record(&mut self, completions: &[Completion]) {
         for completion in completions {
-            let known = |flush: &(u64, Time, Instant)| flush.0 == completion.token;
-            let Some(at) = self.fsyncs.iter().position(known) else {
+            let has_token = |fsync: &(u64, DurationHistogram, Instant)| fsync.0 == completion.token;
+            let Some(at) = self.fsyncs.iter().position(has_token) else {
                 continue;
             };
-            let (_, what, started_at) = self.fsyncs.remove(at);
+            let (_, histogram, started_at) = self.fsyncs.remove(at);
             if completion.result.is_ok() {
                 let took = started_at.elapsed();
-                observe(what, took);
-                if what == Time::LogFsync {
-                    observe(Time::LogWrite, took);
-                    mark(Mark::Durable);
+                observe(histogram, took);
+                if histogram == DurationHistogram::WalFsync {
+                    observe(DurationHistogram::WalWrite, took);
+                    record_trace_point(PutTracePoint::Durable);
                 }
             }
         }
@@ -57,17 +57,17 @@ impl AsFd for TimedDisk {
 impl Disk for TimedDisk {
     fn submit(&mut self, token: u64, operation: Operation) {
         // The WAL writes and fsyncs a batch of records in one operation. The page file uses a separate fsync.
-        let what = match &operation {
+        let histogram = match &operation {
             Operation::WriteDurable { buffer, .. } => {
-                adjust_gauge(Gauge::LogBytes, buffer.len() as i64);
-                mark(Mark::Written);
-                Some(Time::LogFsync)
+                adjust_gauge(Gauge::WalBytes, buffer.len() as i64);
+                record_trace_point(PutTracePoint::WalWriteStarted);
+                Some(DurationHistogram::WalFsync)
             }
-            Operation::Sync { .. } => Some(Time::Commit),
+            Operation::Sync { .. } => Some(DurationHistogram::Commit),
             _ => None,
         };
-        if let Some(what) = what {
-            self.fsyncs.push((token, what, Instant::now()));
+        if let Some(histogram) = histogram {
+            self.fsyncs.push((token, histogram, Instant::now()));
         }
         self.disk.submit(token, operation);
     }

@@ -52,7 +52,7 @@ pub(super) const CELLS: usize = (METHODS.len() + 1) * STRIDE;
 static IS_TIMED: AtomicBool = AtomicBool::new(false);
 
 /// Times all RPCs from now on (`--metrics=extensive`).
-pub(crate) fn time_calls() {
+pub(crate) fn enable_latency_histograms() {
     IS_TIMED.store(true, Ordering::Relaxed);
 }
 

@@ -1,8 +1,8 @@
 //! Tests of recording metrics on several threads, and of the exposition text.
 
 use super::{
-    Count, Exposition, Kind, MethodCounts, Time, begin_transfer, count, end_transfer, expose,
-    observe, record_applied,
+    Count, DurationHistogram, Exposition, Kind, MethodCounts, begin_transfer, count, end_transfer,
+    expose, observe, record_applied,
 };
 use crate::grpc::Code;
 use std::{thread, time::Duration};
@@ -33,7 +33,10 @@ fn counters_are_summed_across_threads() {
 #[test]
 fn histogram_buckets_are_cumulative() {
     for milliseconds in [1, 2, 3, 100_000] {
-        observe(Time::Commit, Duration::from_millis(milliseconds));
+        observe(
+            DurationHistogram::Commit,
+            Duration::from_millis(milliseconds),
+        );
     }
     let text = expose(String::new());
     let name = "etcd_disk_backend_commit_duration_seconds";

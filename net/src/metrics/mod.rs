@@ -35,11 +35,13 @@ pub(crate) use checks::record_check;
 pub(crate) use clients::count_client;
 pub(crate) use disk::TimedDisk;
 pub(crate) use features::record_features;
-pub(crate) use grpc::{CallCounts, MethodCounts, time_calls};
-pub(crate) use names::{Count, Gauge, Time, milliseconds};
+pub(crate) use grpc::{CallCounts, MethodCounts, enable_latency_histograms};
+pub(crate) use names::{Count, DurationHistogram, Gauge, milliseconds};
 pub(crate) use peers::{PeerCounts, peer};
 pub(crate) use promotions::count_failed_promotion;
-pub(crate) use puts::{Mark, begin_put, end_put, mark, mark_sent, trace_puts};
+pub(crate) use puts::{
+    PutTracePoint, begin_put, end_put, record_put_sent, record_trace_point, trace_puts,
+};
 pub(crate) use snapshots::{begin_transfer, end_transfer};
 pub(crate) use streams::count_failed_stream;
 pub(crate) use text::{Exposition, Kind};

@@ -91,19 +91,19 @@ table! {
         WatchStreams => ("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
         Watchers => ("etcd_debugging_mvcc_watcher_total", "Active watchers."),
         SlowWatchers => ("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are behind the current revision."),
-        LogBytes => ("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL."),
+        WalBytes => ("etcd_disk_wal_write_bytes_total", "Bytes written to the WAL."),
         Defragmentations => ("etcd_disk_defrag_inflight", "Defragmentation requests in progress."),
         PutBytes => ("etcd_debugging_mvcc_total_put_size_in_bytes", "Total size of keys and values written by puts, cluster-wide."),
         LastCompaction => ("etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction; 0 if there has been none since startup."),
-        Installations => ("etcd_server_snapshot_apply_in_progress_total", "Whether this member is installing a snapshot from the leader."),
+        SnapshotInstalls => ("etcd_server_snapshot_apply_in_progress_total", "Whether this member is installing a snapshot from the leader."),
     }
 }
 
 table! {
     /// Histograms: name, help text and bucket bounds. The unit is seconds, unless values are scaled with [`milliseconds`].
-    Time, TIMES: (&'static str, &'static str, Bounds) {
-        LogFsync => ("etcd_disk_wal_fsync_duration_seconds", "WAL fsync latency per group commit.", bounds(0.001, 14)),
-        LogWrite => ("etcd_disk_wal_write_duration_seconds", "WAL write latency per group commit, including the fsync.", bounds(0.001, 14)),
+    DurationHistogram, TIMES: (&'static str, &'static str, Bounds) {
+        WalFsync => ("etcd_disk_wal_fsync_duration_seconds", "WAL fsync latency per group commit.", bounds(0.001, 14)),
+        WalWrite => ("etcd_disk_wal_write_duration_seconds", "WAL write latency per group commit, including the fsync.", bounds(0.001, 14)),
         Commit => ("etcd_disk_backend_commit_duration_seconds", "Latency of checkpoint writes.", bounds(0.001, 14)),
         Defragmentation => ("etcd_disk_backend_defrag_duration_seconds", "Duration of defragmentations.", bounds(0.1, 13)),
         Snapshot => ("etcd_disk_backend_snapshot_duration_seconds", "Time to create a snapshot and send it to a client.", bounds(0.01, 17)),
@@ -114,7 +114,7 @@ table! {
         Compaction => ("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", "Time taken by a compaction to free its space.", bounds(100.0, 14)),
         CompactionPause => ("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", "Time that writes waited for one compaction slice.", bounds(1.0, 13)),
         WatchSend => ("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", "Average time to deliver one transaction's events to a watcher.", bounds(0.001, 14)),
-        WatchSendEach => ("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "Average time to deliver one event to a watcher.", bounds(0.001, 14)),
+        WatchSendPerEvent => ("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", "Average time to deliver one event to a watcher.", bounds(0.001, 14)),
         WatchControl => ("etcd_debugging_server_watch_send_loop_control_stream_duration_seconds", "Time to create or cancel a watch.", bounds(0.001, 14)),
         WatchProgress => ("etcd_debugging_server_watch_send_loop_progress_duration_seconds", "Time to send watch progress notifications.", bounds(0.001, 14)),
     }

@@ -62,30 +62,30 @@ fn times() -> (f64, u64, f64) {
         let text = fields.split(' ').nth(number - 3);
         text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0)
     };
-    let used = (field(14) + field(15)) as f64 / TICKS_PER_SECOND;
-    static BOOTED: OnceLock<f64> = OnceLock::new();
-    let booted = BOOTED.get_or_init(|| {
+    let cpu_seconds = (field(14) + field(15)) as f64 / TICKS_PER_SECOND;
+    static BOOT_TIME: OnceLock<f64> = OnceLock::new();
+    let boot_time = BOOT_TIME.get_or_init(|| {
         let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
         let line = stat.lines().find_map(|line| line.strip_prefix("btime "));
         line.and_then(|text| text.parse().ok()).unwrap_or(0.0)
     });
     (
-        used,
+        cpu_seconds,
         field(20),
-        booted + field(22) as f64 / TICKS_PER_SECOND,
+        boot_time + field(22) as f64 / TICKS_PER_SECOND,
     )
 }
 
 /// Writes `process_*` and `os_fd_*`.
 #[rustfmt::skip]
 pub(super) fn write(to: &mut Exposition) {
-    let (used, threads, started) = times();
+    let (cpu_seconds, threads, started) = times();
     let (virtual_bytes, resident) = memory();
     let (received, sent) = network_bytes();
     let max_virtual = getrlimit(Resource::As).current.unwrap_or(u64::MAX);
     let (open, limit) = (open_files() as f64, open_file_limit() as f64);
     for (kind, name, help, value) in [
-        (Kind::Counter, "process_cpu_seconds_total", "CPU time used, in seconds.", used),
+        (Kind::Counter, "process_cpu_seconds_total", "CPU time used, in seconds.", cpu_seconds),
         (Kind::Gauge, "process_max_fds", "File descriptor limit.", limit),
         (Kind::Counter, "process_network_receive_bytes_total", "Bytes received in the process's network namespace.", received as f64),
         (Kind::Counter, "process_network_transmit_bytes_total", "Bytes sent in the process's network namespace.", sent as f64),

@@ -12,29 +12,29 @@ use std::time::{Duration, Instant};
 const REPORT_PUTS: usize = 500;
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The points on the path of a put at which a timestamp is recorded. A stage is the time between two consecutive marks.
+/// The points on the path of a put at which a timestamp is recorded. A stage is the time between two consecutive trace points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum PutTracePoint {
     /// The gRPC handler has received the put.
     Received,
     /// The sequencer, the task that drives Raft and the store, has received the put.
-    Taken,
+    Dequeued,
     /// The WAL write has started.
-    Written,
+    WalWriteStarted,
     /// The sequencer has seen the fsync complete.
     Durable,
     /// The put is applied, and the sequencer sends its reply.
     Applied,
     /// The response is passed to the connection.
-    Answered,
+    Responded,
     /// The response is written to the socket.
     Sent,
 }
 
-const MARKS: usize = 7;
+const TRACE_POINTS: usize = 7;
 
 /// The names of the stages, followed by the total.
-const STAGES: [&str; MARKS] = [
+const STAGES: [&str; TRACE_POINTS] = [
     "reach the sequencer",
     "propose",
     "write and fsync the WAL",
@@ -47,8 +47,8 @@ const STAGES: [&str; MARKS] = [
 /// The origin of the timestamps. Tracing is off while it is unset.
 static START: OnceLock<Instant> = OnceLock::new();
 
-/// When the current put reached each mark, in nanoseconds since `START`; 0 if it has not.
-static REACHED: [AtomicU64; MARKS] = [const { AtomicU64::new(0) }; MARKS];
+/// When the current put reached each trace point, in nanoseconds since `START`; 0 if it has not.
+static TIMESTAMPS: [AtomicU64; TRACE_POINTS] = [const { AtomicU64::new(0) }; TRACE_POINTS];
 
 /// The number of puts in flight.
 static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
@@ -58,13 +58,13 @@ static IS_ALONE: AtomicBool = AtomicBool::new(false);
 
 static SAMPLES: Mutex<Samples> = Mutex::new(Samples {
     started_at: None,
-    stages: [const { Vec::new() }; MARKS],
+    stages: [const { Vec::new() }; TRACE_POINTS],
 });
 
 /// How long each stage took, in nanoseconds.
 struct Samples {
     started_at: Option<Instant>,
-    stages: [Vec<u64>; MARKS],
+    stages: [Vec<u64>; TRACE_POINTS],
 }
 
 /// Enables tracing. Call it before any put is served.
@@ -72,11 +72,11 @@ pub(crate) fn trace_puts() {
     START.get_or_init(Instant::now);
 }
 
-/// Records that the current put has reached a mark.
-pub(crate) fn mark(mark: Mark) {
+/// Records that the current put has reached a trace point.
+pub(crate) fn record_trace_point(point: PutTracePoint) {
     if let Some(start) = START.get() {
         let at = start.elapsed().as_nanos() as u64;
-        REACHED[mark as usize].store(at, Ordering::Relaxed);
+        TIMESTAMPS[point as usize].store(at, Ordering::Relaxed);
     }
 }
 
@@ -88,10 +88,10 @@ pub(crate) fn begin_put() {
     let is_alone = IN_FLIGHT.fetch_add(1, Ordering::Relaxed) == 0;
     IS_ALONE.store(is_alone, Ordering::Relaxed);
     if is_alone {
-        REACHED
+        TIMESTAMPS
             .iter()
-            .for_each(|mark| mark.store(0, Ordering::Relaxed));
-        mark(Mark::Received);
+            .for_each(|timestamp| timestamp.store(0, Ordering::Relaxed));
+        record_trace_point(PutTracePoint::Received);
     }
 }
 
@@ -99,18 +99,21 @@ pub(crate) fn begin_put() {
 pub(crate) fn end_put() {
     if START.get().is_some() {
         IN_FLIGHT.fetch_sub(1, Ordering::Relaxed);
-        mark(Mark::Answered);
+        record_trace_point(PutTracePoint::Responded);
     }
 }
 
 /// Records that a connection has written its output, which completes the sample.
-pub(crate) fn mark_sent() {
-    let is_answered = || REACHED[Mark::Answered as usize].load(Ordering::Relaxed) > 0;
-    if START.get().is_none() || !is_answered() || !IS_ALONE.swap(false, Ordering::Relaxed) {
+pub(crate) fn record_put_sent() {
+    let has_responded =
+        || TIMESTAMPS[PutTracePoint::Responded as usize].load(Ordering::Relaxed) > 0;
+    if START.get().is_none() || !has_responded() || !IS_ALONE.swap(false, Ordering::Relaxed) {
         return;
     }
-    mark(Mark::Sent);
-    let reached = REACHED.each_ref().map(|mark| mark.load(Ordering::Relaxed));
+    record_trace_point(PutTracePoint::Sent);
+    let reached = TIMESTAMPS
+        .each_ref()
+        .map(|timestamp| timestamp.load(Ordering::Relaxed));
     if let Some(stages) = stages(reached) {
         let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((count, steps)) = samples.add(stages, Instant::now()) {
@@ -120,19 +123,19 @@ pub(crate) fn mark_sent() {
     }
 }
 
-/// The duration of each stage, and the total; `None` if another write has set a mark in between.
-fn stages(reached: [u64; MARKS]) -> Option<[u64; MARKS]> {
-    let mut stages = [0; MARKS];
+/// The duration of each stage, and the total; `None` if another write has recorded a timestamp in between.
+fn stages(reached: [u64; TRACE_POINTS]) -> Option<[u64; TRACE_POINTS]> {
+    let mut stages = [0; TRACE_POINTS];
     for (stage, pair) in stages.iter_mut().zip(reached.windows(2)) {
         *stage = pair[1].checked_sub(pair[0])?;
     }
-    stages[MARKS - 1] = reached[MARKS - 1] - reached[0];
+    stages[TRACE_POINTS - 1] = reached[TRACE_POINTS - 1] - reached[0];
     (reached[0] > 0).then_some(stages)
 }
 
 impl Samples {
     /// Adds a sample. When a summary is due, returns the number of puts and a line per stage, and resets.
-    fn add(&mut self, stages: [u64; MARKS], now: Instant) -> Option<(usize, Vec<String>)> {
+    fn add(&mut self, stages: [u64; TRACE_POINTS], now: Instant) -> Option<(usize, Vec<String>)> {
         let started_at = *self.started_at.get_or_insert(now);
         for (all, stage) in self.stages.iter_mut().zip(stages) {
             all.push(stage);
@@ -177,7 +180,7 @@ mod tests {
         let mut other = reached;
         other[2] = 101;
         assert_eq!(stages(other), None, "out-of-order marks must be discarded");
-        assert_eq!(stages([0; MARKS]), None);
+        assert_eq!(stages([0; TRACE_POINTS]), None);
     }
 
     #[test]
@@ -185,16 +188,18 @@ mod tests {
         let now = Instant::now();
         let mut samples = Samples {
             started_at: None,
-            stages: [const { Vec::new() }; MARKS],
+            stages: [const { Vec::new() }; TRACE_POINTS],
         };
         for number in 1..REPORT_PUTS as u64 {
-            assert_eq!(samples.add([number * 1000; MARKS], now), None);
+            assert_eq!(samples.add([number * 1000; TRACE_POINTS], now), None);
         }
-        let (count, steps) = samples.add([1_000_000; MARKS], now).unwrap();
-        assert_eq!((count, steps.len()), (REPORT_PUTS, MARKS));
+        let (count, steps) = samples.add([1_000_000; TRACE_POINTS], now).unwrap();
+        assert_eq!((count, steps.len()), (REPORT_PUTS, TRACE_POINTS));
         assert_eq!(steps[3], "'apply' (p50: 251µs, p99: 496µs)");
-        assert_eq!(samples.add([1; MARKS], now), None);
-        let (count, _) = samples.add([1; MARKS], now + REPORT_INTERVAL).unwrap();
+        assert_eq!(samples.add([1; TRACE_POINTS], now), None);
+        let (count, _) = samples
+            .add([1; TRACE_POINTS], now + REPORT_INTERVAL)
+            .unwrap();
         assert_eq!(count, 2);
     }
 }

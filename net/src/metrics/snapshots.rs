@@ -29,17 +29,17 @@ struct Counts {
 }
 
 /// Keyed by direction (true for sent) and peer. Transfers are rare, so a lock is cheap enough.
-static ALL: Mutex<BTreeMap<(bool, u64), Counts>> = Mutex::new(BTreeMap::new());
+static TRANSFERS: Mutex<BTreeMap<(bool, u64), Counts>> = Mutex::new(BTreeMap::new());
 
 /// Records the start of a transfer.
 pub(crate) fn begin_transfer(peer: u64, is_sent: bool) {
-    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = TRANSFERS.lock().unwrap_or_else(PoisonError::into_inner);
     all.entry((is_sent, peer)).or_default().started_at = Some(Instant::now());
 }
 
 /// Records the end of a transfer, and returns its duration.
 pub(crate) fn end_transfer(peer: u64, is_sent: bool, is_success: bool) -> Duration {
-    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = TRANSFERS.lock().unwrap_or_else(PoisonError::into_inner);
     let counts = all.entry((is_sent, peer)).or_default();
     let took = counts
         .started_at
@@ -59,7 +59,10 @@ pub(crate) fn end_transfer(peer: u64, is_sent: bool, is_success: bool) -> Durati
 
 /// Writes the metrics of all peers.
 pub(super) fn write(to: &mut Exposition) {
-    let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let all = TRANSFERS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .clone();
     for (is_sent, verb, label, what) in [
         (true, "send", "To", "sent to a member"),
         (false, "receive", "From", "received from a member"),

@@ -26,7 +26,7 @@ impl Backoff {
     }
 
     /// Returns the next delay.
-    pub(super) fn pause(&mut self) -> Duration {
+    pub(super) fn next_delay(&mut self) -> Duration {
         let part = (self.random.draw() >> 32) as u32;
         let pause = self.next / 2 + self.next.mul_f64(f64::from(part) / f64::from(u32::MAX));
         self.next = (self.next * 2).min(MAX_DELAY);
@@ -46,7 +46,7 @@ mod tests {
     #[test]
     fn delays_grow_up_to_a_limit_and_have_jitter() {
         let mut backoff = Backoff::new(7);
-        let pauses: Vec<Duration> = (0..40).map(|_| backoff.pause()).collect();
+        let pauses: Vec<Duration> = (0..40).map(|_| backoff.next_delay()).collect();
         let mut expected = MIN_DELAY;
         for pause in &pauses {
             assert!(
@@ -65,6 +65,6 @@ mod tests {
                     .as_ref()
         );
         backoff.reset();
-        assert!(backoff.pause() <= MIN_DELAY + MIN_DELAY / 2);
+        assert!(backoff.next_delay() <= MIN_DELAY + MIN_DELAY / 2);
     }
 }

@@ -42,7 +42,7 @@ pub(super) enum DialError {
     Ended,
     /// The listener does not speak Reeve's peer protocol.
     #[error("the listener is not a Reeve member{0}")]
-    Foreign(&'static str),
+    WrongProtocol(&'static str),
     /// The response is not a valid frame.
     #[error("invalid handshake response: {0}")]
     Frame(#[from] FrameError),
@@ -224,7 +224,7 @@ async fn exchange_hello(stream: &TransportStream, hello: &Hello) -> Result<Welco
             return match frame.kind {
                 FrameKind::Welcome if rest.is_empty() => Ok(Welcome::read(&frame.content, hello)?),
                 FrameKind::Refusal => Err(Refusal::read(&frame.content)?.into()),
-                _ => Err(DialError::Foreign("")),
+                _ => Err(DialError::WrongProtocol("")),
             };
         }
         // The reader has consumed the partial frame. Reset it, because the next iteration parses everything received so far again.
@@ -238,11 +238,11 @@ fn after_magic(received: &[u8]) -> Result<Option<&[u8]>, DialError> {
         Some(rest) => Ok(Some(rest)),
         None if MAGIC.starts_with(received) => Ok(None),
         None if received.starts_with(b"HTTP/") => {
-            Err(DialError::Foreign(": it responds with HTTP"))
+            Err(DialError::WrongProtocol(": it responds with HTTP"))
         }
-        None if received.starts_with(TLS_ALERT) => Err(DialError::Foreign(
+        None if received.starts_with(TLS_ALERT) => Err(DialError::WrongProtocol(
             ": it accepts only TLS, so its peer URL must start with https",
         )),
-        None => Err(DialError::Foreign("")),
+        None => Err(DialError::WrongProtocol("")),
     }
 }

@@ -62,7 +62,7 @@ impl Inbound {
 }
 
 /// An accepted link, which is closed when this is dropped.
-pub(super) struct Accepted {
+pub(super) struct AcceptedLink {
     inbound: Rc<Inbound>,
     from: MemberId,
     reader: FrameReader,
@@ -71,14 +71,14 @@ pub(super) struct Accepted {
     counts: Arc<PeerCounts>,
 }
 
-impl Drop for Accepted {
+impl Drop for AcceptedLink {
     fn drop(&mut self) {
         self.inbound.close();
     }
 }
 
 /// Serves a link until it closes.
-pub(super) async fn serve(links: &Rc<Links>, mut link: Accepted) {
+pub(super) async fn serve(links: &Rc<Links>, mut link: AcceptedLink) {
     links.redial_now(link.from);
     if let Err(reason) = receive(links, &mut link).await {
         link.counts.failed_to_receive();
@@ -113,7 +113,7 @@ pub(super) async fn accept(
     links: &Rc<Links>,
     stream: Rc<TransportStream>,
     first: Vec<u8>,
-) -> Option<Accepted> {
+) -> Option<AcceptedLink> {
     let accepted = handshake(links, &stream, first).await;
     if accepted.is_none() {
         // Give the response time to arrive before the connection closes.
@@ -127,7 +127,7 @@ async fn handshake(
     links: &Rc<Links>,
     stream: &Rc<TransportStream>,
     first: Vec<u8>,
-) -> Option<Accepted> {
+) -> Option<AcceptedLink> {
     let mut reader = FrameReader::new(HANDSHAKE_BYTES);
     let hello = with_timeout(HANDSHAKE_TIMEOUT, async {
         Ok(read_hello(stream, first, &mut reader).await)
@@ -147,7 +147,7 @@ async fn handshake(
                 links.add_remote(&hello);
             }
             reader.set_limit(links.options.frame_bytes);
-            Some(Accepted {
+            Some(AcceptedLink {
                 inbound: links.register(&hello, stream),
                 from: hello.from.member,
                 reader,
@@ -242,11 +242,11 @@ impl Links {
         let mut all = self.inbound.borrow_mut();
         let links = all.entry(hello.from.member).or_default();
         links.retain(|old| {
-            let stays = old.process == inbound.process && old.lane != inbound.lane;
-            if !stays {
+            let should_keep = old.process == inbound.process && old.lane != inbound.lane;
+            if !should_keep {
                 old.close();
             }
-            stays
+            should_keep
         });
         links.push(Rc::clone(&inbound));
         inbound
@@ -254,20 +254,20 @@ impl Links {
 }
 
 /// Receives frames until the link closes. An error describes a protocol violation.
-async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
+async fn receive(links: &Rc<Links>, link: &mut AcceptedLink) -> Result<(), String> {
     let rest = std::mem::take(&mut link.rest);
     process_frames(links, link, &rest)?;
     links.inbox.wake_sequencer();
     let mut buffer = vec![0; READ_BYTES];
     loop {
         links.inbox.wait_for_capacity(link.inbound.lane).await;
-        let mut taken = 0;
-        while taken < BYTES_PER_TURN {
+        let mut bytes_this_turn = 0;
+        while bytes_this_turn < BYTES_PER_TURN {
             match link.inbound.stream.try_read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Ok(count) => {
                     process_frames(links, link, buffer.get(..count).unwrap_or_default())?;
-                    taken += count;
+                    bytes_this_turn += count;
                     if count < buffer.len() {
                         break;
                     }
@@ -277,7 +277,7 @@ async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
             }
         }
         links.inbox.wake_sequencer();
-        if taken >= BYTES_PER_TURN {
+        if bytes_this_turn >= BYTES_PER_TURN {
             reactor::yield_now().await;
         } else if link.inbound.stream.readable().await.is_err() {
             return Ok(());
@@ -286,11 +286,11 @@ async fn receive(links: &Rc<Links>, link: &mut Accepted) -> Result<(), String> {
 }
 
 /// Parses the frames in `bytes` and queues them.
-fn process_frames(links: &Links, link: &mut Accepted, mut bytes: &[u8]) -> Result<(), String> {
+fn process_frames(links: &Links, link: &mut AcceptedLink, mut bytes: &[u8]) -> Result<(), String> {
     if bytes.is_empty() {
         return Ok(());
     }
-    let Accepted {
+    let AcceptedLink {
         inbound,
         from,
         reader,

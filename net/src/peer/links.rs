@@ -83,7 +83,7 @@ impl Peer {
 struct Remote {
     peer: Peer,
     /// When it last had an inbound link.
-    seen: Instant,
+    last_inbound_at: Instant,
 }
 
 pub(crate) struct Links {
@@ -233,7 +233,7 @@ impl Links {
         );
         let remote = Remote {
             peer: self.start_peer(&address, Requester::UnknownPeer),
-            seen: Instant::now(),
+            last_inbound_at: Instant::now(),
         };
         remotes.insert(address.member, remote);
     }
@@ -335,10 +335,10 @@ impl Links {
     pub(crate) fn take_events(&self, budget: usize, mut visit: impl FnMut(PeerEvent)) -> bool {
         let mut left = budget;
         while left > 0 {
-            let Some(arrived) = self.inbox.take() else {
+            let Some(event) = self.inbox.take() else {
                 break;
             };
-            visit(arrived);
+            visit(event);
             left -= 1;
         }
         self.inbox.wake_readers();
@@ -358,13 +358,13 @@ impl Links {
         self.remotes.borrow_mut().retain(|id, remote| {
             remote.peer.lanes.iter().for_each(|lane| lane.check());
             if inbound.contains_key(id) {
-                remote.seen = Instant::now();
+                remote.last_inbound_at = Instant::now();
             }
-            let stays = remote.seen.elapsed() < REMOTE_IDLE_TIMEOUT;
-            if !stays {
+            let should_keep = remote.last_inbound_at.elapsed() < REMOTE_IDLE_TIMEOUT;
+            if !should_keep {
                 crate::info!("removed remote peer", "remote-peer-id" => format!("{id:x}"));
             }
-            stays
+            should_keep
         });
     }
 

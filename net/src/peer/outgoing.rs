@@ -153,8 +153,8 @@ impl Outgoing {
             return;
         }
         if state.output.is_empty() || !state.is_blocked {
-            let nothing = Bytes::from_static(&[0; 8]);
-            state.output.push_frame(FrameKind::Ping, &nothing);
+            let ping_payload = Bytes::from_static(&[0; 8]);
+            state.output.push_frame(FrameKind::Ping, &ping_payload);
             self.ping_sent_at
                 .set(self.ping_sent_at.get().or(Some(Instant::now())));
         }
@@ -190,7 +190,7 @@ impl Outgoing {
             };
             match outcome {
                 Ok(reason) => {
-                    self.lost(&links, &reason);
+                    self.handle_disconnect(&links, &reason);
                     if started_at.elapsed() > STABLE_AFTER {
                         backoff.reset();
                         // Reconnect without a delay: the result shows whether the peer has crashed or only the connection was
@@ -206,7 +206,7 @@ impl Outgoing {
                 }
             }
             drop(links);
-            let pause = reactor::sleep(backoff.pause());
+            let pause = reactor::sleep(backoff.next_delay());
             let skipped = futures_lite::future::or(
                 async {
                     pause.await;
@@ -306,7 +306,7 @@ impl Outgoing {
         }
     }
 
-    fn lost(&self, links: &Links, reason: &str) {
+    fn handle_disconnect(&self, links: &Links, reason: &str) {
         self.counts.disconnected();
         links.disconnected(self.peer, self.lane, reason);
     }

@@ -70,8 +70,8 @@ impl MemberBuilder {
     pub(super) fn new(local: Local) -> MemberBuilder {
         let http: HttpHandler = Rc::new(|stream, _| {
             Box::pin(async move {
-                let answer = b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n";
-                let _ = stream.write_all(answer).await;
+                let response = b"HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n";
+                let _ = stream.write_all(response).await;
                 stream.close();
             })
         });

@@ -13,11 +13,11 @@ use std::rc::Rc;
 pub(super) struct PendingConnections {
     limit: usize,
     next: Cell<u64>,
-    admitted: RefCell<BTreeMap<u64, Rc<Pending>>>,
+    admitted: RefCell<BTreeMap<u64, Rc<PendingConnection>>>,
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingConnection {
     socket: Rc<Socket>,
     evicted: Signal,
 }
@@ -27,7 +27,7 @@ struct Pending {
 pub(super) struct Admission {
     pending: Rc<PendingConnections>,
     number: u64,
-    connection: Rc<Pending>,
+    connection: Rc<PendingConnection>,
 }
 
 impl PendingConnections {
@@ -43,7 +43,7 @@ impl PendingConnections {
     /// Adds a connection, evicting the oldest if the set is full.
     pub(super) fn admit(self: &Rc<Self>, socket: &Rc<Socket>) -> Admission {
         let number = self.next.replace(self.next.get() + 1);
-        let connection = Rc::new(Pending {
+        let connection = Rc::new(PendingConnection {
             socket: Rc::clone(socket),
             evicted: Signal::default(),
         });

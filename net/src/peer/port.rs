@@ -1,6 +1,6 @@
 //! The peer port, which accepts Raft connections (links) from other members, and HTTP/1 requests from tools and joining members.
 
-use super::incoming::{self, Accepted};
+use super::incoming::{self, AcceptedLink};
 use super::links::Links;
 use super::pending::PendingConnections;
 use crate::reactor::{self, Background, Capacity, MailboxReceiver, mailbox};
@@ -116,11 +116,11 @@ async fn serve(shared: Rc<Shared>, arrival: Arrival) {
     let identifying = identify(&shared, Rc::clone(&socket), remote, is_secure);
     let identified = admission.unless_evicted(identifying).await.flatten();
     match identified {
-        Some(Identified::Link(link)) => {
+        Some(IdentifiedConnection::Link(link)) => {
             drop(admission);
             incoming::serve(&shared.links, link).await;
         }
-        Some(Identified::Http { stream, first }) => {
+        Some(IdentifiedConnection::Http { stream, first }) => {
             drop(admission);
             let admission = shared.http_connections.admit(&socket);
             admission.unless_evicted((shared.http)(stream, first)).await;
@@ -132,9 +132,9 @@ async fn serve(shared: Rc<Shared>, arrival: Arrival) {
 }
 
 /// An accepted connection.
-enum Identified {
+enum IdentifiedConnection {
     /// A link from a member.
-    Link(Accepted),
+    Link(AcceptedLink),
     /// An HTTP client.
     Http {
         stream: Rc<TransportStream>,
@@ -149,7 +149,7 @@ async fn identify(
     socket: Rc<Socket>,
     remote: RemoteAddress,
     is_secure: bool,
-) -> Option<Identified> {
+) -> Option<IdentifiedConnection> {
     let owner = Rc::clone(shared);
     let preface = async move {
         futures_lite::future::or(read_preface(&owner, socket, &remote, is_secure), async {
@@ -178,9 +178,9 @@ async fn identify(
         }
         None if is_link => {
             let accepted = incoming::accept(&shared.links, stream, first).await;
-            accepted.map(Identified::Link)
+            accepted.map(IdentifiedConnection::Link)
         }
-        None => Some(Identified::Http { stream, first }),
+        None => Some(IdentifiedConnection::Http { stream, first }),
     }
 }
 

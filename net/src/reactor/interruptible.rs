@@ -17,11 +17,11 @@ pub fn run_interruptible<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<Result<T, i32>, String> {
     let executor = Executor::new(1).map_err(|error| error.to_string())?;
-    let working = std::thread::Builder::new().name("bootstrap".to_owned());
-    let working = working.spawn(work).map_err(|error| error.to_string())?;
+    let worker = std::thread::Builder::new().name("bootstrap".to_owned());
+    let worker = worker.spawn(work).map_err(|error| error.to_string())?;
     executor.run(async move {
         let done = async {
-            while !working.is_finished() {
+            while !worker.is_finished() {
                 sleep(POLL_INTERVAL).await;
             }
             None
@@ -30,7 +30,7 @@ pub fn run_interruptible<T: Send + 'static>(
         match futures_lite::future::or(done, stopped).await {
             Some(Ok(signal)) => Ok(Err(signal)),
             Some(Err(error)) => Err(format!("cannot wait for signals: {error}")),
-            None => match working.join() {
+            None => match worker.join() {
                 Ok(done) => Ok(Ok(done)),
                 Err(panic) => std::panic::resume_unwind(panic),
             },

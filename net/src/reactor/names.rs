@@ -1,4 +1,4 @@
-//! Forward and reverse host name lookups. They can block for long and cannot be cancelled, so each runs on its own thread.
+//! Forward and reverse host name lookups. They can block for a long time and cannot be cancelled, so each runs on its own thread.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -54,7 +54,10 @@ impl Default for NameResolver {
 
 impl fmt::Debug for NameResolver {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names: Vec<String> = guard(&self.forward.in_flight).keys().cloned().collect();
+        let names: Vec<String> = lock_ignoring_poison(&self.forward.in_flight)
+            .keys()
+            .cloned()
+            .collect();
         to.debug_struct("NameResolver")
             .field("in_flight", &names)
             .finish()
@@ -116,7 +119,7 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
     }
 
     fn join(&self, key: K, requester: Requester) -> io::Result<Arc<Lookup<V>>> {
-        let mut in_flight = guard(&self.in_flight);
+        let mut in_flight = lock_ignoring_poison(&self.in_flight);
         if let Some(lookup) = in_flight.get(&key) {
             return Ok(Arc::clone(lookup));
         }
@@ -134,7 +137,7 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
                 let found = (names.resolver)(&name);
                 // Remove the entry, so that later requests start a new lookup. The spawning thread holds this lock until it has
                 // inserted the entry.
-                guard(&names.in_flight).remove(&name);
+                lock_ignoring_poison(&names.in_flight).remove(&name);
                 finished.finish(found);
             })?;
         in_flight.insert(key, Arc::clone(&lookup));
@@ -144,7 +147,7 @@ impl<K: Clone + Ord + Send + 'static, V: Clone + Send + 'static> Lookups<K, V> {
 
 impl<V: Clone> Lookup<V> {
     fn poll(&self, context: &Context<'_>) -> Poll<io::Result<Vec<V>>> {
-        let mut state = guard(&self.0);
+        let mut state = lock_ignoring_poison(&self.0);
         if let Some(found) = &state.found {
             let found = found.clone();
             return Poll::Ready(found.map_err(|(kind, text)| io::Error::new(kind, text)));
@@ -158,7 +161,7 @@ impl<V: Clone> Lookup<V> {
 
     fn finish(&self, found: io::Result<Vec<V>>) {
         let waiting = {
-            let mut state = guard(&self.0);
+            let mut state = lock_ignoring_poison(&self.0);
             state.found = Some(found.map_err(|error| (error.kind(), error.to_string())));
             std::mem::take(&mut state.waiting)
         };
@@ -167,7 +170,7 @@ impl<V: Clone> Lookup<V> {
 }
 
 /// Locks a mutex and ignores poisoning, since a panic cannot leave the data inconsistent.
-fn guard<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -191,7 +194,7 @@ mod tests {
             count.fetch_add(1, Ordering::SeqCst);
             if host.contains("slow") {
                 // Dropping the sender at the end of the test also releases it.
-                let _ = guard(&answers).recv();
+                let _ = lock_ignoring_poison(&answers).recv();
             }
             if host.contains("bad") {
                 Err(io::Error::new(io::ErrorKind::NotFound, "no such host"))
@@ -228,7 +231,7 @@ mod tests {
             assert_eq!((one.unwrap(), other.unwrap()), (found(), found()));
         });
         assert_eq!(lookup_count.load(Ordering::SeqCst), 2);
-        assert!(guard(&names.forward.in_flight).is_empty());
+        assert!(lock_ignoring_poison(&names.forward.in_flight).is_empty());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use super::pager::PagerError;
 use super::published::Published;
 use super::read_rounds::ReadRounds;
 use super::slots::{Slots, Ticket, Waiter};
-use super::store_reader::{CurrentStore, Replacements, StoreReader};
+use super::store_reader::{CurrentStore, StoreReader, StoreReplacements};
 use super::{
     AUTH_READ, Failure, LeaseQuery, Outcome, Reply, SlotReply, Submission, read_id, split_read_id,
 };
@@ -78,7 +78,7 @@ pub(crate) struct SequencerHandle {
     pub(crate) events: Arc<EventRing>,
     reactor: usize,
     store: CurrentStore,
-    replacements: Arc<Replacements>,
+    replacements: Arc<StoreReplacements>,
     sequencer: MailboxSender<Submission>,
     slots: RefCell<Slots>,
     reads: RefCell<ReadRounds>,
@@ -99,7 +99,7 @@ impl SequencerHandle {
         published: Arc<Published>,
         events: Arc<EventRing>,
         store: StoreReader,
-        replacements: Arc<Replacements>,
+        replacements: Arc<StoreReplacements>,
         sequencer: MailboxSender<Submission>,
         authentication: Arc<Authentication>,
     ) -> Self {
@@ -314,7 +314,7 @@ impl SequencerHandle {
     }
 
     /// The apply duration of the command whose reply is currently being delivered. Only reported for slow commands.
-    pub(crate) fn applying(&self) -> Duration {
+    pub(crate) fn apply_duration(&self) -> Duration {
         Duration::from_millis(self.apply_duration_ms.get().into())
     }
 

@@ -29,7 +29,7 @@ fn store_reader(store: &Store) -> StoreReader {
 
 fn handle(
     store: &Store,
-    replacements: &Arc<Replacements>,
+    replacements: &Arc<StoreReplacements>,
 ) -> (SequencerHandle, MailboxReceiver<Submission>) {
     let identity = ServerIdentity {
         cluster: 1,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 struct Batch {
     /// The reactor and slot that wait for the reply.
     sequence: u64,
-    since: Instant,
+    started_at: Instant,
     requests: Vec<LeaseRequest>,
     responses: Vec<Option<LeaseResponse>>,
     missing: usize,
@@ -45,7 +45,7 @@ impl LeaseBatches {
         self.next += requests.len() as u64;
         let batch = Batch {
             sequence,
-            since: now,
+            started_at: now,
             responses: vec![None; requests.len()],
             missing: requests.len(),
             requests,
@@ -99,7 +99,7 @@ impl LeaseBatches {
     /// Drops the batches that have timed out.
     pub(super) fn expire(&mut self, now: Instant) {
         while let Some(oldest) = self.batches.first_entry()
-            && now.saturating_duration_since(oldest.get().since) >= self.timeout
+            && now.saturating_duration_since(oldest.get().started_at) >= self.timeout
         {
             oldest.remove();
         }

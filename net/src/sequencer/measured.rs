@@ -1,8 +1,8 @@
 //! Exports the node's measurements to `/metrics`.
 
 use crate::metrics::{
-    Count, Gauge, Time, TimedDisk, adjust_gauge, begin_transfer, count, count_checkpoint,
-    end_transfer, milliseconds, observe, record_applied,
+    Count, DurationHistogram, Gauge, TimedDisk, adjust_gauge, begin_transfer, count,
+    count_checkpoint, end_transfer, milliseconds, observe, record_applied,
 };
 use reeve_node::{Measurements, Node, Transfer, TransferStep, Turn};
 use std::{
@@ -11,14 +11,14 @@ use std::{
 };
 
 /// Creates a `Turn`, the output buffer for one iteration of the node's event loop, with measurement enabled.
-pub(super) fn measured_turn() -> Turn {
+pub(super) fn turn_with_measurements() -> Turn {
     let mut turn = Turn::default();
     turn.measured.clock = Some(Instant::now);
     turn
 }
 
 /// Drains a turn's measurements into the metrics.
-pub(super) fn count_measured(measured: &mut Measurements) {
+pub(super) fn record_measurements(measured: &mut Measurements) {
     let amount: u64 = measured.applied.iter().map(|commands| commands.count).sum();
     // Applying one entry may take many turns, so accumulate the elapsed time until an entry finishes.
     if let Ok(amount @ 1..) = u32::try_from(amount) {
@@ -29,7 +29,7 @@ pub(super) fn count_measured(measured: &mut Measurements) {
         adjust_gauge(Gauge::PutBytes, take(&mut measured.put_bytes) as i64);
     }
     for slice in measured.compaction_slices.drain(..) {
-        observe(Time::CompactionPause, milliseconds(slice));
+        observe(DurationHistogram::CompactionPause, milliseconds(slice));
     }
     count(
         Count::CompactedChanges,
@@ -47,15 +47,15 @@ fn record_transfer(transfer: Transfer) {
     } = transfer;
     match step {
         TransferStep::Begun => begin_transfer(peer, is_sent),
-        TransferStep::Installing => adjust_gauge(Gauge::Installations, 1),
+        TransferStep::Installing => adjust_gauge(Gauge::SnapshotInstalls, 1),
         TransferStep::Failed => {
             end_transfer(peer, is_sent, false);
         }
         TransferStep::Done => {
             let took = end_transfer(peer, is_sent, true);
             if !is_sent {
-                adjust_gauge(Gauge::Installations, -1);
-                observe(Time::SnapshotSave, took);
+                adjust_gauge(Gauge::SnapshotInstalls, -1);
+                observe(DurationHistogram::SnapshotSave, took);
             }
         }
     }
@@ -63,7 +63,7 @@ fn record_transfer(transfer: Transfer) {
 
 /// Times each compaction from when it is applied until its space is reclaimed.
 #[derive(Debug, Default)]
-pub(super) struct Compactions {
+pub(super) struct CompactionTimer {
     /// The compacted revision at the previous check.
     compacted: Option<i64>,
     /// When the running compaction was applied.
@@ -72,7 +72,7 @@ pub(super) struct Compactions {
     last: i64,
 }
 
-impl Compactions {
+impl CompactionTimer {
     /// Resets the state after a snapshot has replaced the store.
     pub(super) fn forget(&mut self) {
         (self.compacted, self.started_at) = (None, None);
@@ -88,7 +88,10 @@ impl Compactions {
             self.started_at.get_or_insert(turn_start);
         }
         if is_done && let Some(started_at) = self.started_at.take() {
-            observe(Time::Compaction, milliseconds(started_at.elapsed()));
+            observe(
+                DurationHistogram::Compaction,
+                milliseconds(started_at.elapsed()),
+            );
             let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
             let now = now.as_ref().map_or(0, Duration::as_secs) as i64;
             adjust_gauge(Gauge::LastCompaction, now - self.last);

@@ -40,8 +40,8 @@ pub(crate) use member_log::report_own_removal;
 pub(crate) use oneshot::oneshot;
 pub(crate) use pager::Pager;
 pub(crate) use published::{NodeStatus, Published};
-pub(crate) use store_reader::{Replacements, StoreReader};
-pub(crate) use task::{Sequencer, Wiring};
+pub(crate) use store_reader::{StoreReader, StoreReplacements};
+pub(crate) use task::{Sequencer, SequencerSetup};
 
 use crate::budget::Charge;
 use bytes::Bytes;

@@ -67,11 +67,11 @@ fn a_read_of_cached_pages_yields_to_other_tasks() {
     let reader_with_pager =
         StoreReader::new(store.reader(), Pager::start(store.space(), 1).unwrap());
     reactor::run_here(async move {
-        let is_over = Rc::new(Cell::new(false));
-        let other = Rc::clone(&is_over);
+        let is_finished = Rc::new(Cell::new(false));
+        let other = Rc::clone(&is_finished);
         reactor::spawn(async move { other.set(true) }).detach();
         let begin = Instant::now();
-        while !is_over.get() {
+        while !is_finished.get() {
             let nothing_is_missing = PageAccessError::NeedPages(Vec::new());
             reader_with_pager.resolve(nothing_is_missing).await.unwrap();
             assert!(begin.elapsed() < TIMEOUT, "no other task has run");

@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 
 /// The waiting commands. Their number is bounded by the reactors' reply slots.
 #[derive(Debug)]
-pub(super) struct Parked {
+pub(super) struct ParkedProposals {
     timeout: Duration,
     waiting: VecDeque<(RequestId, Bytes, Instant)>,
     /// Commands forwarded to the leader, by sequence number.
     forwarded: HashMap<u64, (Bytes, Instant)>,
 }
 
-impl Parked {
+impl ParkedProposals {
     /// Commands are dropped after `timeout`, by which time their clients have received a timeout error.
     pub(super) fn new(timeout: Duration) -> Self {
-        Parked {
+        ParkedProposals {
             timeout,
             waiting: VecDeque::new(),
             forwarded: HashMap::new(),
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn only_rejected_commands_are_proposed_again() {
-        let mut parked = Parked::new(Duration::from_secs(7));
+        let mut parked = ParkedProposals::new(Duration::from_secs(7));
         let now = Instant::now();
         for sequence in 1..=3 {
             parked.forwarded(request(sequence), Bytes::from(vec![sequence as u8]), now);

@@ -65,8 +65,8 @@ impl Sequencer {
     /// Queues the ReadIndex requests that have just completed, for delivery to their reactors.
     pub(super) fn dispatch_reads(&mut self) {
         for id in self.turn.reads.drain(..) {
-            if let Some(readable) = self.readable.get_mut(split_read_id(id).0) {
-                readable.push(id);
+            if let Some(completed_reads) = self.completed_reads.get_mut(split_read_id(id).0) {
+                completed_reads.push(id);
             }
         }
     }

@@ -55,8 +55,8 @@ impl QuotaMonitor {
         };
         let reached = |percent: u64| THRESHOLDS.into_iter().rfind(|step| *step <= percent);
         let highest = reached(now).unwrap_or(0);
-        let falls = now + HYSTERESIS < self.logged;
-        if highest > self.logged || falls {
+        let has_fallen = now + HYSTERESIS < self.logged;
+        if highest > self.logged || has_fallen {
             return std::mem::replace(&mut self.logged, highest) != highest;
         }
         false

@@ -15,7 +15,7 @@ const MAX_IN_FLIGHT: usize = 2;
 
 struct Reader {
     sender: OneshotSender<Result<(), Failure>>,
-    since: Instant,
+    started_at: Instant,
 }
 
 #[derive(Default)]
@@ -33,10 +33,16 @@ impl ReadRounds {
         if is_planted(Bug::ReadJoinsSentRequest)
             && let Some((_, readers)) = self.in_flight.back_mut()
         {
-            readers.push(Reader { sender, since: now });
+            readers.push(Reader {
+                sender,
+                started_at: now,
+            });
             return receiver;
         }
-        self.waiting.push(Reader { sender, since: now });
+        self.waiting.push(Reader {
+            sender,
+            started_at: now,
+        });
         receiver
     }
 
@@ -79,7 +85,7 @@ impl ReadRounds {
         let all = self.in_flight.iter_mut().map(|(_, readers)| readers);
         for readers in all.chain(std::iter::once(&mut self.waiting)) {
             let is_late =
-                |reader: &mut Reader| now.saturating_duration_since(reader.since) >= timeout;
+                |reader: &mut Reader| now.saturating_duration_since(reader.started_at) >= timeout;
             for reader in readers.extract_if(.., is_late) {
                 reader.sender.send(Err(failure.clone()));
             }

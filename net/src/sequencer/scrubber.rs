@@ -25,9 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The minimum time for which a page's verification stays valid. After it expires, the page is verified again before use, even if
 /// no write to the file was detected. The kernel may have reread the page from disk, and this member's own writes mask those of
 /// other processes.
-const EXPIRY: Duration = Duration::from_millis(250);
+const MIN_EXPIRY: Duration = Duration::from_millis(250);
 
-/// A verification is valid for [`EXPIRY`] or for five seconds per GB of resident pages, whichever is longer. Verification then uses
+/// A verification is valid for [`MIN_EXPIRY`] or for 5 s per GB of resident pages, whichever is longer. Verification then uses
 /// at most a few percent of a core under any read load.
 const EXPIRY_NANOS_PER_BYTE: u64 = 5;
 
@@ -50,7 +50,7 @@ impl ScrubTarget {
 }
 
 struct Shared {
-    walk: Mutex<ScrubTarget>,
+    target: Mutex<ScrubTarget>,
     has_ended: AtomicBool,
 }
 
@@ -64,7 +64,7 @@ impl Scrubber {
     /// Starts scrubbing the store of `reader`. Corruption is reported to `pager`.
     pub(super) fn start(reader: Reader, pager: Pager) -> std::io::Result<Self> {
         let shared = Arc::new(Shared {
-            walk: Mutex::new(ScrubTarget::new(reader, pager)),
+            target: Mutex::new(ScrubTarget::new(reader, pager)),
             has_ended: AtomicBool::new(false),
         });
         #[cfg(feature = "simulation")]
@@ -83,7 +83,7 @@ impl Scrubber {
     }
 
     /// Switches to another store.
-    pub(super) fn follow(&self, reader: Reader, pager: Pager) {
+    pub(super) fn switch_store(&self, reader: Reader, pager: Pager) {
         *lock(&self.shared) = ScrubTarget::new(reader, pager);
     }
 }
@@ -100,11 +100,11 @@ impl Drop for Scrubber {
 }
 
 fn lock(shared: &Shared) -> std::sync::MutexGuard<'_, ScrubTarget> {
-    shared.walk.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.target.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn time_to_expiry(space: &PageSpace) -> Duration {
-    EXPIRY.max(Duration::from_nanos(
+    MIN_EXPIRY.max(Duration::from_nanos(
         space.resident_bytes() * EXPIRY_NANOS_PER_BYTE,
     ))
 }
@@ -122,20 +122,20 @@ fn run(shared: &Shared) {
             std::thread::park_timeout(wait);
             continue;
         }
-        let mut walk = lock(shared);
+        let mut target = lock(shared);
         if now >= expiry {
-            walk.space.expire_verifications();
-            expiry = now + time_to_expiry(&walk.space);
+            target.space.expire_verifications();
+            expiry = now + time_to_expiry(&target.space);
         }
         if now < next_poll {
             continue;
         }
-        walk.space.detect_external_writes();
+        target.space.detect_external_writes();
         next_poll = now + POLL_INTERVAL;
         if now < step {
             continue;
         }
-        match walk.scrub.step(PAGES_PER_STEP) {
+        match target.scrub.step(PAGES_PER_STEP) {
             Ok(false) => {}
             Ok(true) => {
                 step = now.max(next_pass);
@@ -143,7 +143,7 @@ fn run(shared: &Shared) {
             }
             Err(corruption) => {
                 // The sequencer notices the report and stops the member.
-                walk.pager.report_corruption(&corruption.to_string());
+                target.pager.report_corruption(&corruption.to_string());
                 return;
             }
         }

@@ -42,12 +42,12 @@ impl Ticket {
 
 struct Slot {
     generation: u32,
-    waiting: Option<Waiting>,
+    waiting: Option<PendingRequest>,
 }
 
-struct Waiting {
+struct PendingRequest {
     waiter: Waiter,
-    since: Instant,
+    started_at: Instant,
     bytes: usize,
 }
 
@@ -99,9 +99,9 @@ impl Slots {
         }
         self.bytes += bytes;
         self.queries += usize::from(bytes == 0);
-        let waiting = Some(Waiting {
+        let waiting = Some(PendingRequest {
             waiter,
-            since: now,
+            started_at: now,
             bytes,
         });
         let slot = match self.free.pop() {
@@ -142,14 +142,14 @@ impl Slots {
         let mut expired = Vec::new();
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
-            let late = |since: &Instant| now.saturating_duration_since(*since) >= timeout;
-            let since = slot.waiting.as_ref().map(|waiting| waiting.since);
-            if let Some(since) = since.filter(late) {
+            let late = |started_at: &Instant| now.saturating_duration_since(*started_at) >= timeout;
+            let started_at = slot.waiting.as_ref().map(|waiting| waiting.started_at);
+            if let Some(started_at) = started_at.filter(late) {
                 let ticket = Ticket {
                     slot: index as u32,
                     generation: slot.generation,
                 };
-                expired.extend(self.take(ticket).map(|waiter| (waiter, since)));
+                expired.extend(self.take(ticket).map(|waiter| (waiter, started_at)));
             }
         }
         expired

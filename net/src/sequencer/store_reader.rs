@@ -86,28 +86,28 @@ impl StoreReader {
     }
 
     /// Reports corruption, which stops the member: its disk cannot be trusted, and the other members can serve the data instead.
-    fn corrupt(&self, what: &dyn std::fmt::Display) -> Failure {
-        let what = what.to_string();
-        self.pager.report_corruption(&what);
-        Failure::Corrupt(what.into())
+    fn corrupt(&self, description: &dyn std::fmt::Display) -> Failure {
+        let description = description.to_string();
+        self.pager.report_corruption(&description);
+        Failure::Corrupt(description.into())
     }
 }
 
 /// Passes a new store from the sequencer to the reactors.
 #[derive(Debug, Default)]
-pub(crate) struct Replacements {
+pub(crate) struct StoreReplacements {
     /// How many times the store has been replaced.
-    number: AtomicU64,
+    generation: AtomicU64,
     /// For each reactor, the new reader that it has not picked up yet.
     waiting: Mutex<Vec<Option<StoreReader>>>,
 }
 
-impl Replacements {
+impl StoreReplacements {
     /// Publishes a new store, with one reader per reactor.
     pub(crate) fn replace(&self, readers: Vec<StoreReader>) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         *waiting = readers.into_iter().map(Some).collect();
-        self.number.fetch_add(1, Ordering::Release);
+        self.generation.fetch_add(1, Ordering::Release);
     }
 
     fn take(&self, reactor: usize) -> Option<StoreReader> {
@@ -120,22 +120,22 @@ impl Replacements {
 #[derive(Debug)]
 pub(crate) struct CurrentStore {
     reader: RefCell<Rc<StoreReader>>,
-    /// The value of `Replacements::number` that this reactor saw last.
-    seen: Cell<u64>,
+    /// The value of `StoreReplacements::generation` that this reactor saw last.
+    seen_generation: Cell<u64>,
 }
 
 impl CurrentStore {
     pub(crate) fn new(reader: StoreReader) -> Self {
         CurrentStore {
             reader: RefCell::new(Rc::new(reader)),
-            seen: Cell::new(0),
+            seen_generation: Cell::new(0),
         }
     }
 
     /// The current store.
-    pub(crate) fn get(&self, reactor: usize, replacements: &Replacements) -> Rc<StoreReader> {
-        let number = replacements.number.load(Ordering::Acquire);
-        if number != self.seen.replace(number)
+    pub(crate) fn get(&self, reactor: usize, replacements: &StoreReplacements) -> Rc<StoreReader> {
+        let generation = replacements.generation.load(Ordering::Acquire);
+        if generation != self.seen_generation.replace(generation)
             && !is_planted(Bug::OldStoreKept)
             && let Some(reader) = replacements.take(reactor)
         {

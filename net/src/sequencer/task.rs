@@ -6,19 +6,19 @@
 
 use super::leadership_transfer::TransferState;
 use super::lease_batches::LeaseBatches;
-use super::measured::{Compactions, count_measured, measured_turn};
+use super::measured::{CompactionTimer, record_measurements, turn_with_measurements};
 use super::pager::PagerError;
-use super::parked::Parked;
+use super::parked::ParkedProposals;
 use super::peers::PeerWarnings;
 use super::quota::QuotaMonitor;
 use super::scrubber::Scrubber;
 use super::slots::Ticket;
 use super::{
-    AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, NodeStatus, Pager, Published,
-    Replacements, Reply, SlotReply, StoreReader, Submission, ToReactor, consensus, undelivered,
+    AUTH_READ, EventBatch, EventRing, Failure, LeaseQuery, NodeStatus, Pager, Published, Reply,
+    SlotReply, StoreReader, StoreReplacements, Submission, ToReactor, consensus, undelivered,
 };
 use crate::auth::Authentication;
-use crate::metrics::{Count, Mark, TimedDisk, count, mark};
+use crate::metrics::{Count, PutTracePoint, TimedDisk, count, record_trace_point};
 use crate::peer::Links;
 use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, MailboxReceiver, MailboxSender, Priority, Signal, Watched};
@@ -44,7 +44,7 @@ const DEFERRED_WORK_DELAY: Duration = Duration::from_millis(1);
 type PageWait = Pin<Box<dyn Future<Output = Result<(), PagerError>>>>;
 
 /// The sequencer's dependencies and settings.
-pub(crate) struct Wiring {
+pub(crate) struct SequencerSetup {
     /// Submissions from the reactors.
     pub(crate) submissions: MailboxReceiver<Submission>,
     /// The mailboxes of the reactors.
@@ -56,7 +56,7 @@ pub(crate) struct Wiring {
     /// The page loader.
     pub(crate) pager: Pager,
     /// Passes a new store to the reactors.
-    pub(crate) replacements: Arc<Replacements>,
+    pub(crate) replacements: Arc<StoreReplacements>,
     /// Connections to the peers.
     pub(crate) links: Rc<Links>,
     /// This member's auth tokens.
@@ -81,12 +81,12 @@ pub(crate) struct Sequencer {
     pub(super) turn: Turn,
     submissions: MailboxReceiver<Submission>,
     /// The submissions of this turn.
-    taken: Vec<Submission>,
+    submission_batch: Vec<Submission>,
     reactors: Vec<MailboxSender<ToReactor>>,
     /// Replies not yet sent, per reactor.
-    outgoing: Vec<Vec<SlotReply>>,
+    unsent_replies: Vec<Vec<SlotReply>>,
     /// Completed ReadIndex requests not yet sent, per reactor.
-    pub(super) readable: Vec<Vec<u64>>,
+    pub(super) completed_reads: Vec<Vec<u64>>,
     pub(super) published: Arc<Published>,
     quota: QuotaMonitor,
     events: Arc<EventRing>,
@@ -95,10 +95,10 @@ pub(crate) struct Sequencer {
     /// This process has applied everything that was committed before it started.
     has_caught_up: bool,
     lease_batches: LeaseBatches,
-    pub(super) parked: Parked,
+    pub(super) parked: ParkedProposals,
     pub(super) peer_warnings: PeerWarnings,
     pager: Pager,
-    replacements: Arc<Replacements>,
+    replacements: Arc<StoreReplacements>,
     scrubber: Scrubber,
     page_wait: Option<PageWait>,
     /// Loads the pages that an outgoing snapshot needs.
@@ -110,7 +110,7 @@ pub(crate) struct Sequencer {
     /// When this member shuts down, if it was removed.
     pub(super) shutdown_at: Option<Instant>,
     pub(super) transfer: TransferState,
-    compactions: Compactions,
+    compactions: CompactionTimer,
     /// The election timeout, which also limits a leadership transfer.
     election: Duration,
     on_slow_entry: SlowEntryHook,
@@ -123,8 +123,8 @@ pub(crate) struct Sequencer {
 
 impl Sequencer {
     /// Creates the sequencer for a started node, on the current thread's reactor.
-    pub(crate) fn new(node: Node<TimedDisk>, wiring: Wiring) -> std::io::Result<Self> {
-        let Wiring {
+    pub(crate) fn new(node: Node<TimedDisk>, setup: SequencerSetup) -> std::io::Result<Self> {
+        let SequencerSetup {
             submissions,
             reactors,
             published,
@@ -138,7 +138,7 @@ impl Sequencer {
             timeout,
             election,
             on_slow_entry,
-        } = wiring;
+        } = setup;
         let disk = Watched::new(node.disk().as_fd().try_clone_to_owned()?);
         let wakeup = Rc::new(Wakeup::default());
         reactor::spawn(watch_disk(disk, Rc::clone(&wakeup))).detach();
@@ -147,11 +147,11 @@ impl Sequencer {
         let start = Instant::now();
         let scrubber = Scrubber::start(node.reader(), pager.clone())?;
         Ok(Sequencer {
-            turn: measured_turn(),
+            turn: turn_with_measurements(),
             submissions,
-            taken: Vec::new(),
-            outgoing: reactors.iter().map(|_| Vec::new()).collect(),
-            readable: reactors.iter().map(|_| Vec::new()).collect(),
+            submission_batch: Vec::new(),
+            unsent_replies: reactors.iter().map(|_| Vec::new()).collect(),
+            completed_reads: reactors.iter().map(|_| Vec::new()).collect(),
             reactors,
             published,
             quota: QuotaMonitor::default(),
@@ -160,7 +160,7 @@ impl Sequencer {
             authentication,
             has_caught_up: false,
             lease_batches: LeaseBatches::new(timeout),
-            parked: Parked::new(timeout),
+            parked: ParkedProposals::new(timeout),
             peer_warnings: PeerWarnings::default(),
             pager,
             replacements,
@@ -173,7 +173,7 @@ impl Sequencer {
             // A member that was already removed at startup exits without lingering.
             shutdown_at: node.is_removed().then_some(start),
             transfer: TransferState::default(),
-            compactions: Compactions::default(),
+            compactions: CompactionTimer::default(),
             election,
             on_slow_entry,
             known_members,
@@ -218,7 +218,7 @@ impl Sequencer {
                 return self.finish();
             }
             if self.turn.work_later {
-                self.wakeup.later.raise();
+                self.wakeup.delayed_wakeup.raise();
             }
             if self.turn.work_left || more {
                 reactor::yield_now().await;
@@ -240,13 +240,15 @@ impl Sequencer {
     /// Passes the reactors' submissions to the node.
     fn process_submissions(&mut self) {
         let now = Instant::now();
-        let mut taken = std::mem::take(&mut self.taken);
+        let mut submission_batch = std::mem::take(&mut self.submission_batch);
         self.submissions
-            .drain(SUBMISSIONS_PER_TURN, |_, submission| taken.push(submission));
-        for submission in taken.drain(..) {
+            .drain(SUBMISSIONS_PER_TURN, |_, submission| {
+                submission_batch.push(submission);
+            });
+        for submission in submission_batch.drain(..) {
             match submission {
                 Submission::Propose { request, command } => {
-                    mark(Mark::Taken);
+                    record_trace_point(PutTracePoint::Dequeued);
                     if let Err(failure) = self.propose(request, command, now) {
                         self.reply(request.sequence, Err(failure));
                     }
@@ -282,14 +284,14 @@ impl Sequencer {
                 }
             }
         }
-        self.taken = taken;
+        self.submission_batch = submission_batch;
         self.lease_batches
             .submit(|number, request| self.node.submit_lease_request(number, request).is_ok());
     }
 
     /// Queues a reply, which is sent at the end of this turn.
     pub(super) fn reply(&mut self, sequence: u64, reply: Result<Reply, Failure>) {
-        if let Some(replies) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
+        if let Some(replies) = self.unsent_replies.get_mut(Ticket::reactor(sequence)) {
             replies.push(SlotReply {
                 sequence,
                 reply,
@@ -335,7 +337,7 @@ impl Sequencer {
         let (revoked, expired) = (&mut self.turn.leases_revoked, &mut self.turn.leases_expired);
         count(Count::LeasesRevoked, std::mem::take(revoked));
         count(Count::LeasesExpired, std::mem::take(expired));
-        count_measured(&mut self.turn.measured);
+        record_measurements(&mut self.turn.measured);
         self.compactions.update(&self.node, now);
         for report in self.turn.reports.drain(..) {
             crate::info!(report);
@@ -408,7 +410,8 @@ impl Sequencer {
         if let Some(host) = crate::simulation::host() {
             host.store_opened(self.node.reader());
         }
-        self.scrubber.follow(self.node.reader(), self.pager.clone());
+        self.scrubber
+            .switch_store(self.node.reader(), self.pager.clone());
         let reader = |_| StoreReader::new(self.node.reader(), self.pager.clone());
         self.replacements
             .replace(self.reactors.iter().map(reader).collect());
@@ -440,9 +443,9 @@ impl Sequencer {
         self.dispatch_reads();
         for answered in self.turn.answers.drain(..) {
             let sequence = answered.request.sequence;
-            mark(Mark::Applied);
+            record_trace_point(PutTracePoint::Applied);
             self.parked.applied(sequence);
-            if let Some(replies) = self.outgoing.get_mut(Ticket::reactor(sequence)) {
+            if let Some(replies) = self.unsent_replies.get_mut(Ticket::reactor(sequence)) {
                 let (reply, _memory) = undelivered::reply(answered.outcome);
                 replies.push(SlotReply {
                     sequence,
@@ -458,17 +461,17 @@ impl Sequencer {
                 self.reply(sequence, Ok(Reply::Lease(responses)));
             }
         }
-        for (mailbox, readable) in self.reactors.iter().zip(&mut self.readable) {
-            if !readable.is_empty() {
-                let batch = ToReactor::ReadIndexReady(std::mem::take(readable));
+        for (mailbox, completed_reads) in self.reactors.iter().zip(&mut self.completed_reads) {
+            if !completed_reads.is_empty() {
+                let batch = ToReactor::ReadIndexReady(std::mem::take(completed_reads));
                 if let Err(crate::reactor::Full(ToReactor::ReadIndexReady(batch))) =
                     mailbox.send(Priority::System, batch)
                 {
-                    *readable = batch;
+                    *completed_reads = batch;
                 }
             }
         }
-        for (mailbox, replies) in self.reactors.iter().zip(&mut self.outgoing) {
+        for (mailbox, replies) in self.reactors.iter().zip(&mut self.unsent_replies) {
             if !replies.is_empty() {
                 // The next batch will probably be about as large.
                 let next = Vec::with_capacity(replies.len().next_power_of_two());
@@ -561,7 +564,7 @@ impl Sequencer {
 struct Wakeup {
     work: Signal,
     /// Raised to request a wakeup after a short delay.
-    later: Signal,
+    delayed_wakeup: Signal,
     /// The disk has reported completions. The disk is polled again only after the sequencer has collected them.
     has_completions: Cell<bool>,
     collected: Signal,
@@ -600,7 +603,7 @@ async fn watch_clock(tick: Duration, wakeup: Rc<Wakeup>) {
 /// Wakes the sequencer after a short delay when it has deferred work.
 async fn wake_later(wakeup: Rc<Wakeup>) {
     loop {
-        wakeup.later.wait().await;
+        wakeup.delayed_wakeup.wait().await;
         reactor::sleep(DEFERRED_WORK_DELAY).await;
         wakeup.work.raise();
     }

@@ -26,7 +26,7 @@ pub(super) async fn alarm(
 ) -> Result<pb::AlarmResponse, Status> {
     check_leader(&handle, &context)?;
     let alarms = match AlarmAction::try_from(request.action) {
-        Ok(AlarmAction::Get) => listed(&handle, request.alarm).await?,
+        Ok(AlarmAction::Get) => list_alarms(&handle, request.alarm).await?,
         Ok(AlarmAction::Activate) if request.alarm != pb::AlarmType::None as i32 => {
             change(&handle, &context, &request, false).await?
         }
@@ -46,7 +46,7 @@ pub(super) async fn alarm(
 }
 
 /// The current alarms of this type, or of all types if `kind` is 0.
-async fn listed(handle: &SequencerHandle, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> {
+async fn list_alarms(handle: &SequencerHandle, kind: i32) -> Result<Vec<pb::AlarmMember>, Status> {
     handle.linearizable().await?;
     let is_wanted =
         |alarm: &Alarm| kind == pb::AlarmType::None as i32 || alarm.kind == i64::from(kind);

@@ -30,17 +30,17 @@ struct Policy {
 }
 
 /// Wraps every method registered so far in its policy. Call it after all registrations.
-pub(crate) fn protect(router: &mut Router, handle: &Rc<SequencerHandle>) {
+pub(crate) fn require_authorization(router: &mut Router, handle: &Rc<SequencerHandle>) {
     router.wrap(|path, method| match rule(path) {
         Some(Rule::Public) => method,
         rule => {
             let freshness = freshness(path);
-            guarded(method, handle, Policy { rule, freshness })
+            with_policy(method, handle, Policy { rule, freshness })
         }
     });
 }
 
-fn guarded(method: Method, handle: &Rc<SequencerHandle>, policy: Policy) -> Method {
+fn with_policy(method: Method, handle: &Rc<SequencerHandle>, policy: Policy) -> Method {
     let handle = Rc::clone(handle);
     match method {
         Method::Unary(serve) => {

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Waits until the cluster version allows commands of this format. A new cluster needs a moment to commit its version. Fails
-/// immediately if a member does not support the format; `what` names the feature in the error.
+/// immediately if a member does not support the format; `feature` names the feature in the error.
 pub(super) async fn wait_for_format(
     handle: &SequencerHandle,
     format: u64,
-    what: &str,
+    feature: &str,
 ) -> Result<(), Status> {
     let deadline = Instant::now() + handle.settings.timeout;
     loop {
@@ -29,7 +29,7 @@ pub(super) async fn wait_for_format(
         }
         let all_support_it = table.members.values().all(|member| member.format >= format);
         if !all_support_it || Instant::now() >= deadline {
-            let text = format!("etcdserver: {what} once every member runs this release");
+            let text = format!("etcdserver: {feature} once every member runs this release");
             return Err(Status::new(Code::Unavailable, text));
         }
         handle.published.check_serving()?;

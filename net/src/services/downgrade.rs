@@ -29,10 +29,10 @@ pub(super) async fn downgrade(
     check_leader(&handle, &context)?;
     match DowngradeAction::try_from(request.action) {
         Ok(DowngradeAction::Validate) => {
-            validated(&handle, &request.version).await?;
+            validate_target(&handle, &request.version).await?;
         }
         Ok(DowngradeAction::Enable) => {
-            let (major, minor) = validated(&handle, &request.version).await?;
+            let (major, minor) = validate_target(&handle, &request.version).await?;
             set_target(&handle, &context, &format!("{major}.{minor}.0")).await?;
         }
         // As in etcd, cancelling without a downgrade in progress is not an error.
@@ -58,7 +58,7 @@ pub(super) async fn target(handle: &SequencerHandle) -> Result<Option<String>, F
 }
 
 /// Parses the requested version and checks that the cluster can be downgraded to it now.
-async fn validated(handle: &SequencerHandle, version: &str) -> Result<MinorVersion, Status> {
+async fn validate_target(handle: &SequencerHandle, version: &str) -> Result<MinorVersion, Status> {
     let wanted = parse_version(version).ok_or_else(errors::downgrade_format)?;
     if !handle.published.is_version_settled() {
         return Err(errors::cluster_version_unknown());
@@ -79,8 +79,8 @@ async fn set_target(
     context: &RequestContext,
     target: &str,
 ) -> Result<(), Status> {
-    let what = "a downgrade can be enabled";
-    wait_for_format(handle, DOWNGRADE_FORMAT, what).await?;
+    let feature = "a downgrade can be enabled";
+    wait_for_format(handle, DOWNGRADE_FORMAT, feature).await?;
     let body = Body::Downgrade(Downgrade {
         target: target.as_bytes(),
     });

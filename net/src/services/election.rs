@@ -1,8 +1,8 @@
 //! The Election service: campaigning for leadership and observing the leader.
 
 use super::kv::{check_leader, with_leader};
-use super::queues::{Queue, Queues, is_delete};
-use super::watch::{InternalWatch, Watched};
+use super::queues::{LockElectionContext, Queue, is_delete};
+use super::watch::{InternalWatch, WatchedKeys};
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
 use bytes::Bytes;
 use prost::Message as _;
@@ -15,49 +15,48 @@ use reeve_engine::command::{DeleteRange, Operation, Put};
 use std::rc::Rc;
 
 /// Registers the service.
-pub(super) fn register(router: &mut Router, queues: &Rc<Queues>) {
-    let on = |queues: &Rc<Queues>| Rc::clone(queues);
-    let campaigns = on(queues);
+pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
+    let for_campaign = Rc::clone(queues);
     router.unary_message(election_methods::CAMPAIGN, move |context, request| {
-        let queues = on(&campaigns);
+        let queues = Rc::clone(&for_campaign);
         async move {
             queues
                 .serve(&context, campaign(&queues, &context, request))
                 .await
         }
     });
-    let proclaims = on(queues);
+    let for_proclaim = Rc::clone(queues);
     router.unary_message(election_methods::PROCLAIM, move |context, request| {
-        let queues = on(&proclaims);
+        let queues = Rc::clone(&for_proclaim);
         async move {
             queues
                 .serve(&context, proclaim(&queues, &context, request))
                 .await
         }
     });
-    let leads = on(queues);
+    let for_leader = Rc::clone(queues);
     router.unary_message(election_methods::LEADER, move |context, request| {
-        let queues = on(&leads);
+        let queues = Rc::clone(&for_leader);
         async move {
             queues
                 .serve(&context, leader(&queues, &context, request))
                 .await
         }
     });
-    let resigns = on(queues);
+    let for_resign = Rc::clone(queues);
     router.unary_message(election_methods::RESIGN, move |context, request| {
-        let queues = on(&resigns);
+        let queues = Rc::clone(&for_resign);
         async move {
             queues
                 .serve(&context, resign(&queues, &context, request))
                 .await
         }
     });
-    let observes = on(queues);
+    let for_observe = Rc::clone(queues);
     router.streaming(election_methods::OBSERVE, move |context, requests, sink| {
-        let queues = on(&observes);
+        let queues = Rc::clone(&for_observe);
         async move {
-            let (guard_queues, guard_context) = (on(&queues), context.clone());
+            let (guard_queues, guard_context) = (Rc::clone(&queues), context.clone());
             let observed = observe(queues, context, requests, sink);
             with_leader(&guard_queues.handle, &guard_context, observed).await
         }
@@ -74,7 +73,7 @@ fn require_leader_key(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
 }
 
 async fn campaign(
-    queues: &Queues,
+    queues: &LockElectionContext,
     context: &RequestContext,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
@@ -90,7 +89,7 @@ async fn campaign(
     // If the client is already a candidate, update its value if that has changed.
     let is_other = |value: &Bytes| *value != request.value;
     if entry.value_before.as_ref().is_some_and(is_other) {
-        let announced = announce(queues, context, &leader, &request.value).await;
+        let announced = put_leader_value(queues, context, &leader, &request.value).await;
         if let Err(status) = announced {
             entry.leave();
             return Err(status);
@@ -106,8 +105,8 @@ async fn campaign(
 }
 
 /// Writes a new value to the leader's key, and returns the revision of the write.
-async fn announce(
-    queues: &Queues,
+async fn put_leader_value(
+    queues: &LockElectionContext,
     context: &RequestContext,
     leader: &LeaderKey,
     value: &[u8],
@@ -126,19 +125,19 @@ async fn announce(
 }
 
 async fn proclaim(
-    queues: &Queues,
+    queues: &LockElectionContext,
     context: &RequestContext,
     request: ProclaimRequest,
 ) -> Result<ProclaimResponse, Status> {
     let mut leader = require_leader_key(request.leader)?;
     leader.lease = queues.lease(context, leader.lease).await?;
-    let revision = announce(queues, context, &leader, &request.value).await?;
+    let revision = put_leader_value(queues, context, &leader, &request.value).await?;
     let header = queues.header(revision);
     Ok(ProclaimResponse { header })
 }
 
 async fn resign(
-    queues: &Queues,
+    queues: &LockElectionContext,
     context: &RequestContext,
     request: ResignRequest,
 ) -> Result<ResignResponse, Status> {
@@ -155,7 +154,7 @@ async fn resign(
 }
 
 async fn leader(
-    queues: &Queues,
+    queues: &LockElectionContext,
     context: &RequestContext,
     request: LeaderRequest,
 ) -> Result<LeaderResponse, Status> {
@@ -171,7 +170,7 @@ async fn leader(
 
 /// Streams each leader and each value that it proclaims, until the client disconnects.
 async fn observe(
-    queues: Rc<Queues>,
+    queues: Rc<LockElectionContext>,
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
@@ -196,14 +195,14 @@ async fn observe(
             },
         };
         let watch = InternalWatch::new(&queues.hub);
-        let key = Watched::Key(leader.key.clone());
+        let key = WatchedKeys::Key(leader.key.clone());
         watch.add(key, revision + 1).await?;
         send(revision, leader).await?;
-        'leads: while let Some(response) = watch.next().await? {
+        'same_leader: while let Some(response) = watch.next().await? {
             let revision = response.header.map_or(0, |header| header.revision);
             for event in response.events {
                 if is_delete(&event) {
-                    break 'leads;
+                    break 'same_leader;
                 }
                 if let Some(leader) = event.kv {
                     send(revision, leader).await?;
@@ -216,7 +215,7 @@ async fn observe(
 /// Waits for the first candidate to appear after `revision`, at which the election had no candidates. Returns `None` if the watch
 /// was cancelled and the caller must read again.
 async fn next_candidate(
-    queues: &Queues,
+    queues: &LockElectionContext,
     queue: &Queue,
     revision: i64,
 ) -> Result<Option<KeyValue>, Status> {

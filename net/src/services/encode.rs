@@ -54,14 +54,18 @@ pub(crate) fn delete_range(header: &ResponseHeader, deleted: i64, previous: &Key
 }
 
 /// Appends a key-value to the `kvs` of a `RangeResponse`.
-pub(crate) fn put_pair(pair: &KeyValue<'_>, into: &mut Vec<u8>) {
+pub(crate) fn put_key_value(pair: &KeyValue<'_>, into: &mut Vec<u8>) {
     into.push(delimited(2));
     encode_varint(pair.encoded_length(), into);
     pair.encode(into);
 }
 
-/// Up to `most` of the bytes that [`put_pair`] appends, starting at `offset`. The rest of the value is not copied.
-pub(crate) fn part_of_pair(pair: &KeyValue<'_>, mut offset: usize, most: usize) -> Vec<u8> {
+/// Up to `max_bytes` of the bytes that [`put_key_value`] appends, starting at `offset`. The rest of the value is not copied.
+pub(crate) fn part_of_key_value(
+    pair: &KeyValue<'_>,
+    mut offset: usize,
+    max_bytes: usize,
+) -> Vec<u8> {
     let (mut head, mut tail) = (Vec::new(), Vec::new());
     put_length(2, pair.encoded_length() as usize, &mut head);
     let before_value = KeyValue {
@@ -75,17 +79,17 @@ pub(crate) fn part_of_pair(pair: &KeyValue<'_>, mut offset: usize, most: usize) 
     }
     put_number(6, pair.lease, &mut tail);
     let rest = (head.len() + pair.value.len() + tail.len()).saturating_sub(offset);
-    let mut part = Vec::with_capacity(rest.min(most));
+    let mut part = Vec::with_capacity(rest.min(max_bytes));
     for section in [&head[..], pair.value, &tail[..]] {
         let wanted = section.get(offset..).unwrap_or_default();
-        part.extend_from_slice(&wanted[..wanted.len().min(most - part.len())]);
+        part.extend_from_slice(&wanted[..wanted.len().min(max_bytes - part.len())]);
         offset = offset.saturating_sub(section.len());
     }
     part
 }
 
-/// The number of bytes that [`put_pair`] appends, based on the value's declared length.
-pub(crate) fn pair_length(pair: &KeyValue<'_>) -> u64 {
+/// The number of bytes that [`put_key_value`] appends, based on the value's declared length.
+pub(crate) fn key_value_length(pair: &KeyValue<'_>) -> u64 {
     let length = pair.encoded_length();
     1 + encoded_len_varint(length) as u64 + length
 }
@@ -118,9 +122,12 @@ pub(crate) fn txn_head(header: &ResponseHeader, succeeded: bool) -> Vec<u8> {
     head
 }
 
-/// Encodes the bytes before and after the `kvs` of one range result in a `TxnResponse`. `pairs_length` is the encoded size of the
+/// Encodes the bytes around the `kvs` of one range result in a `TxnResponse`. `key_values_length` is the encoded size of the
 /// `kvs`.
-pub(crate) fn around_txn_range(summary: &RangeSummary, pairs_length: usize) -> (Vec<u8>, Vec<u8>) {
+pub(crate) fn around_txn_range(
+    summary: &RangeSummary,
+    key_values_length: usize,
+) -> (Vec<u8>, Vec<u8>) {
     let header = ResponseHeader {
         revision: summary.revision,
         ..ResponseHeader::default()
@@ -129,7 +136,7 @@ pub(crate) fn around_txn_range(summary: &RangeSummary, pairs_length: usize) -> (
     put_number(3, summary.more.into(), &mut tail);
     put_number(4, summary.count, &mut tail);
     let delimited_length = |length: usize| 1 + encoded_len_varint(length as u64) + length;
-    let range_length = delimited_length(header.encoded_len()) + pairs_length + tail.len();
+    let range_length = delimited_length(header.encoded_len()) + key_values_length + tail.len();
     put_length(3, delimited_length(range_length), &mut head);
     put_length(1, range_length, &mut head);
     put_header(&header, &mut head);
@@ -149,16 +156,16 @@ pub(crate) fn txn(header: ResponseHeader, result: &TxnResult) -> Bytes {
         {
             // Range results may be large, so they are copied only once.
             let (revision, count, more) = (*revision, *count, *more);
-            let pairs_length = pairs.encoded_bytes() + pairs.len();
+            let key_values_length = pairs.encoded_bytes() + pairs.len();
             let (head, tail) = around_txn_range(
                 &RangeSummary {
                     revision,
                     count,
                     more,
                 },
-                pairs_length,
+                key_values_length,
             );
-            message.reserve(head.len() + pairs_length + tail.len());
+            message.reserve(head.len() + key_values_length + tail.len());
             message.extend_from_slice(&head);
             for pair in pairs.messages() {
                 put_length(2, pair.len(), &mut message);
@@ -337,10 +344,10 @@ mod tests {
     #[test]
     fn the_parts_of_a_key_value_add_up_to_the_whole() {
         let mut whole = Vec::new();
-        put_pair(&pair(), &mut whole);
+        put_key_value(&pair(), &mut whole);
         for size in 1..=whole.len() {
             let offsets = (0..whole.len()).step_by(size);
-            let parts = offsets.flat_map(|offset| part_of_pair(&pair(), offset, size));
+            let parts = offsets.flat_map(|offset| part_of_key_value(&pair(), offset, size));
             assert_eq!(parts.collect::<Vec<u8>>(), whole);
         }
     }
@@ -348,8 +355,8 @@ mod tests {
     #[test]
     fn a_range_response_round_trips() {
         let mut message = Vec::new();
-        put_pair(&pair(), &mut message);
-        assert_eq!(message.len() as u64, pair_length(&pair()));
+        put_key_value(&pair(), &mut message);
+        assert_eq!(message.len() as u64, key_value_length(&pair()));
         let summary = RangeSummary {
             revision: 300,
             count: 9,

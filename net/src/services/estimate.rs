@@ -90,7 +90,7 @@ impl Sizes {
     }
 
     /// An upper bound on the total of any `count` of the sizes.
-    fn of(&self, count: usize) -> usize {
+    fn max_total_of(&self, count: usize) -> usize {
         self.total.min(count.saturating_mul(self.largest))
     }
 }
@@ -114,16 +114,17 @@ async fn estimate_range(read: &PinnedRead, range: &RangeRequest<'_>) -> Estimate
     let mut task = RangeTask::new(walk).measuring().without_total();
     loop {
         let mut add = |pair: KeyValue<'_>| {
-            pairs.add(super::encode::pair_length(&pair) as usize);
+            pairs.add(super::encode::key_value_length(&pair) as usize);
             entries.add(pair.key.len() + entry_bytes);
         };
         let step = read.view(|view| task.step(view, &mut Budget::new(RECORDS_PER_SLICE), &mut add));
         let mut estimate = Estimate {
-            response: pairs.of(limit),
+            response: pairs.max_total_of(limit),
             sort: 0,
         };
         let is_too_large = if is_sorted(range) {
-            estimate.sort = entries.of(limit.saturating_mul(2).saturating_add(SORT_SURPLUS));
+            estimate.sort =
+                entries.max_total_of(limit.saturating_mul(2).saturating_add(SORT_SURPLUS));
             estimate.sort > budget().sort_limit()
         } else {
             estimate.response as u64 > budget().write_response_limit()

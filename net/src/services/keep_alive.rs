@@ -29,7 +29,7 @@ const MAX_BATCHES: usize = 4;
 
 /// The responses to a batch, up to its first failure.
 #[derive(Default)]
-struct Renewed {
+struct RenewedBatch {
     header: Option<pb::ResponseHeader>,
     /// Lease id and TTL.
     leases: Vec<(i64, i64)>,
@@ -42,7 +42,7 @@ struct Stream {
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
-    in_flight: VecDeque<Task<Renewed>>,
+    in_flight: VecDeque<Task<RenewedBatch>>,
     /// The outcome of the request stream, once it has ended.
     end: Option<Result<(), Status>>,
 }
@@ -83,7 +83,7 @@ pub(super) async fn keep_alive(
 impl Stream {
     /// Starts batches while there is capacity, and returns the result of the oldest batch when it is done. Returns `None` after the
     /// last batch.
-    fn poll_renewed(&mut self, cx: &mut Context<'_>) -> Poll<Option<Renewed>> {
+    fn poll_renewed(&mut self, cx: &mut Context<'_>) -> Poll<Option<RenewedBatch>> {
         while self.end.is_none() && self.in_flight.len() < MAX_BATCHES {
             if is_planted(Bug::KeepAliveOneAtATime) && !self.in_flight.is_empty() {
                 break;
@@ -131,11 +131,15 @@ impl Stream {
     }
 }
 
-async fn renew(handle: Rc<SequencerHandle>, context: RequestContext, ids: Vec<i64>) -> Renewed {
+async fn renew(
+    handle: Rc<SequencerHandle>,
+    context: RequestContext,
+    ids: Vec<i64>,
+) -> RenewedBatch {
     let outcome = try_renew(&handle, &context, ids).await;
-    outcome.unwrap_or_else(|status| Renewed {
+    outcome.unwrap_or_else(|status| RenewedBatch {
         failure: Some(status),
-        ..Renewed::default()
+        ..RenewedBatch::default()
     })
 }
 
@@ -143,13 +147,13 @@ async fn try_renew(
     handle: &SequencerHandle,
     context: &RequestContext,
     mut ids: Vec<i64>,
-) -> Result<Renewed, Status> {
+) -> Result<RenewedBatch, Status> {
     handle.confirm_for_leases().await.map_err(leader_error)?;
     handle.require_user(context)?;
-    let mut renewed = Renewed {
+    let mut renewed = RenewedBatch {
         // The header is built before the renewal, as in etcd.
         header: Some(header(handle).await?),
-        ..Renewed::default()
+        ..RenewedBatch::default()
     };
     if let Some((index, status)) = first_refused(handle, context, &ids).await {
         ids.truncate(index);
@@ -163,7 +167,7 @@ async fn try_renew(
         return Ok(renewed);
     }
     let requests = ids.iter().copied().map(LeaseRequest::KeepAlive).collect();
-    for (id, response) in ids.into_iter().zip(ask_leader(handle, requests).await?) {
+    for (id, response) in ids.into_iter().zip(query_leader(handle, requests).await?) {
         let LeaseResponse::KeptAlive(ttl) = response else {
             let text = format!("unexpected response to a keepalive: {response:?}");
             return Err(Status::internal(text));
@@ -199,7 +203,7 @@ pub(super) async fn header(handle: &SequencerHandle) -> Result<pb::ResponseHeade
 }
 
 /// Sends a non-empty list of requests to the leader. The responses are in request order.
-pub(super) async fn ask_leader(
+pub(super) async fn query_leader(
     handle: &SequencerHandle,
     requests: Vec<LeaseRequest>,
 ) -> Result<Vec<LeaseResponse>, Status> {

@@ -19,23 +19,22 @@ use std::rc::Rc;
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
-    let on = |handle: &Rc<SequencerHandle>| Rc::clone(handle);
-    let put_handle = on(handle);
+    let put_handle = Rc::clone(handle);
     router.unary_deferred(kv_methods::PUT, move |context, message, responder| {
         put(&put_handle, &context, message, responder);
     });
-    let delete_handle = on(handle);
+    let delete_handle = Rc::clone(handle);
     router.unary_deferred(
         kv_methods::DELETE_RANGE,
         move |context, message, responder| {
             delete_range(&delete_handle, &context, message, responder);
         },
     );
-    let txn_handle = on(handle);
+    let txn_handle = Rc::clone(handle);
     router.unary_deferred(kv_methods::TXN, move |context, message, responder| {
         txn(&txn_handle, &context, message, responder);
     });
-    let compact_handle = on(handle);
+    let compact_handle = Rc::clone(handle);
     router.unary(kv_methods::COMPACT, move |context, message| {
         compact(Rc::clone(&compact_handle), context, message)
     });

@@ -1,11 +1,11 @@
 //! The Lease service.
 
-use super::keep_alive::{ask_leader, header, keep_alive, leader_error};
+use super::keep_alive::{header, keep_alive, leader_error, query_leader};
 use super::kv::{check_leader, unexpected, with_leader};
 use super::{encode, errors};
 use crate::auth::Proposer;
 use crate::grpc::{RequestContext, Router, Status, decode};
-use crate::metrics::{Count, Time, count, observe};
+use crate::metrics::{Count, DurationHistogram, count, observe};
 use crate::reactor::{Priority, yield_if_needed};
 use crate::sequencer::{LeaseQuery, Reply, SequencerHandle};
 use bytes::Bytes;
@@ -128,7 +128,7 @@ pub(super) async fn grant_lease(
             count(Count::LeasesGranted, 1);
             // Cap the TTL so that a few very long leases cannot overflow the histogram's sum.
             let capped_ttl = ttl.unsigned_abs().min(1 << 30);
-            observe(Time::LeaseTtl, Duration::from_secs(capped_ttl));
+            observe(DurationHistogram::LeaseTtl, Duration::from_secs(capped_ttl));
             Ok(pb::LeaseGrantResponse {
                 header: Some(handle.header(revision)),
                 id,
@@ -170,7 +170,7 @@ async fn time_to_live(
     check_leader(&handle, &context)?;
     handle.confirm_for_leases().await.map_err(leader_error)?;
     handle.require_user(&context)?;
-    let responses = ask_leader(&handle, vec![LeaseRequest::TimeToLive(request.id)]).await?;
+    let responses = query_leader(&handle, vec![LeaseRequest::TimeToLive(request.id)]).await?;
     let [LeaseResponse::TimeToLive(times)] = responses[..] else {
         return Err(Status::internal(format!(
             "unexpected response to a TTL request: {responses:?}"

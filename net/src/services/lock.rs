@@ -2,7 +2,7 @@
 
 use super::errors;
 use super::kv::unexpected;
-use super::queues::{Queue, Queues};
+use super::queues::{LockElectionContext, Queue};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Router, Status};
 use crate::reactor::Priority;
@@ -12,19 +12,19 @@ use reeve_engine::command::{Body, DeleteRange};
 use std::rc::Rc;
 
 /// Registers the service.
-pub(super) fn register(router: &mut Router, queues: &Rc<Queues>) {
-    let locking = Rc::clone(queues);
+pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
+    let for_lock = Rc::clone(queues);
     router.unary_message(lock_methods::LOCK, move |context, request| {
-        let queues = Rc::clone(&locking);
+        let queues = Rc::clone(&for_lock);
         async move {
             queues
                 .serve(&context, lock(&queues, &context, request))
                 .await
         }
     });
-    let unlocking = Rc::clone(queues);
+    let for_unlock = Rc::clone(queues);
     router.unary_message(lock_methods::UNLOCK, move |context, request| {
-        let queues = Rc::clone(&unlocking);
+        let queues = Rc::clone(&for_unlock);
         async move {
             queues
                 .serve(&context, unlock(&queues, &context, request))
@@ -34,7 +34,7 @@ pub(super) fn register(router: &mut Router, queues: &Rc<Queues>) {
 }
 
 async fn lock(
-    queues: &Queues,
+    queues: &LockElectionContext,
     context: &RequestContext,
     request: LockRequest,
 ) -> Result<LockResponse, Status> {
@@ -51,7 +51,7 @@ async fn lock(
 }
 
 async fn unlock(
-    queues: &Queues,
+    queues: &LockElectionContext,
     context: &RequestContext,
     request: UnlockRequest,
 ) -> Result<UnlockResponse, Status> {

@@ -8,7 +8,7 @@ use super::kv::check_leader;
 use super::{alarm, downgrade, errors};
 use crate::config::{CLUSTER_VERSION, ETCD_VERSION};
 use crate::grpc::{RequestContext, Router, Status};
-use crate::metrics::{Time, observe};
+use crate::metrics::{DurationHistogram, observe};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{SequencerHandle, StoreReader};
 use permit::Permit;
@@ -143,7 +143,7 @@ async fn hash(
         view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))
     })
     .await?;
-    observe(Time::Hash, started_at.elapsed());
+    observe(DurationHistogram::Hash, started_at.elapsed());
     Ok(pb::HashResponse {
         header: Some(handle.header(revision)),
         hash,
@@ -170,7 +170,7 @@ pub(super) async fn hash_up_to(handle: &SequencerHandle, revision: i64) -> Resul
         view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))
     })
     .await?;
-    observe(Time::HashKv, started_at.elapsed());
+    observe(DurationHistogram::HashKv, started_at.elapsed());
     hash_cache.keep(hash);
     Ok(hash)
 }

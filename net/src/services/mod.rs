@@ -41,8 +41,8 @@ pub(crate) use watch::{Hub, run as run_watches};
 use crate::endpoints::Endpoints;
 use crate::grpc::Router;
 use crate::sequencer::SequencerHandle;
-use authorization::protect;
-use queues::Queues;
+use authorization::require_authorization;
+use queues::LockElectionContext;
 use reeve_api::etcdserverpb::{kv_methods, maintenance_methods};
 use reeve_requests as convert;
 use std::rc::Rc;
@@ -61,7 +61,7 @@ pub(crate) fn serve(
     watch::register(&mut router, hub);
     let lease_ids = Rc::new(lease_ids);
     lease::register(&mut router, handle, &lease_ids);
-    let queues = Rc::new(Queues {
+    let queues = Rc::new(LockElectionContext {
         handle: Rc::clone(handle),
         hub: Rc::clone(hub),
         lease_ids,
@@ -72,7 +72,7 @@ pub(crate) fn serve(
     maintenance::register(&mut router, handle);
     auth::register(&mut router, handle);
     health::register(&mut router, handle);
-    protect(&mut router, handle);
+    require_authorization(&mut router, handle);
     (router, health::endpoints(handle))
 }
 

@@ -5,8 +5,8 @@
 
 use super::kv::{check_leader, unexpected};
 use super::lease::{LeaseIds, grant_lease};
-use super::range::read_pairs;
-use super::watch::{Hub, InternalWatch, Watched};
+use super::range::read_key_values;
+use super::watch::{Hub, InternalWatch, WatchedKeys};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::planted::{Bug, is_planted};
@@ -28,7 +28,7 @@ use std::rc::Rc;
 const DEFAULT_LEASE_TTL: i64 = 60;
 
 /// The state shared by the Lock and Election services.
-pub(super) struct Queues {
+pub(super) struct LockElectionContext {
     pub(super) handle: Rc<SequencerHandle>,
     pub(super) hub: Rc<Hub>,
     pub(super) lease_ids: Rc<LeaseIds>,
@@ -61,8 +61,8 @@ impl Queue {
     }
 
     /// The range to watch.
-    pub(super) fn watched(&self) -> Watched {
-        Watched::Range(self.start.clone(), self.end.clone())
+    pub(super) fn watched(&self) -> WatchedKeys {
+        WatchedKeys::Range(self.start.clone(), self.end.clone())
     }
 
     /// A request for the oldest key.
@@ -104,7 +104,7 @@ pub(super) struct QueueEntry {
     delete_on_drop: bool,
 }
 
-impl Queues {
+impl LockElectionContext {
     /// Serves one call. Errors other than cancellation and deadlines get the code `Unknown`, as in etcd, which implements these
     /// services with an embedded client.
     pub(super) async fn serve<A>(
@@ -181,7 +181,7 @@ impl Queues {
     ) -> Result<Option<i64>, Status> {
         loop {
             self.handle.linearizable().await?;
-            let (revision, older) = read_pairs(
+            let (revision, older) = read_key_values(
                 &self.handle,
                 &entry.context,
                 queue.last_before(entry.revision),
@@ -199,7 +199,7 @@ impl Queues {
             entry.delete_on_drop = true;
             let watch = InternalWatch::new(&self.hub);
             for key in [before.key, entry.key.clone()] {
-                watch.add(Watched::Key(key), revision + 1).await?;
+                watch.add(WatchedKeys::Key(key), revision + 1).await?;
             }
             while let Some(response) = watch.next().await? {
                 if response.events.iter().any(is_delete) {
@@ -215,7 +215,7 @@ impl Queues {
             key: &entry.key,
             ..RangeRequest::default()
         };
-        let (_, pairs) = read_pairs(&self.handle, &entry.context, own).await?;
+        let (_, pairs) = read_key_values(&self.handle, &entry.context, own).await?;
         Ok(pairs
             .first()
             .is_some_and(|pair| pair.create_revision == entry.revision))
@@ -228,7 +228,7 @@ impl Queues {
         queue: &Queue,
     ) -> Result<(i64, Option<KeyValue>), Status> {
         self.handle.linearizable().await?;
-        let (revision, pairs) = read_pairs(&self.handle, context, queue.first()).await?;
+        let (revision, pairs) = read_key_values(&self.handle, context, queue.first()).await?;
         Ok((revision, pairs.into_iter().next()))
     }
 
@@ -272,7 +272,7 @@ fn created_at(key: &[u8], revision: i64) -> Compare<'_> {
 }
 
 impl QueueEntry {
-    /// The entry that the transaction in [`Queues::enter`] has created or found.
+    /// The entry that the transaction in [`LockElectionContext::enter`] has created or found.
     fn from_txn_outcome(
         handle: Rc<SequencerHandle>,
         context: RequestContext,

@@ -22,7 +22,7 @@ use crate::planted::{Bug, is_planted};
 use crate::reactor::{self, yield_to_requests};
 use crate::sequencer::SequencerHandle;
 use bytes::Bytes;
-use measure::{Collected, SLICE, first_pass, measure};
+use measure::{CollectedKeyValues, RECORDS_PER_SLICE, first_pass, measure};
 use pieces::{Segment, respond};
 use reeve_api::etcdserverpb::{self as pb, kv_methods};
 use reeve_api::mvccpb;
@@ -34,8 +34,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 /// The names of a read's stages in the slow request log.
-const AGREEMENT: &str = "agreement among raft nodes before linearized reading";
-const READING: &str = "read the keys";
+const READ_INDEX_STAGE: &str = "agreement among raft nodes before linearized reading";
+const READ_STAGE: &str = "read the keys";
 
 /// Registers the methods.
 pub(super) fn register(router: &mut Router, handle: &Rc<SequencerHandle>) {
@@ -109,13 +109,13 @@ fn try_at_once(
     let store = handle.store();
     let view = store.view();
     let converted = convert::range(request);
-    let mut collected = Collected::new(&converted, 512);
+    let mut collected = CollectedKeyValues::new(&converted, 512);
     let needs = [Need::Read(converted.interval())];
     let mut task = first_pass(converted, remaining.count_of(&converted));
     let step = handle
         .access
         .with_permission(&view, context, &needs, |view| {
-            let (state, budget) = (store.state(view)?, &mut Budget::new(SLICE));
+            let (state, budget) = (store.state(view)?, &mut Budget::new(RECORDS_PER_SLICE));
             task.step_with_state(view, &state, budget, &mut |pair| collected.add(&pair))
         });
     let is_large = collected.is_large();
@@ -146,7 +146,7 @@ async fn range_in_task(
     {
         return responder.finish(Err(failure.into()));
     }
-    responder.record_stage(AGREEMENT, wait_started.elapsed());
+    responder.record_stage(READ_INDEX_STAGE, wait_started.elapsed());
     let slot = responder.response_slot().await;
     yield_to_requests().await;
     let attempt = attempt.unwrap_or_else(|| try_at_once(handle, remaining, context, request));
@@ -155,8 +155,8 @@ async fn range_in_task(
     }
     let begun = Instant::now();
     let converted = convert::range(request);
-    let sorting = reserve_for_sorting(handle, context, [converted], 1);
-    let sorting = match unless_closed(&responder, sorting).await {
+    let sort_reservation = reserve_for_sorting(handle, context, [converted], 1);
+    let sort_reservation = match unless_closed(&responder, sort_reservation).await {
         Ok(reservation) => reservation,
         Err(status) => return responder.finish(Err(status)),
     };
@@ -175,7 +175,7 @@ async fn range_in_task(
         .ok()
         .map(|range| (range.count, range.bytes as u64));
     let took = begun.elapsed();
-    responder.record_stage(READING, took);
+    responder.record_stage(READ_STAGE, took);
     slow::log_slow_range(&handle.settings, took, request, found);
     let range = match measured {
         Ok(range) => range,
@@ -190,7 +190,7 @@ async fn range_in_task(
     );
     let segments = vec![Segment::of(range), Segment::Encoded(tail)];
     drop(slot);
-    respond(&read, segments, sorting, responder).await;
+    respond(&read, segments, sort_reservation, responder).await;
 }
 
 /// Waits for the memory that sorting `ranges` needs, if `passes` passes over a range hold its sorted keys at the same time.
@@ -238,7 +238,7 @@ async fn authorize(
 }
 
 /// Reads a range locally, and returns the revision and the key-values. For internal services, which read only a few keys.
-pub(super) async fn read_pairs(
+pub(super) async fn read_key_values(
     handle: &SequencerHandle,
     context: &RequestContext,
     request: RangeRequest<'_>,
@@ -249,7 +249,7 @@ pub(super) async fn read_pairs(
     let mut pairs = Vec::new();
     loop {
         let step = read.view(|view| {
-            task.step(view, &mut Budget::new(SLICE), &mut |pair| {
+            task.step(view, &mut Budget::new(RECORDS_PER_SLICE), &mut |pair| {
                 pairs.push(encode::owned(&pair))
             })
         });

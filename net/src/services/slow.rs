@@ -27,7 +27,7 @@ const CONTENT_BYTES: usize = 4 * 1024;
 pub(super) fn calls(settings: &RequestSettings) -> SlowCalls {
     let limit = settings.slow_request;
     SlowCalls {
-        limit: limit.min(stages::LIMIT),
+        limit: limit.min(stages::TRACE_THRESHOLD),
         report: Box::new(move |call: &SlowCall<'_>| report(call, limit)),
         trace: Tracer::hook(),
     }
@@ -46,7 +46,7 @@ struct Stats {
 
 fn report(call: &SlowCall<'_>, limit: Duration) {
     let stats = Stats::of(call);
-    if call.took > stages::LIMIT {
+    if call.took > stages::TRACE_THRESHOLD {
         stages::log_trace(call, &stats);
     }
     if call.took <= limit {
@@ -176,7 +176,7 @@ fn name(name: &str, value: &str, to: &mut String) {
     let _ = write!(to, "{name}:{value} ");
 }
 
-fn switch(name: &str, value: bool, to: &mut String) {
+fn bool_field(name: &str, value: bool, to: &mut String) {
     if value {
         let _ = write!(to, "{name}:true ");
     }
@@ -194,9 +194,9 @@ pub(super) fn range(request: &pb::RangeRequest, to: &mut String) {
     if request.sort_target != 0 {
         name("sort_target", request.sort_target().as_str_name(), to);
     }
-    switch("serializable", request.serializable, to);
-    switch("keys_only", request.keys_only, to);
-    switch("count_only", request.count_only, to);
+    bool_field("serializable", request.serializable, to);
+    bool_field("keys_only", request.keys_only, to);
+    bool_field("count_only", request.count_only, to);
     number("min_mod_revision", request.min_mod_revision, to);
     number("max_mod_revision", request.max_mod_revision, to);
     number("min_create_revision", request.min_create_revision, to);
@@ -207,15 +207,15 @@ fn put(request: &pb::PutRequest, to: &mut String) {
     bytes("key", &request.key, to);
     number("value_size", request.value.len() as i64, to);
     number("lease", request.lease, to);
-    switch("prev_kv", request.prev_kv, to);
-    switch("ignore_value", request.ignore_value, to);
-    switch("ignore_lease", request.ignore_lease, to);
+    bool_field("prev_kv", request.prev_kv, to);
+    bool_field("ignore_value", request.ignore_value, to);
+    bool_field("ignore_lease", request.ignore_lease, to);
 }
 
 fn delete(request: &pb::DeleteRangeRequest, to: &mut String) {
     bytes("key", &request.key, to);
     bytes("range_end", &request.range_end, to);
-    switch("prev_kv", request.prev_kv, to);
+    bool_field("prev_kv", request.prev_kv, to);
 }
 
 fn txn(request: &pb::TxnRequest, to: &mut String) {
@@ -235,12 +235,18 @@ fn txn(request: &pb::TxnRequest, to: &mut String) {
         for operation in operations {
             let _ = write!(to, "{name}:<");
             match &operation.request {
-                Some(Request::RequestRange(request)) => within("request_range", request, range, to),
-                Some(Request::RequestPut(request)) => within("request_put", request, put, to),
-                Some(Request::RequestDeleteRange(request)) => {
-                    within("request_delete_range", request, delete, to);
+                Some(Request::RequestRange(request)) => {
+                    message_field("request_range", request, range, to);
                 }
-                Some(Request::RequestTxn(request)) => within("request_txn", request, txn, to),
+                Some(Request::RequestPut(request)) => {
+                    message_field("request_put", request, put, to);
+                }
+                Some(Request::RequestDeleteRange(request)) => {
+                    message_field("request_delete_range", request, delete, to);
+                }
+                Some(Request::RequestTxn(request)) => {
+                    message_field("request_txn", request, txn, to);
+                }
                 None => {}
             }
             close(to);
@@ -248,7 +254,7 @@ fn txn(request: &pb::TxnRequest, to: &mut String) {
     }
 }
 
-fn within<M>(name: &str, request: &M, show: fn(&M, &mut String), to: &mut String) {
+fn message_field<M>(name: &str, request: &M, show: fn(&M, &mut String), to: &mut String) {
     let _ = write!(to, "{name}:<");
     show(request, to);
     close(to);

@@ -216,7 +216,7 @@ impl WriteResponder {
             mut responder,
             permit,
         } = self;
-        responder.record_stage(APPLY_STAGE, handle.applying());
+        responder.record_stage(APPLY_STAGE, handle.apply_duration());
         match outcome {
             Ok(message) if message.len() > UNRESERVED_BYTES => {
                 finish_large(responder, permit, message);

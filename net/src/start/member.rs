@@ -10,10 +10,10 @@ mod v2;
 mod warm_up;
 
 use super::launch::{LaunchError, ReactorSetup, Service, launch_with};
-use super::switch::Joining;
+use super::switch::JoiningMember;
 use super::waiting;
 use crate::auth::{Authentication, TokenOptions};
-use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, regain_vote};
+use crate::bootstrap::{Bootstrap, Rebuilt, force_new_cluster, publish, request_promotion};
 use crate::config::{Config, DEFAULT_QUOTA_BYTES};
 use crate::console::{Console, console_mode};
 use crate::endpoints::HttpOptions;
@@ -22,8 +22,8 @@ use crate::reactor::{
     self, Capacity, MailboxReceiver, MailboxSender, SEQUENCER, client_reactors, mailbox,
 };
 use crate::sequencer::{
-    EventRing, Pager, Published, Replacements, RequestSettings, SequencerHandle, ServerIdentity,
-    StoreReader, Submission, ToReactor,
+    EventRing, Pager, Published, RequestSettings, SequencerHandle, ServerIdentity, StoreReader,
+    StoreReplacements, Submission, ToReactor,
 };
 use crate::services::{
     Cluster, ClusterOptions, Hub, LeaseIds, PeerService, Surveyor, run_watches, serve,
@@ -43,7 +43,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The capacity of the sequencer's mailbox.
-const MAILBOX: Capacity = Capacity {
+const SEQUENCER_MAILBOX: Capacity = Capacity {
     system: 1 << 14,
     client: 1 << 16,
 };
@@ -66,7 +66,7 @@ pub struct Member {
     identity: ServerIdentity,
     bootstrap: Bootstrap,
     /// Set while the member completes a migration from etcd.
-    joining: Option<Joining>,
+    joining: Option<JoiningMember>,
     /// Taken by the sequencer's reactor.
     peer_listeners: Mutex<Vec<UrlListener>>,
     credentials: Arc<Credentials>,
@@ -76,7 +76,7 @@ pub struct Member {
     events: Arc<EventRing>,
     /// The v2 API, with `--enable-v2`.
     v2: Option<Arc<reeve_v2::Service>>,
-    replacements: Arc<Replacements>,
+    replacements: Arc<StoreReplacements>,
     sequencer: MailboxSender<Submission>,
     /// Taken by the sequencer's reactor.
     submissions: Mutex<Option<MailboxReceiver<Submission>>>,
@@ -100,7 +100,7 @@ struct Shared {
 }
 
 /// The parts of a reactor that is ready to serve.
-struct Serving {
+struct ReactorServices {
     service: Service,
     handle: Rc<SequencerHandle>,
     /// Handles HTTP requests on the peer port.
@@ -149,7 +149,7 @@ impl Member {
             0 => DEFAULT_QUOTA_BYTES,
             bytes => u64::try_from(bytes).unwrap_or(0),
         };
-        let (sequencer, submissions) = mailbox(MAILBOX);
+        let (sequencer, submissions) = mailbox(SEQUENCER_MAILBOX);
         let (to_reactors, from_sequencer): (Vec<_>, Vec<_>) =
             (0..reactors).map(|_| mailbox(REACTOR_MAILBOX)).unzip();
         Ok(Arc::new(Member {
@@ -158,7 +158,7 @@ impl Member {
             locks: directory.locks(),
             identity,
             bootstrap,
-            joining: Joining::find(directory.member()),
+            joining: JoiningMember::find(directory.member()),
             peer_listeners: Mutex::new(peer_listeners),
             credentials,
             authentication,
@@ -215,7 +215,7 @@ impl Member {
     /// # Errors
     /// Why the member cannot start, as a message for the operator.
     pub async fn set_up(self: Arc<Self>, setup: ReactorSetup) -> Result<Service, String> {
-        let mut sequencing = None;
+        let mut sequencer_node = None;
         if setup.index == SEQUENCER {
             let begun = Instant::now();
             let started = self.start_node();
@@ -226,7 +226,7 @@ impl Member {
                         "entries-to-apply" => started.entries_to_apply,
                         "took" => begun.elapsed(),
                     );
-                    sequencing = Some(started.node);
+                    sequencer_node = Some(started.node);
                     Ok(shared)
                 }
                 Err(error) => Err(self.record_failure(&error)),
@@ -237,7 +237,7 @@ impl Member {
         // The peer port opens when the node starts. It serves HTTP only once this reactor's services exist and `peer_source` is
         // set.
         let peer_source = Rc::default();
-        let running = match sequencing {
+        let running = match sequencer_node {
             Some(node) => {
                 let http = handler(Rc::clone(&peer_source));
                 let stop = setup.stop.clone();
@@ -245,7 +245,7 @@ impl Member {
             }
             None => None,
         };
-        let Serving {
+        let ReactorServices {
             mut service,
             handle,
             peer,
@@ -321,7 +321,7 @@ impl Member {
             publication.await;
         }
         if self.bootstrap.rebuilt == Some(Rebuilt::Voter) {
-            reactor::spawn(regain_vote(Rc::clone(handle), cluster)).detach();
+            reactor::spawn(request_promotion(Rc::clone(handle), cluster)).detach();
         }
         Ok(())
     }
@@ -374,7 +374,7 @@ impl Member {
         reader: Reader,
         pager: Pager,
         sequencer: Option<reactor::Detached<()>>,
-    ) -> Result<Serving, String> {
+    ) -> Result<ReactorServices, String> {
         let handle = Rc::new(SequencerHandle::new(
             index,
             self.identity,
@@ -405,7 +405,7 @@ impl Member {
         endpoints.console = console_mode(&self.config).map(|mode| Console { mode, survey });
         crate::metrics::record_features(&self.config.feature_gates);
         if self.config.metrics == "extensive" {
-            crate::metrics::time_calls();
+            crate::metrics::enable_latency_histograms();
         }
         let member = Arc::clone(self);
         let finish = async move {
@@ -420,7 +420,7 @@ impl Member {
             ready: true,
             finish: Box::pin(finish),
         };
-        Ok(Serving {
+        Ok(ReactorServices {
             service,
             handle,
             peer: PeerService::new(&cluster, surveyor),

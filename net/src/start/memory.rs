@@ -36,8 +36,8 @@ pub fn fit_into_memory(reactors: usize) {
 
 /// The default number of reactors: one per core, but fewer if memory is short. The memory limit never reduces it below two.
 pub(super) fn default_reactors(cores: usize, memory: Option<u64>) -> usize {
-    let fitting = memory.and_then(|bytes| usize::try_from(bytes / BYTES_PER_REACTOR).ok());
-    cores.min(fitting.unwrap_or(usize::MAX).max(2))
+    let max_for_memory = memory.and_then(|bytes| usize::try_from(bytes / BYTES_PER_REACTOR).ok());
+    cores.min(max_for_memory.unwrap_or(usize::MAX).max(2))
 }
 
 /// Locks all current and future memory, for `--memory-mlock`. The page file is unlocked again when it is mapped, because it may be

@@ -15,13 +15,13 @@ pub(super) async fn report(published: &Published) -> ! {
     loop {
         let missing = published.activity.unreachable();
         let missing: Vec<String> = missing.iter().map(|id| format!("{id:x}")).collect();
-        let what = match published.leader() {
+        let awaited = match published.leader() {
             0 => "a leader, which requires a majority of the voters to be connected",
             _ => "a response from the leader",
         };
         crate::warn!(
             "not ready to serve client requests yet",
-            "waits-for" => what,
+            "waits-for" => awaited,
             "unreachable-members" => missing,
             "since" => started_at.elapsed(),
         );

@@ -252,11 +252,11 @@ fn create_components(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>)
     let parent = path
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty());
-    let containing = parent.unwrap_or(Path::new("."));
+    let parent_directory = parent.unwrap_or(Path::new("."));
     if path.is_dir() {
         // An earlier start may have created the directory and crashed before the fsync. Errors are ignored, because the parent may
         // not be readable.
-        let _ = sync(containing);
+        let _ = sync(parent_directory);
         return Ok(());
     }
     if let Some(parent) = parent {
@@ -264,7 +264,7 @@ fn create_components(path: &Path, sync: &mut dyn FnMut(&Path) -> io::Result<()>)
     }
     match DirBuilder::new().mode(0o700).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists || !path.is_dir() => Err(error),
-        Ok(()) | Err(_) => sync(containing),
+        Ok(()) | Err(_) => sync(parent_directory),
     }
 }
 
@@ -356,8 +356,8 @@ mod tests {
         let (a, b) = (parent.path().join("a"), parent.path().join("a/b"));
         let made = |path: &Path| {
             let mut synced = Vec::new();
-            create_components(path, &mut |containing| {
-                synced.push((containing.to_path_buf(), a.exists(), b.exists()));
+            create_components(path, &mut |parent_directory| {
+                synced.push((parent_directory.to_path_buf(), a.exists(), b.exists()));
                 Ok(())
             })
             .unwrap();

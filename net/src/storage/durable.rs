@@ -14,11 +14,11 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Writes a file atomically and durably: writes a temporary file, fsyncs it and renames it.
 pub(crate) fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
-    let unfinished = path.with_extension("tmp");
-    let mut file = File::create(&unfinished)?;
+    let temporary_path = path.with_extension("tmp");
+    let mut file = File::create(&temporary_path)?;
     file.write_all(content)?;
     file.sync_all()?;
-    std::fs::rename(&unfinished, path)?;
+    std::fs::rename(&temporary_path, path)?;
     sync_parent(path)
 }
 

@@ -75,8 +75,8 @@ impl Side {
 pub struct Credentials {
     side: Side,
     security: TransportSecurity,
-    accepting: Loader,
-    dialing: Loader,
+    server_loader: Loader,
+    client_loader: Loader,
     /// The address to dial from, if one is configured. A peer checks this address against the SANs of the certificate.
     pub(crate) source_address: Option<IpAddr>,
 }
@@ -153,7 +153,7 @@ impl Credentials {
         let identity = if_set(&security.cert_file).zip(if_set(&security.key_file));
         let client_identity =
             if_set(&security.client_cert_file).zip(if_set(&security.client_key_file));
-        let accepting = Loader::new(Settings {
+        let server_loader = Loader::new(Settings {
             protocol: protocol.clone(),
             identity: identity.clone(),
             peer: if security.asks_for_certificates() {
@@ -163,7 +163,7 @@ impl Credentials {
             },
             alpn: side.alpn(),
         });
-        let dialing = Loader::new(Settings {
+        let client_loader = Loader::new(Settings {
             protocol,
             identity: client_identity.or(identity),
             peer: if is_self_signed {
@@ -180,8 +180,8 @@ impl Credentials {
         let credentials = Credentials {
             side,
             security,
-            accepting,
-            dialing,
+            server_loader,
+            client_loader,
             source_address: config.peer_source_address().filter(|_| side == Side::Peers),
         };
         credentials.check(config)?;
@@ -252,7 +252,7 @@ impl Credentials {
         }
         self.server_session()?;
         if self.side == Side::Peers {
-            self.load(&self.dialing)?;
+            self.load(&self.client_loader)?;
         }
         Ok(())
     }
@@ -286,7 +286,7 @@ impl Credentials {
     /// # Errors
     /// A file cannot be used.
     pub(crate) fn server_settings(&self) -> Result<ServerSettings, String> {
-        self.load(&self.accepting).map(ServerSettings)
+        self.load(&self.server_loader).map(ServerSettings)
     }
 
     /// A session for a connection to `url`. Blocks to reload changed files.
@@ -318,7 +318,7 @@ impl Credentials {
         };
         let name = ServerName::try_from(host.to_owned())
             .map_err(|_| format!("{url}: the host is not a valid TLS server name"))?;
-        let config = self.load(&self.dialing)?.client_config(Some(reason));
+        let config = self.load(&self.client_loader)?.client_config(Some(reason));
         let config = config.map_err(|error| reason.describe(&error))?;
         Ok((Arc::new(config), name))
     }

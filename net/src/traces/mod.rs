@@ -32,7 +32,7 @@ static EXPORTER: OnceLock<Exporter> = OnceLock::new();
 struct Exporter {
     spans: SyncSender<ExportMessage>,
     /// The sampling rate, as a fraction of 2^63.
-    sampled: u64,
+    sampling_threshold: u64,
 }
 
 /// Starts the exporter thread if tracing is enabled.
@@ -46,11 +46,11 @@ pub(crate) fn start(options: &Tracing) -> std::io::Result<()> {
         .name("traces".to_owned())
         .spawn(move || export::run(&thread_options, &receiver))?;
     let rate = options.sampling_rate.clamp(0, 1_000_000) as u128;
-    let sampled = (rate << 63) / 1_000_000;
+    let sampling_threshold = (rate << 63) / 1_000_000;
     // This cannot fail, because a process runs only one server.
     let _ = EXPORTER.set(Exporter {
         spans: sender,
-        sampled: u64::try_from(sampled).unwrap_or(u64::MAX),
+        sampling_threshold: u64::try_from(sampling_threshold).unwrap_or(u64::MAX),
     });
     Ok(())
 }
@@ -112,7 +112,7 @@ impl Tracer {
             Some(parent) => (parent.trace, Some(parent.span)),
             None => {
                 let (high, low) = (self.random_id(), self.random_id());
-                if low >> 1 >= self.exporter.sampled {
+                if low >> 1 >= self.exporter.sampling_threshold {
                     return None;
                 }
                 let trace = u128::from(high) << 64 | u128::from(low);

@@ -160,12 +160,12 @@ impl Acceptor {
     /// Accepts connections until the future is dropped, which closes the listener. At the connection limit, new connections wait in
     /// the kernel's backlog.
     pub async fn run(self) {
-        let shortage = RepeatedLines::every(WARNING_INTERVAL);
+        let warning_limiter = RepeatedLines::every(WARNING_INTERVAL);
         loop {
             if self.placement.is_full() {
                 let connections = self.placement.connections();
                 let why = format!("the limit of {connections} connections is reached");
-                warn_not_accepting(&shortage, &why);
+                warn_not_accepting(&warning_limiter, &why);
                 reactor::sleep(RETRY_DELAY).await;
                 continue;
             }
@@ -186,7 +186,7 @@ impl Acceptor {
                 }
                 // Out of descriptors or memory. This resolves itself as connections close.
                 Err(error) => {
-                    warn_not_accepting(&shortage, &error.to_string());
+                    warn_not_accepting(&warning_limiter, &error.to_string());
                     reactor::sleep(RETRY_DELAY).await;
                 }
             }

@@ -26,7 +26,7 @@ pub(crate) trait Supervised {
 }
 
 /// A connection with output that waits for the end of the turn.
-pub(crate) trait Unwritten {
+pub(crate) trait PendingOutput {
     /// Writes the output.
     fn write(&self);
 }
@@ -35,7 +35,7 @@ pub(crate) struct Connections {
     /// All reads go through this buffer, so an idle connection needs none.
     pub(crate) read_buffer: RefCell<Vec<u8>>,
     /// The connections with new output. One task writes all of them at the end of the turn.
-    unwritten: RefCell<Vec<Rc<dyn Unwritten>>>,
+    unwritten: RefCell<Vec<Rc<dyn PendingOutput>>>,
     to_write: Signal,
     supervised: RefCell<Vec<Weak<dyn Supervised>>>,
     is_draining: Cell<bool>,
@@ -97,7 +97,7 @@ impl Connections {
     }
 
     /// Schedules a connection's write for the end of the turn.
-    pub(crate) fn write_later(&self, connection: Rc<dyn Unwritten>) {
+    pub(crate) fn write_later(&self, connection: Rc<dyn PendingOutput>) {
         self.unwritten.borrow_mut().push(connection);
         self.to_write.raise();
     }

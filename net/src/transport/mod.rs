@@ -16,7 +16,7 @@ pub use acceptor::{Acceptor, Arrival, Placement};
 pub use listener::{BindError, ListenAddress, Listener, Traffic, UrlListener};
 pub use remote_address::RemoteAddress;
 
-pub(crate) use connections::{Connections, Supervised, Unwritten};
+pub(crate) use connections::{Connections, PendingOutput, Supervised};
 pub(crate) use rejections::Rejections;
 pub(crate) use socket::{Socket, Stream};
 pub(crate) use stream::TransportStream;

@@ -30,7 +30,7 @@ struct State {
     /// The buffer for ciphertext read from the socket.
     input: Vec<u8>,
     /// The number of bytes in `input` that the session has consumed.
-    taken: usize,
+    consumed: usize,
     /// The number of valid bytes in `input`.
     read: usize,
     /// The fatal TLS error, if one has occurred.
@@ -56,7 +56,7 @@ impl TlsStream {
             session,
             reason,
             input: Vec::new(),
-            taken: 0,
+            consumed: 0,
             read: 0,
             failure: None,
         };
@@ -144,10 +144,10 @@ impl TlsStream {
     pub(crate) fn try_write_pieces(&self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut state = self.state.borrow_mut();
         state.send(&self.socket)?;
-        let taken = state.session.writer().write_vectored(pieces)?;
+        let consumed = state.session.writer().write_vectored(pieces)?;
         match state.send(&self.socket) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-            _ => Ok(taken),
+            _ => Ok(consumed),
         }
     }
 
@@ -170,10 +170,10 @@ impl TlsStream {
     /// peer could lose the last bytes sent.
     pub(crate) async fn linger(&self) {
         self.socket.shutdown(Shutdown::Write);
-        let mut dropped = [0; 1024];
+        let mut discard_buffer = [0; 1024];
         while self
             .socket
-            .read(&mut dropped)
+            .read(&mut discard_buffer)
             .await
             .is_ok_and(|count| count > 0)
         {}
@@ -201,7 +201,7 @@ impl State {
     /// Whether there may be ciphertext that the TLS session has not consumed: either part of `input` is left, or the last read
     /// filled `input` and the socket may hold more.
     fn may_have_more(&self) -> bool {
-        self.taken < self.read || self.read == READ_BYTES
+        self.consumed < self.read || self.read == READ_BYTES
     }
 
     /// Feeds ciphertext to the session, reading from the socket if necessary. Returns [`io::ErrorKind::WouldBlock`] if there is
@@ -210,14 +210,14 @@ impl State {
         if let Some(failure) = &self.failure {
             return Err(io::Error::new(io::ErrorKind::InvalidData, failure.clone()));
         }
-        if self.taken == self.read {
+        if self.consumed == self.read {
             self.input.resize(READ_BYTES, 0);
             self.read = socket.try_read(&mut self.input)?;
-            self.taken = 0;
+            self.consumed = 0;
         }
-        let mut rest = self.input.get(self.taken..self.read).unwrap_or_default();
+        let mut rest = self.input.get(self.consumed..self.read).unwrap_or_default();
         // An empty slice signals the end of the stream to rustls.
-        self.taken += self.session.read_tls(&mut rest)?;
+        self.consumed += self.session.read_tls(&mut rest)?;
         let is_end = self.read == 0;
         match self.session.process_new_packets() {
             Ok(_) if is_end && self.session.is_handshaking() => Err(io::Error::new(
@@ -241,16 +241,16 @@ impl State {
     /// Writes all pending ciphertext. Returns [`io::ErrorKind::WouldBlock`] if some remains.
     fn send(&mut self, socket: &Socket) -> io::Result<()> {
         while self.session.wants_write() {
-            self.session.write_tls(&mut Unbuffered(socket))?;
+            self.session.write_tls(&mut SocketWriter(socket))?;
         }
         Ok(())
     }
 }
 
 /// Adapts the socket to the `Write` trait that rustls needs.
-struct Unbuffered<'a>(&'a Socket);
+struct SocketWriter<'a>(&'a Socket);
 
-impl Write for Unbuffered<'_> {
+impl Write for SocketWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.try_write(bytes)
     }

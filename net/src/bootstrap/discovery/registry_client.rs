@@ -52,14 +52,14 @@ pub(crate) fn join(discovery: &Discovery, member: u64, addresses: &str) -> Resul
     };
     let client = Client::new(&connection, &discovery.endpoints).map_err(|error| failed(&error))?;
     let keys = Keys::new(&discovery.token);
-    let joining = DiscoverySession {
+    let session = DiscoverySession {
         own_key: keys.member(member),
         keys,
         client,
         addresses,
         failures: 0,
     };
-    let joined = joining.run();
+    let joined = session.run();
     joined.map_err(|error| failed(&error))
 }
 

@@ -30,16 +30,16 @@ fn system_addresses(host: &str, port: u16) -> Result<BTreeSet<SocketAddr>, Strin
 }
 
 /// Looks up the SRV records of a name.
-type Services<'a> = &'a dyn Fn(&str) -> Result<Vec<Service>, String>;
+type SrvLookup<'a> = &'a dyn Fn(&str) -> Result<Vec<Service>, String>;
 
 /// Resolves a host and port to socket addresses.
-type Addresses<'a> = &'a dyn Fn(&str, u16) -> Result<BTreeSet<SocketAddr>, String>;
+type AddressLookup<'a> = &'a dyn Fn(&str, u16) -> Result<BTreeSet<SocketAddr>, String>;
 
 /// The inputs of an SRV discovery. Tests replace the lookups.
 struct Search<'a> {
     config: &'a Config,
-    services: Services<'a>,
-    addresses: Addresses<'a>,
+    services: SrvLookup<'a>,
+    addresses: AddressLookup<'a>,
 }
 
 impl Search<'_> {

@@ -104,7 +104,7 @@ impl ClusterClient {
         }
     }
 
-    /// Removes the member `leaving`, if any, and adds a learner with this member's peer URLs, unless an unstarted one already
+    /// Removes `member_to_remove`, if any, and adds a learner with this member's peer URLs, unless an unstarted one already
     /// exists. Returns the learner's ID and the new member list. The list is fetched again before each step, so a lost response is
     /// harmless.
     ///
@@ -112,11 +112,11 @@ impl ClusterClient {
     /// The replacement failed. The message is meant for the operator. Completed steps are not undone.
     pub(super) fn replace_member(
         &self,
-        leaving: Option<u64>,
+        member_to_remove: Option<u64>,
     ) -> Result<(u64, Vec<MemberRecord>), String> {
         for _ in 0..MAX_STEPS {
             let members = self.members()?;
-            match next_step(&members, &self.own_urls, leaving)? {
+            match next_step(&members, &self.own_urls, member_to_remove)? {
                 Step::Done(id) => return Ok((id, members)),
                 Step::Remove(id) => {
                     let request = MemberRemoveRequest { id };
@@ -161,14 +161,14 @@ impl ClusterClient {
 pub(super) fn next_step(
     members: &[MemberRecord],
     own_urls: &[String],
-    leaving: Option<u64>,
+    member_to_remove: Option<u64>,
 ) -> Result<Step, String> {
     let own = members
         .iter()
         .find(|member| urls_equivalent(&member.peer_urls, own_urls));
     match own {
         None => Ok(Step::Add),
-        Some(own) if Some(own.id) == leaving => Ok(Step::Remove(own.id)),
+        Some(own) if Some(own.id) == member_to_remove => Ok(Step::Remove(own.id)),
         Some(own) if own.learner && !own.is_started() => Ok(Step::Done(own.id)),
         Some(own) => Err(format!(
             "member {:x} has just joined with this member's peer URLs: check whether it is running elsewhere",

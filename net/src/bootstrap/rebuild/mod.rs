@@ -18,7 +18,7 @@ pub use client_options::ClientOptions;
 
 pub(crate) use quarantine::{check_no_pending_rebuild, finish_interrupted};
 
-use super::joining::{JOIN_TIMEOUT, fetch, texts};
+use super::joining::{JOIN_TIMEOUT, fetch, url_strings};
 use super::{Bootstrap, Rebuilt, discovery};
 use crate::config::{Config, Url, urls_equivalent};
 use crate::peer::http::PeerClient;
@@ -53,24 +53,24 @@ pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, S
     };
     let remote = fetch(&peer_client, &peer_urls(config, previous.peers())?, true)
         .map_err(|error| format!("failed to get the member list from any other member: {error}"))?;
-    let own_urls = texts(&config.initial_advertise_peer_urls);
-    let known = previous.known(remote.id)?;
+    let own_urls = url_strings(&config.initial_advertise_peer_urls);
+    let known = previous.known_id(remote.id)?;
     let others = ClusterClient::new(&remote, &own_urls, client.connection(config))?;
     let members = others.members()?;
     let old = find_own(&members, &own_urls, known)?;
     let role = previous.role(old);
     // A learner that an earlier, interrupted run has added.
-    let waiting =
+    let unstarted_learner =
         old.filter(|old| old.learner && !old.is_started() && previous.never_ran_as(old.id));
     let summary = Summary {
         name: &config.name,
         role,
         old: old.map(|old| old.id),
     };
-    if let Some(waiting) = waiting.filter(|waiting| previous.is_rebuilt_as(waiting.id)) {
-        return Ok(summary.already_rebuilt_message(waiting.id));
+    if let Some(learner) = unstarted_learner.filter(|learner| previous.is_rebuilt_as(learner.id)) {
+        return Ok(summary.already_rebuilt_message(learner.id));
     }
-    if waiting.is_none() {
+    if unstarted_learner.is_none() {
         check_learner_limit(&members, old, config.max_learners)?;
     }
     let plan = Bootstrap {
@@ -81,25 +81,25 @@ pub fn rebuild_with(config: &Config, client: &ClientOptions) -> Result<String, S
         rebuilt: Some(role),
         // In a plan, `begun` refers to the member being replaced. That member may have run, unless it is the unstarted learner from
         // an earlier attempt.
-        begun: waiting.is_none(),
+        begun: unstarted_learner.is_none(),
     };
     let quarantine = Quarantine::prepare(&data, wal, &plan)
         .map_err(|error| format!("cannot move the old data: {error}. Nothing was changed"))?;
-    let leaving = summary.old.filter(|_| waiting.is_none());
-    let (member, peers) = others.replace_member(leaving)?;
+    let member_to_remove = summary.old.filter(|_| unstarted_learner.is_none());
+    let (member, peers) = others.replace_member(member_to_remove)?;
     let bootstrap = Bootstrap {
         member,
         peers,
         begun: false,
         ..plan
     };
-    let kept = quarantine.commit(&bootstrap).map_err(|error| {
+    let quarantined_paths = quarantine.commit(&bootstrap).map_err(|error| {
         format!(
             "member {member:x} was added to the cluster, but the old data cannot be moved: {error}. Fix that and run the \
              command again"
         )
     })?;
-    Ok(summary.rebuilt_message(member, &kept))
+    Ok(summary.rebuilt_message(member, &quarantined_paths))
 }
 
 /// The summary that is printed at the end.
@@ -111,15 +111,18 @@ struct Summary<'a> {
 }
 
 impl Summary<'_> {
-    fn rebuilt_message(&self, member: u64, kept: &[std::path::PathBuf]) -> String {
+    fn rebuilt_message(&self, member: u64, quarantined_paths: &[std::path::PathBuf]) -> String {
         let was = self.old.filter(|old| *old != member);
         let was = was.map_or(String::new(), |old| format!(" The old ID was {old:x}."));
-        let kept: Vec<String> = kept.iter().map(|path| path.display().to_string()).collect();
+        let quarantined_paths: Vec<String> = quarantined_paths
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect();
         format!(
             "member {member:x} replaces {}.{was} {}. The old data is in {}; remove it once the member is healthy",
             self.name,
             self.next_steps(),
-            kept.join(" and "),
+            quarantined_paths.join(" and "),
         )
     }
 

@@ -52,7 +52,7 @@ impl PreviousIdentity {
     ///
     /// # Errors
     /// The data belongs to a different cluster.
-    pub(super) fn known(&self, cluster: u64) -> Result<Option<u64>, String> {
+    pub(super) fn known_id(&self, cluster: u64) -> Result<Option<u64>, String> {
         let log = match self.log {
             WalState::Present(identity) => Some((identity.cluster_id, identity.member_id)),
             WalState::Missing | WalState::Unreadable => None,

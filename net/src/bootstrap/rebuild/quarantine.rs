@@ -82,19 +82,19 @@ impl<'a> Quarantine<'a> {
         let (member, next) = (self.data.join(MEMBER), self.data.join(STAGING_DIRECTORY));
         let saved = bootstrap.replace_plan(&next);
         saved.map_err(io::Error::other)?;
-        let mut kept = Vec::new();
+        let mut quarantined_paths = Vec::new();
         if let (Some(wal), Some(folder)) = (self.wal, self.wal_folder())
             && move_files(wal, &folder)?
         {
-            kept.push(folder);
+            quarantined_paths.push(folder);
         }
         let old = self.data.join(format!("{MEMBER}.{}", self.label));
         std::fs::rename(&member, &old)?;
         // After a crash here, the next start or rebuild performs this rename.
         std::fs::rename(&next, &member)?;
         sync_parent(&member)?;
-        kept.push(old);
-        Ok(kept)
+        quarantined_paths.push(old);
+        Ok(quarantined_paths)
     }
 
     /// The quarantine directory for a WAL outside the data directory.
@@ -167,9 +167,9 @@ fn unused_suffix(data: &Path, wal: Option<&Path>) -> String {
     let mut seconds = now.map_or(0, |now| now.as_secs());
     loop {
         let label = format!("damaged-{seconds}");
-        let taken = data.join(format!("{MEMBER}.{label}")).exists()
+        let is_in_use = data.join(format!("{MEMBER}.{label}")).exists()
             || wal.is_some_and(|wal| wal.join(&label).exists());
-        if !taken {
+        if !is_in_use {
             return label;
         }
         seconds += 1;

@@ -94,7 +94,10 @@ fn peer_urls_come_from_the_flags_and_the_record() {
     };
     let known = previous(WalState::Missing, Some(saved), None);
     let urls = peer_urls(&config(OWN), known.peers()).unwrap();
-    assert_eq!(texts(&urls), ["http://127.0.0.1:1", "http://127.0.0.1:3"]);
+    assert_eq!(
+        url_strings(&urls),
+        ["http://127.0.0.1:1", "http://127.0.0.1:3"]
+    );
     let alone = Config {
         initial_cluster: format!("b={OWN}"),
         ..config(OWN)
@@ -141,13 +144,13 @@ fn a_started_replacement_is_not_removed() {
 fn the_previous_id_comes_from_the_wal_or_else_from_the_records() {
     let (saved, planned) = (Some(record(3, None)), Some(record(4, None)));
     let known = |log, saved: &Option<Bootstrap>, pending: &Option<Bootstrap>| {
-        previous(log, saved.clone(), pending.clone()).known(7)
+        previous(log, saved.clone(), pending.clone()).known_id(7)
     };
     assert_eq!(known(wal_of(2), &saved, &planned), Ok(Some(2)));
     assert_eq!(known(WalState::Unreadable, &saved, &planned), Ok(Some(3)));
     assert_eq!(known(WalState::Unreadable, &None, &planned), Ok(Some(4)));
     assert_eq!(known(WalState::Missing, &None, &None), Ok(None));
-    let other = previous(wal_of(2), None, None).known(8).unwrap_err();
+    let other = previous(wal_of(2), None, None).known_id(8).unwrap_err();
     assert!(other.contains("cluster 7"), "{other}");
 }
 
@@ -250,7 +253,8 @@ fn the_learner_limit_is_checked_first() {
 #[test]
 fn the_next_step_follows_from_the_member_list() {
     let own = [OWN.to_owned()];
-    let next = |members: &[MemberRecord], leaving| next_step(members, &own, leaving);
+    let next =
+        |members: &[MemberRecord], member_to_remove| next_step(members, &own, member_to_remove);
     assert_eq!(next(&[voter(2)], Some(2)), Ok(Step::Remove(2)));
     assert_eq!(next(&[], Some(2)), Ok(Step::Add));
     assert_eq!(next(&[unstarted_learner(9)], Some(2)), Ok(Step::Done(9)));
@@ -314,23 +318,30 @@ fn the_old_data_is_quarantined_and_the_record_is_written() {
         begun: false,
         ..record(9, Some(Rebuilt::Voter))
     };
-    let kept = quarantine.commit(&bootstrap).unwrap();
+    let quarantined_paths = quarantine.commit(&bootstrap).unwrap();
     let content = |path: std::path::PathBuf| std::fs::read(path).unwrap();
-    assert_eq!(content(kept[0].join("0000000000000001.wal")), b"damaged");
-    assert_eq!(content(kept[1].join("reeve.pages")), b"damaged");
+    assert_eq!(
+        content(quarantined_paths[0].join("0000000000000001.wal")),
+        b"damaged"
+    );
+    assert_eq!(
+        content(quarantined_paths[1].join("reeve.pages")),
+        b"damaged"
+    );
     assert!(DataDirectory::is_fresh(&data, Some(&wal)));
     assert!(wal.join("lost+found").exists() && !data.join("member.new").exists());
     let saved = Bootstrap::load(&data.join("member")).unwrap();
     assert_eq!(saved, Some(bootstrap));
     let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!(mode(&data.join("member")), 0o700);
-    assert_eq!(mode(&kept[0]), 0o700);
+    assert_eq!(mode(&quarantined_paths[0]), 0o700);
     // An immediate second rebuild must not reuse the names.
     std::fs::write(wal.join("0000000000000001.wal"), b"once more").unwrap();
     let quarantine = Quarantine::prepare(&data, Some(&wal), &record(9, None)).unwrap();
     let again = quarantine.commit(&record(10, None)).unwrap();
     assert!(
-        kept.iter()
+        quarantined_paths
+            .iter()
             .all(|path| path.exists() && !again.contains(path))
     );
 }

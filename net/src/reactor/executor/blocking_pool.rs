@@ -64,7 +64,7 @@ impl BlockingPool {
         if crate::simulation::host().is_some() {
             return work();
         }
-        let mut queue = guard(&self.shared.queue);
+        let mut queue = lock_ignoring_poison(&self.shared.queue);
         queue.waiting.push_back(work);
         let needs_thread = queue.waiting.len() > queue.idle;
         drop(queue);
@@ -84,13 +84,13 @@ impl BlockingPool {
 
 impl Shared {
     fn serve(&self) {
-        let mut queue = guard(&self.queue);
+        let mut queue = lock_ignoring_poison(&self.queue);
         while !queue.is_stopped {
             match queue.waiting.pop_front() {
                 Some(work) => {
                     drop(queue);
                     work();
-                    queue = guard(&self.queue);
+                    queue = lock_ignoring_poison(&self.queue);
                 }
                 None => {
                     queue.idle += 1;
@@ -105,7 +105,7 @@ impl Shared {
     }
 
     fn serve_once(&self) {
-        let work = guard(&self.queue).waiting.pop_front();
+        let work = lock_ignoring_poison(&self.queue).waiting.pop_front();
         if let Some(work) = work {
             work();
         }
@@ -115,12 +115,12 @@ impl Shared {
 impl Drop for BlockingPool {
     /// Does not join the threads, because their current work may block indefinitely.
     fn drop(&mut self) {
-        guard(&self.shared.queue).is_stopped = true;
+        lock_ignoring_poison(&self.shared.queue).is_stopped = true;
         self.shared.work.notify_all();
     }
 }
 
 /// Locks a mutex and ignores poisoning, since a panic cannot leave the data inconsistent.
-fn guard<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(lock: &Mutex<T>) -> MutexGuard<'_, T> {
     lock.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -51,19 +51,19 @@ struct Slot {
     generation: u32,
     /// The events registered with epoll; `None` if the descriptor is not registered.
     interest: Option<EpollFlags>,
-    readable: Waiting,
-    writable: Waiting,
+    readable: Waiters,
+    writable: Waiters,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Waiters {
     wakers: Vec<Waker>,
     /// The number of times that the descriptor has become ready.
     ready_count: u64,
 }
 
 impl Slot {
-    fn waiting(&mut self, readiness: Readiness) -> (&mut Waiting, EpollFlags) {
+    fn waiting(&mut self, readiness: Readiness) -> (&mut Waiters, EpollFlags) {
         match readiness {
             Readiness::Readable => (&mut self.readable, EpollFlags::EPOLLIN),
             Readiness::Writable => (&mut self.writable, EpollFlags::EPOLLOUT),
@@ -231,7 +231,7 @@ impl Descriptors {
 
     /// The number of descriptors registered with epoll.
     #[cfg(test)]
-    pub(super) fn known(&self) -> usize {
+    pub(super) fn registered_count(&self) -> usize {
         let slots = self.slots.borrow();
         slots
             .all

@@ -54,7 +54,7 @@ fn unread_data_is_reported_again() {
 #[test]
 fn a_descriptor_without_waiters_leaves_epoll() {
     run(async {
-        let known = || current().descriptors.known();
+        let known = || current().descriptors.registered_count();
         let (mut near, far) = sockets();
         let (broken, other) = sockets();
         assert_eq!(known(), 0);
@@ -79,7 +79,7 @@ fn a_descriptor_without_waiters_leaves_epoll() {
 fn timers_fire_in_deadline_order() {
     run(async {
         let ended = Rc::new(RefCell::new(Vec::new()));
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let waits = [3, 1, 2].map(|length| {
             let ended = Rc::clone(&ended);
             let wait = async move {
@@ -90,7 +90,7 @@ fn timers_fire_in_deadline_order() {
         });
         yield_now().await;
         // Each deadline counts from the timer's first poll, so a preemption between those polls can change their order.
-        let is_order_known = begun.elapsed() < DELAY;
+        let is_order_known = started_at.elapsed() < DELAY;
         // A cancelled timer wakes no task.
         assert!(poll_once(sleep(DELAY)).await.is_none());
         for wait in waits {
@@ -134,7 +134,7 @@ fn tasks_end_with_their_executor() {
 #[test]
 fn background_tasks_get_their_share() {
     const TURN: Duration = Duration::from_micros(20);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let (others, background) = run(async {
         let turns = Rc::new([Cell::new(0), Cell::new(0)]);
         let queues = [QueueId::FOREGROUND, Background::new(100).0];
@@ -142,8 +142,8 @@ fn background_tasks_get_their_share() {
             let turns = Rc::clone(&turns);
             let work = async move {
                 loop {
-                    let begun = Instant::now();
-                    while begun.elapsed() < TURN {}
+                    let started_at = Instant::now();
+                    while started_at.elapsed() < TURN {}
                     let count = &turns[usize::from(queue != QueueId::FOREGROUND)];
                     count.set(count.get() + 1);
                     yield_now().await;
@@ -159,8 +159,8 @@ fn background_tasks_get_their_share() {
         }
         (turns[0].get(), turns[1].get())
     });
-    // The share is of the elapsed time, which includes any time for which the thread was preempted.
-    let is_limited = TURN * background < begun.elapsed() / 3;
+    // The share is a fraction of the elapsed time, which includes any time for which the thread was preempted.
+    let is_limited = TURN * background < started_at.elapsed() / 3;
     assert!(
         background > 0 && is_limited,
         "{background} turns, {others} others"
@@ -179,8 +179,8 @@ fn long_work_does_not_starve_io() {
             }
         });
         for _ in 0..20 {
-            let begun = Instant::now();
-            while begun.elapsed() < TIME_SLICE {}
+            let started_at = Instant::now();
+            while started_at.elapsed() < TIME_SLICE {}
             yield_if_needed().await;
         }
         Task::<()>::cancel(other).await;

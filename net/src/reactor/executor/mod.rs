@@ -43,7 +43,7 @@ pub use self::timers::sleep;
 const TIME_SLICE: Duration = Duration::from_micros(500);
 
 /// A reactor that has not polled its sockets for this long is overdue.
-const OVERDUE: Duration = Duration::from_millis(2);
+const OVERDUE_AFTER: Duration = Duration::from_millis(2);
 
 /// Bulk tasks are those that yielded through [`yield_to_requests`]. In each turn they run for as long as the foreground tasks did,
 /// but for at least [`TIME_SLICE`] and at most this long.
@@ -174,7 +174,7 @@ impl Local {
             max_wait = trimmer.limit(max_wait);
         }
         self.descriptors.poll_events(max_wait);
-        self.remote.awake();
+        self.remote.mark_awake();
         let now = Instant::now();
         self.timers.wake_due(now);
         self.remote
@@ -198,10 +198,10 @@ impl Local {
                 break;
             }
         }
-        let worked = slice_start.elapsed();
-        self.queues.run_background(worked);
+        let busy_time = slice_start.elapsed();
+        self.queues.run_background(busy_time);
         if self.queues.has_bulk() {
-            self.run_bulk(worked.clamp(TIME_SLICE, MAX_BULK_SLICE));
+            self.run_bulk(busy_time.clamp(TIME_SLICE, MAX_BULK_SLICE));
         }
     }
 
@@ -299,9 +299,9 @@ pub(crate) async fn yield_to_requests() {
     }
 }
 
-/// Whether the executor has gone [`OVERDUE`] without polling its sockets. Work that can wait should then be postponed.
+/// Whether the executor has gone [`OVERDUE_AFTER`] without polling its sockets. Work that can wait should then be postponed.
 pub(crate) fn is_overdue() -> bool {
-    current().slice_start.get().elapsed() >= OVERDUE
+    current().slice_start.get().elapsed() >= OVERDUE_AFTER
 }
 
 /// Gives `future` its own time slice: on each poll it may run for `slice` before [`yield_if_needed`] yields, regardless of how long

@@ -11,13 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub(super) struct Remote {
     /// The executor's ID. It is unique within the process and never 0.
     number: u64,
-    woken: Mutex<Woken>,
+    woken: Mutex<WokenTasks>,
     is_asleep: AtomicBool,
     event_fd: EventFd,
 }
 
 #[derive(Default)]
-struct Woken {
+struct WokenTasks {
     tasks: Vec<(QueueId, Runnable)>,
     is_closed: bool,
 }
@@ -42,7 +42,7 @@ impl Remote {
         self.event_fd.as_fd()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Woken> {
+    fn lock(&self) -> MutexGuard<'_, WokenTasks> {
         self.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -69,7 +69,7 @@ impl Remote {
         self.lock().tasks.is_empty()
     }
 
-    pub(super) fn awake(&self) {
+    pub(super) fn mark_awake(&self) {
         self.is_asleep.store(false, Ordering::Release);
     }
 

@@ -26,7 +26,7 @@ pub(super) struct RunQueues {
 
 struct Background {
     ready: VecDeque<Runnable>,
-    thousandths: u32,
+    share_per_mille: u32,
     /// The nanoseconds that its tasks may still run; negative if they have overrun.
     credit: i64,
 }
@@ -40,11 +40,11 @@ impl RunQueues {
         }
     }
 
-    pub(super) fn open(&self, thousandths: usize) -> QueueId {
+    pub(super) fn open(&self, share_per_mille: usize) -> QueueId {
         let mut background = self.background.borrow_mut();
         background.push(Background {
             ready: VecDeque::new(),
-            thousandths: u32::try_from(thousandths).unwrap_or(1000),
+            share_per_mille: u32::try_from(share_per_mille).unwrap_or(1000),
             credit: 0,
         });
         QueueId(background.len())
@@ -133,7 +133,7 @@ impl RunQueues {
 
 impl Background {
     fn add_credit(&mut self, foreground_time: Duration) {
-        let earned = nanoseconds(foreground_time) * i64::from(self.thousandths) / 1000;
+        let earned = nanoseconds(foreground_time) * i64::from(self.share_per_mille) / 1000;
         self.credit = (self.credit + earned).min(nanoseconds(MAX_BURST_CREDIT));
     }
 

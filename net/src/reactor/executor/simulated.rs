@@ -111,7 +111,7 @@ impl SimulatedExecutor {
     /// Whether a task is ready to run.
     pub(crate) fn is_ready(&self) -> bool {
         let may_sleep = self.local.queues.is_idle() && self.local.remote.prepare_sleep();
-        self.local.remote.awake();
+        self.local.remote.mark_awake();
         !may_sleep
     }
 

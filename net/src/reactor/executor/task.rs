@@ -65,8 +65,8 @@ pub(crate) struct Background(pub(super) QueueId);
 
 impl Background {
     /// Creates a queue on the current reactor. Its share is given in thousandths of the foreground tasks' time.
-    pub(crate) fn new(thousandths: usize) -> Self {
-        Background(current().queues.open(thousandths))
+    pub(crate) fn new(share_per_mille: usize) -> Self {
+        Background(current().queues.open(share_per_mille))
     }
 
     /// Spawns a task in this queue.

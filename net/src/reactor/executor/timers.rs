@@ -65,22 +65,25 @@ impl Timers {
 
 /// Waits for `wait`, measured from the first poll.
 pub fn sleep(wait: Duration) -> impl Future<Output = ()> {
-    Sleep { wait, begun: None }
+    Sleep {
+        wait,
+        registration: None,
+    }
 }
 
 struct Sleep {
     wait: Duration,
-    begun: Option<(Rc<Timers>, Key)>,
+    registration: Option<(Rc<Timers>, Key)>,
 }
 
 impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let Some((timers, key)) = &self.begun else {
+        let Some((timers, key)) = &self.registration else {
             let timers = Rc::clone(&super::current().timers);
             let key = timers.begin(self.wait, context.waker().clone());
-            self.begun = Some((timers, key));
+            self.registration = Some((timers, key));
             return Poll::Pending;
         };
         let before = match timers.waiting.borrow_mut().get_mut(key) {
@@ -97,7 +100,7 @@ impl Future for Sleep {
 
 impl Drop for Sleep {
     fn drop(&mut self) {
-        if let Some((timers, key)) = self.begun.take() {
+        if let Some((timers, key)) = self.registration.take() {
             let waker = timers.waiting.borrow_mut().remove(&key);
             drop(waker);
         }

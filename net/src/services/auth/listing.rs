@@ -1,6 +1,6 @@
 //! The Auth RPCs that read users and roles. Each request is authorized against the same version of the store that it reads.
 
-use super::{errors, states};
+use super::{errors, load_store_and_auth_state};
 use crate::grpc::{RequestContext, Router, Status};
 use crate::reactor::yield_if_needed;
 use crate::sequencer::SequencerHandle;
@@ -70,7 +70,7 @@ async fn status(
     context: RequestContext,
 ) -> Result<pb::AuthStatusResponse, Status> {
     begin(&handle, &context).await?;
-    let (state, auth) = states(&handle).await?;
+    let (state, auth) = load_store_and_auth_state(&handle).await?;
     if auth.enabled {
         // AuthStatus needs no credentials, but if the request has a token, it must be valid.
         handle.access.identify(&context, &auth)?;

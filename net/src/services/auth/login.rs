@@ -1,6 +1,6 @@
 //! The Authenticate RPC.
 
-use super::{errors, no_password_user, states, wait_for_format};
+use super::{errors, load_store_and_auth_state, no_password_user, wait_for_format};
 use crate::auth::Proposer;
 use crate::grpc::{Code, RequestContext, Status};
 use crate::reactor::Priority;
@@ -26,15 +26,15 @@ pub(super) async fn authenticate(
     let pb::AuthenticateRequest { name, password } = request;
     let password = Secret(password);
     for _ in 0..ATTEMPTS {
-        let revision = check_password(&handle, &name, &password).await?;
+        let auth_revision = check_password(&handle, &name, &password).await?;
         let issued = match handle.access.authentication.generate_token_prefix() {
             Err(why) => return Err(Status::new(Code::Unknown, why)),
-            Ok(Some(token_prefix)) => issue(&handle, &name, revision, &token_prefix).await?,
-            Ok(None) => sign(&handle, &name, revision).await?,
+            Ok(Some(token_prefix)) => issue(&handle, &name, auth_revision, &token_prefix).await?,
+            Ok(None) => sign(&handle, &name, auth_revision).await?,
         };
-        if let Some((revision, token)) = issued {
+        if let Some((store_revision, token)) = issued {
             return Ok(pb::AuthenticateResponse {
-                header: Some(handle.header(revision)),
+                header: Some(handle.header(store_revision)),
                 token: token.0,
             });
         }
@@ -65,12 +65,12 @@ async fn check_password(
     if user.as_ref().is_some_and(|user| user.no_password) {
         return Err(no_password_user());
     }
-    let known = user.map(|user| (name.as_bytes(), user.password));
-    let compared = handle
+    let stored_credentials = user.map(|user| (name.as_bytes(), user.password));
+    let verification = handle
         .access
         .authentication
-        .verify_password(known, Secret(password.0.clone()));
-    match compared.await {
+        .verify_password(stored_credentials, Secret(password.0.clone()));
+    match verification.await {
         Err(_) => Err(errors::too_many_requests()),
         Ok(true) => Ok(state.revision),
         Ok(false) => {
@@ -84,7 +84,7 @@ async fn check_password(
 async fn issue(
     handle: &SequencerHandle,
     name: &str,
-    revision: u64,
+    auth_revision: u64,
     token_prefix: &Secret<String>,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
     wait_for_format(handle, AUTH_FORMAT, "tokens can be issued").await?;
@@ -92,7 +92,7 @@ async fn issue(
         user: name.as_bytes(),
         token: Secret(token_prefix.0.as_bytes()),
     });
-    let proposer = Proposer::LoggingIn(revision);
+    let proposer = Proposer::LoggingIn(auth_revision);
     match handle.propose(proposer, &body, Priority::System).await {
         Ok(Applied::Auth {
             revision,
@@ -107,10 +107,10 @@ async fn issue(
 async fn sign(
     handle: &SequencerHandle,
     name: &str,
-    revision: u64,
+    auth_revision: u64,
 ) -> Result<Option<(i64, Secret<String>)>, Status> {
-    let token = handle.access.authentication.sign(name, revision).await;
+    let token = handle.access.authentication.sign(name, auth_revision).await;
     let token = token.map_err(|why| Status::new(Code::Unknown, why))?;
-    let (state, auth) = states(handle).await?;
-    Ok((auth.revision == revision).then_some((state.revision, token)))
+    let (state, auth) = load_store_and_auth_state(handle).await?;
+    Ok((auth.revision == auth_revision).then_some((state.revision, token)))
 }

@@ -160,18 +160,18 @@ fn register_changes_of_roles(router: &mut Router, handle: &Rc<SequencerHandle>) 
 }
 
 fn grant(request: &pb::AuthRoleGrantPermissionRequest) -> Result<AuthCommand<'_>, Status> {
-    let given = request
+    let requested = request
         .perm
         .as_ref()
         .ok_or(errors::permission_not_given())?;
-    let number = u8::try_from(given.perm_type).ok();
+    let number = u8::try_from(requested.perm_type).ok();
     let access = number.and_then(Access::from_number);
     Ok(AuthCommand::RoleGrantPermission {
         role: request.name.as_bytes(),
         permission: Permission {
             access: access.ok_or(errors::invalid_auth_management())?,
-            key: &given.key,
-            range_end: &given.range_end,
+            key: &requested.key,
+            range_end: &requested.range_end,
         },
     })
 }
@@ -183,8 +183,8 @@ async fn change(
     command: AuthCommand<'_>,
 ) -> Result<pb::ResponseHeader, Status> {
     check_leader(handle, context)?;
-    let what = "users and roles can be changed";
-    wait_for_format(handle, AUTH_FORMAT, what).await?;
+    let feature = "users and roles can be changed";
+    wait_for_format(handle, AUTH_FORMAT, feature).await?;
     let body = Body::Auth(command);
     let proposer = Proposer::Client(context);
     match handle.propose(proposer, &body, Priority::System).await {
@@ -253,7 +253,7 @@ fn no_password_user() -> Status {
 }
 
 /// Reads the store's state and the auth state from the same version of the store.
-async fn states(handle: &SequencerHandle) -> Result<(State, AuthState), Status> {
+async fn load_store_and_auth_state(handle: &SequencerHandle) -> Result<(State, AuthState), Status> {
     let read = handle.read(|reader| {
         let view = reader.view();
         Ok((State::load(&view)?, AuthState::load(&view)?))

@@ -68,30 +68,29 @@ pub(crate) struct Cluster {
 
 /// Registers the service.
 pub(crate) fn register(router: &mut Router, cluster: &Rc<Cluster>) {
-    let on = |cluster: &Rc<Cluster>| Rc::clone(cluster);
-    let add = on(cluster);
+    let add = Rc::clone(cluster);
     router.unary_message(cluster_methods::MEMBER_ADD, move |context, request| {
-        let cluster = on(&add);
+        let cluster = Rc::clone(&add);
         async move { cluster.add(context, request).await }
     });
-    let remove = on(cluster);
+    let remove = Rc::clone(cluster);
     router.unary_message(cluster_methods::MEMBER_REMOVE, move |context, request| {
-        let cluster = on(&remove);
+        let cluster = Rc::clone(&remove);
         async move { cluster.remove(context, request).await }
     });
-    let update = on(cluster);
+    let update = Rc::clone(cluster);
     router.unary_message(cluster_methods::MEMBER_UPDATE, move |context, request| {
-        let cluster = on(&update);
+        let cluster = Rc::clone(&update);
         async move { cluster.update(context, request).await }
     });
-    let list = on(cluster);
+    let list = Rc::clone(cluster);
     router.unary_message(cluster_methods::MEMBER_LIST, move |context, request| {
-        let cluster = on(&list);
+        let cluster = Rc::clone(&list);
         async move { cluster.list(context, request).await }
     });
-    let promote = on(cluster);
+    let promote = Rc::clone(cluster);
     router.unary_message(cluster_methods::MEMBER_PROMOTE, move |context, request| {
-        let cluster = on(&promote);
+        let cluster = Rc::clone(&promote);
         async move { cluster.promote(context, request).await }
     });
 }

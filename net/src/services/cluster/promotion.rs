@@ -25,7 +25,7 @@ pub(crate) fn refusal(status: &Status) -> PeerRefusal {
         )
     } else if *status == errors::timed_out() {
         (TIMED_OUT, status.message.clone().into_owned())
-    } else if forwarded().contains(status) {
+    } else if pass_through_errors().contains(status) {
         (FAILED, status.message.clone().into_owned())
     } else {
         (INTERNAL, status.message.clone().into_owned())
@@ -34,7 +34,7 @@ pub(crate) fn refusal(status: &Status) -> PeerRefusal {
 }
 
 /// The leader's errors that are passed on to the client unchanged.
-fn forwarded() -> [Status; 3] {
+fn pass_through_errors() -> [Status; 3] {
     [
         errors::learner_not_ready(),
         errors::not_enough_started(),
@@ -69,7 +69,7 @@ pub(super) async fn promote_at(
         let request_task = reactor::spawn_blocking(move || client.request("POST", &url, &path));
         match request_task.await {
             Ok(response) => {
-                if let Some(outcome) = promoted(&response) {
+                if let Some(outcome) = parse_promotion_response(&response) {
                     return Some(outcome);
                 }
             }
@@ -89,7 +89,7 @@ pub(super) async fn promote_at(
 }
 
 /// Interprets the leader's response. Returns `None` for errors that are worth retrying, such as lost leadership.
-fn promoted(response: &PeerResponse) -> Option<Result<Forwarded, Status>> {
+fn parse_promotion_response(response: &PeerResponse) -> Option<Result<Forwarded, Status>> {
     let text = String::from_utf8_lossy(&response.body);
     let text = text.trim_end();
     match response.status {
@@ -101,7 +101,7 @@ fn promoted(response: &PeerResponse) -> Option<Result<Forwarded, Status>> {
             Some(Err(errors::member_not_learner()))
         }
         FAILED => {
-            let known = forwarded()
+            let known = pass_through_errors()
                 .into_iter()
                 .find(|status| status.message == text);
             let unknown = || {
@@ -132,11 +132,11 @@ mod tests {
         for status in statuses {
             let PeerRefusal { status: code, text } = refusal(&status);
             let response = PeerResponse::new(code, format!("{text}\n").into_bytes());
-            assert_eq!(promoted(&response), Some(Err(status)));
+            assert_eq!(parse_promotion_response(&response), Some(Err(status)));
         }
         let lost_leadership = refusal(&errors::not_leader());
         assert_eq!(
-            promoted(&PeerResponse::new(lost_leadership.status, Vec::new())),
+            parse_promotion_response(&PeerResponse::new(lost_leadership.status, Vec::new())),
             None
         );
     }

@@ -24,7 +24,7 @@ impl ReconfigCheck<'_> {
     /// Whether one more member may be added.
     pub(super) fn check_addition(&self, table: &MemberTable, learner: bool) -> Result<(), Status> {
         let voters: Vec<&MemberRecord> = voters(table).collect();
-        let started = started(&voters);
+        let started = count_started(&voters);
         let next = voters.len() + 1;
         // A single-member cluster may always add a member, since it could never grow otherwise.
         let is_single_member = started == 1 && next == 2;
@@ -32,7 +32,7 @@ impl ReconfigCheck<'_> {
             return Err(errors::not_enough_started());
         }
         // The new member is counted as down, so the connected voters must be a quorum of the enlarged cluster.
-        if voters.len() != 1 && self.connected(&voters) < quorum(next) {
+        if voters.len() != 1 && self.count_connected(&voters) < quorum(next) {
             return Err(errors::unhealthy());
         }
         Ok(())
@@ -53,14 +53,14 @@ impl ReconfigCheck<'_> {
             .copied()
             .filter(|voter| voter.id != member)
             .collect();
-        if started(&left) < quorum(left.len()) {
+        if count_started(&left) < quorum(left.len()) {
             return Err(errors::not_enough_started());
         }
         if member != self.own && (self.active_since)(member).is_none() {
             // The member is down, so the active quorum does not depend on it.
             return Ok(());
         }
-        let active = self.connected(&voters);
+        let active = self.count_connected(&voters);
         if active < quorum(voters.len().saturating_sub(1)) + 1 {
             return Err(errors::unhealthy());
         }
@@ -71,13 +71,13 @@ impl ReconfigCheck<'_> {
     pub(super) fn check_promotion(&self, table: &MemberTable) -> Result<(), Status> {
         let voters: Vec<&MemberRecord> = voters(table).collect();
         // The learner counts as started.
-        if started(&voters) + 1 < quorum(voters.len() + 1) {
+        if count_started(&voters) + 1 < quorum(voters.len() + 1) {
             return Err(errors::not_enough_started());
         }
         Ok(())
     }
 
-    fn connected(&self, voters: &[&MemberRecord]) -> usize {
+    fn count_connected(&self, voters: &[&MemberRecord]) -> usize {
         let long_enough =
             |since: Instant| self.now.saturating_duration_since(since) > MIN_CONNECTED_TIME;
         let counts = |voter: &&&MemberRecord| {
@@ -91,7 +91,7 @@ fn voters(table: &MemberTable) -> impl Iterator<Item = &MemberRecord> {
     table.members.values().filter(|member| !member.learner)
 }
 
-fn started(members: &[&MemberRecord]) -> usize {
+fn count_started(members: &[&MemberRecord]) -> usize {
     members.iter().filter(|member| member.is_started()).count()
 }
 

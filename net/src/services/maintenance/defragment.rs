@@ -2,7 +2,7 @@
 
 use super::check_leader;
 use crate::grpc::{RequestContext, Router, Status};
-use crate::metrics::{Gauge, Time, adjust_gauge, observe};
+use crate::metrics::{DurationHistogram, Gauge, adjust_gauge, observe};
 use crate::sequencer::SequencerHandle;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use std::rc::Rc;
@@ -36,6 +36,6 @@ async fn defragment(
     adjust_gauge(Gauge::Defragmentations, 1);
     let _in_progress = InProgress;
     handle.defragment().await?;
-    observe(Time::Defragmentation, started_at.elapsed());
+    observe(DurationHistogram::Defragmentation, started_at.elapsed());
     Ok(pb::DefragmentResponse::default())
 }

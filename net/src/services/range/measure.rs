@@ -8,19 +8,19 @@ use reeve_engine::command::RangeRequest;
 use reeve_engine::mvcc::{Budget, KeyValue, RangeSummary, RangeTask};
 
 /// The number of records that are read per slice (one bounded step of a read); fewer if they are large.
-pub(super) const SLICE: u32 = 512;
+pub(super) const RECORDS_PER_SLICE: u32 = 512;
 
 /// The response for a range of keys is sent in pieces from about this size on.
-const WHOLE_BYTES: usize = 256 << 10;
+const MAX_BUFFERED_BYTES: usize = 256 << 10;
 
 /// While the memory budget for responses is exhausted, any response above this size is sent in pieces.
-const STRICT_WHOLE_BYTES: usize = 4 << 10;
+const LOW_MEMORY_BUFFERED_BYTES: usize = 4 << 10;
 
 /// An upper bound on the size of a response without its key-values.
 const SUMMARY_BYTES: usize = 64;
 
 /// The key-values that a pass has found.
-pub(super) struct Collected {
+pub(super) struct CollectedKeyValues {
     count: i64,
     bytes: usize,
     /// The bytes already buffered for the earlier ranges of the same transaction.
@@ -32,9 +32,9 @@ pub(super) struct Collected {
     pub(super) last_key: Vec<u8>,
 }
 
-impl Collected {
+impl CollectedKeyValues {
     pub(super) fn new(request: &RangeRequest<'_>, bytes: usize) -> Self {
-        Collected {
+        CollectedKeyValues {
             limit: request.limit,
             last_key: Vec::new(),
             count: 0,
@@ -46,12 +46,12 @@ impl Collected {
 
     /// Whether an unfinished pass has found so much that the rest is unlikely to fit in a response that is built in memory.
     pub(super) fn is_large(&self) -> bool {
-        self.encoded.is_none() || self.bytes >= WHOLE_BYTES * 7 / 8
+        self.encoded.is_none() || self.bytes >= MAX_BUFFERED_BYTES * 7 / 8
     }
 
     #[inline]
     pub(super) fn add(&mut self, pair: &KeyValue<'_>) {
-        let length = encode::pair_length(pair) as usize;
+        let length = encode::key_value_length(pair) as usize;
         let held = self.held_before + self.bytes;
         self.count += 1;
         self.bytes += length;
@@ -63,14 +63,14 @@ impl Collected {
         };
         let is_only_measured = pair.value.len() as u64 != pair.value_length;
         if is_only_measured
-            || held + length > STRICT_WHOLE_BYTES
-                && (held >= WHOLE_BYTES || budget().responses.is_exhausted())
+            || held + length > LOW_MEMORY_BUFFERED_BYTES
+                && (held >= MAX_BUFFERED_BYTES || budget().responses.is_exhausted())
         {
             self.encoded = None;
         } else {
             // Also reserve space for the summary, which would otherwise double the buffer of a large value.
             encoded.reserve(length + SUMMARY_BYTES);
-            encode::put_pair(pair, encoded);
+            encode::put_key_value(pair, encoded);
         }
     }
 }
@@ -83,16 +83,16 @@ pub(super) fn first_pass(request: RangeRequest<'_>, known_total: Option<i64>) ->
     if !request.range_end.is_empty() {
         let is_strict = budget().responses.is_exhausted();
         task.measure_values_above(if is_strict {
-            STRICT_WHOLE_BYTES
+            LOW_MEMORY_BUFFERED_BYTES
         } else {
-            WHOLE_BYTES
+            MAX_BUFFERED_BYTES
         });
     }
     task
 }
 
 /// A range after its first pass.
-pub(super) struct Measured<'r> {
+pub(super) struct MeasuredRange<'r> {
     /// The request, with the revision that was read.
     pub(super) request: RangeRequest<'r>,
     pub(super) summary: RangeSummary,
@@ -112,10 +112,10 @@ pub(super) async fn measure<'r>(
     (request, mut task): (RangeRequest<'r>, RangeTask<'r>),
     held_before: usize,
     responder: &Responder,
-) -> Result<Measured<'r>, Status> {
-    let mut collected = Collected {
+) -> Result<MeasuredRange<'r>, Status> {
+    let mut collected = CollectedKeyValues {
         held_before,
-        ..Collected::new(&request, 0)
+        ..CollectedKeyValues::new(&request, 0)
     };
     let mut charge = budget().responses.charge();
     loop {
@@ -123,13 +123,13 @@ pub(super) async fn measure<'r>(
             return Err(Status::canceled());
         }
         let step = read.view(|view| {
-            task.step(view, &mut Budget::new(SLICE), &mut |pair| {
+            task.step(view, &mut Budget::new(RECORDS_PER_SLICE), &mut |pair| {
                 collected.add(&pair)
             })
         });
         charge.set(held_before + collected.encoded.as_ref().map_or(0, Vec::capacity));
         if let Some(summary) = read.finish_slice(step).await? {
-            return Ok(Measured {
+            return Ok(MeasuredRange {
                 request: at_revision(request, summary.revision),
                 summary,
                 count: collected.count,

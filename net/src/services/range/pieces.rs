@@ -1,6 +1,6 @@
 //! The second pass over a range, which encodes its key-values only as fast as the client reads them.
 
-use super::measure::Measured;
+use super::measure::MeasuredRange;
 use crate::budget::{Reservation, budget};
 use crate::grpc::{Allowance, Disconnected, MessageWriter, Responder, Status, check_length};
 use crate::services::encode;
@@ -19,7 +19,7 @@ pub(super) enum Segment<'r> {
 
 impl<'r> Segment<'r> {
     /// The segment for the key-values of a measured range.
-    pub(super) fn of(range: Measured<'r>) -> Self {
+    pub(super) fn of(range: MeasuredRange<'r>) -> Self {
         let unread = Segment::Unread(range.request, range.bytes);
         range.encoded.map_or(unread, Segment::Encoded)
     }
@@ -32,11 +32,11 @@ impl<'r> Segment<'r> {
     }
 }
 
-/// Sends a response that consists of `segments`. `sorting` is the reservation for the sort keys of its ranges.
+/// Sends a response that consists of `segments`. `sort_reservation` is the reservation for the sort keys of its ranges.
 pub(super) async fn respond(
     read: &PinnedRead,
     segments: Vec<Segment<'_>>,
-    mut sorting: Option<Reservation>,
+    mut sort_reservation: Option<Reservation>,
     responder: Responder,
 ) {
     let length = segments.iter().map(Segment::len).sum();
@@ -61,10 +61,10 @@ pub(super) async fn respond(
     let mut writer = responder.begin(length as u32);
     let written = async {
         for (before, request, bytes) in parts {
-            wait_for_client(read, &mut sorting, writer.write(before)).await?;
-            write_range(read, request, bytes, &mut sorting, &mut writer).await?;
+            wait_for_client(read, &mut sort_reservation, writer.write(before)).await?;
+            write_range(read, request, bytes, &mut sort_reservation, &mut writer).await?;
         }
-        drop(sorting);
+        drop(sort_reservation);
         Ok::<_, Status>(read.wait_for_client(writer.write(tail)).await?)
     };
     match written.await {
@@ -73,14 +73,14 @@ pub(super) async fn respond(
     }
 }
 
-/// Awaits a future that depends on the client. Fails if the client keeps other requests waiting for the memory of `sorting`.
+/// Awaits a future that depends on the client. Fails if the client keeps other requests waiting for `sort_reservation`.
 pub(super) async fn wait_for_client<T>(
     read: &PinnedRead,
-    sorting: &mut Option<Reservation>,
+    sort_reservation: &mut Option<Reservation>,
     client: impl Future<Output = Result<T, Disconnected>>,
 ) -> Result<T, Status> {
     let client = read.wait_for_client(client);
-    match sorting {
+    match sort_reservation {
         Some(reservation) => Ok(reservation.wait_for_client(client).await??),
         None => Ok(client.await?),
     }
@@ -88,8 +88,8 @@ pub(super) async fn wait_for_client<T>(
 
 /// Records that `piece` has been produced for the client. An empty piece means that the range is still being sorted, which is not
 /// the client's fault.
-pub(super) fn record_progress(sorting: &mut Option<Reservation>, piece: &[u8]) {
-    match sorting {
+pub(super) fn record_progress(sort_reservation: &mut Option<Reservation>, piece: &[u8]) {
+    match sort_reservation {
         Some(reservation) if piece.is_empty() => reservation.restart_timeout(),
         Some(reservation) => reservation.record_transfer(piece.len()),
         None => {}
@@ -100,15 +100,15 @@ async fn write_range(
     read: &PinnedRead,
     request: RangeRequest<'_>,
     mut missing: usize,
-    sorting: &mut Option<Reservation>,
+    sort_reservation: &mut Option<Reservation>,
     writer: &mut MessageWriter,
 ) -> Result<(), Status> {
     let mut pieces = Pieces::new(request);
     while missing > 0 {
-        let allowance = wait_for_client(read, sorting, writer.allowance()).await?;
+        let allowance = wait_for_client(read, sort_reservation, writer.allowance()).await?;
         let piece = pieces.next(read, allowance, missing).await?;
         missing -= piece.len();
-        record_progress(sorting, &piece);
+        record_progress(sort_reservation, &piece);
         writer.write(piece).await?;
     }
     Ok(())
@@ -152,7 +152,7 @@ impl<'r> Pieces<'r> {
             if !self.postponed.is_empty() {
                 self.continue_postponed(read, allowance).await?;
             } else if self.is_task_done {
-                return Err(changed());
+                return Err(range_changed_error());
             } else {
                 self.read_slice(read, allowance).await?;
             }
@@ -176,12 +176,12 @@ impl<'r> Pieces<'r> {
         self.task.measure_values_above(max_bytes);
         let step = read.view(|view| {
             self.task.step(view, &mut units, &mut |pair| {
-                let length = encode::pair_length(&pair) as usize;
+                let length = encode::key_value_length(&pair) as usize;
                 if !self.postponed.is_empty() || length > max_bytes {
                     self.postponed.push_back((pair.key.into(), 0));
                 } else {
                     piece.reserve(length);
-                    encode::put_pair(&pair, &mut piece);
+                    encode::put_key_value(&pair, &mut piece);
                 }
             })
         });
@@ -218,15 +218,15 @@ impl<'r> Pieces<'r> {
         });
         let step = read.view(|view| {
             task.step(view, &mut Budget::unlimited(), &mut |pair| {
-                length = encode::pair_length(&pair) as usize;
-                part = encode::part_of_pair(&pair, *offset, most);
+                length = encode::key_value_length(&pair) as usize;
+                part = encode::part_of_key_value(&pair, *offset, most);
             })
         });
         if read.finish_slice(step).await?.is_none() {
             return Ok(());
         }
         if part.is_empty() {
-            return Err(changed());
+            return Err(range_changed_error());
         }
         *offset += part.len();
         self.produced = budget().responses.count(part);
@@ -237,6 +237,6 @@ impl<'r> Pieces<'r> {
     }
 }
 
-fn changed() -> Status {
+fn range_changed_error() -> Status {
     Status::internal("the range is shorter than its measured size")
 }

@@ -3,7 +3,7 @@
 //! A first pass computes the size of each message just before a second pass reads its values, so no message has to be held in
 //! memory as a whole.
 
-use super::measure::{SLICE, at_revision};
+use super::measure::{RECORDS_PER_SLICE, at_revision};
 use super::pieces::{Pieces, record_progress, wait_for_client};
 use super::{authorize, reserve_for_sorting};
 use crate::budget::Reservation;
@@ -18,7 +18,7 @@ use reeve_engine::mvcc::{Budget, RangeSummary, RangeTask, State, Step};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// The number of key-values in the first message. The number doubles with each message, up to [`SLICE`].
+/// The number of key-values in the first message. The number doubles with each message, up to [`RECORDS_PER_SLICE`].
 const FIRST_CHUNK: usize = 10;
 
 pub(super) async fn range_stream(
@@ -44,7 +44,7 @@ pub(super) async fn range_stream(
     if !request.serializable {
         handle.linearizable().await.map_err(Status::from)?;
     }
-    let sorting = reserve_for_sorting(&handle, &context, [converted], 2).await?;
+    let sort_reservation = reserve_for_sorting(&handle, &context, [converted], 2).await?;
     let read = PinnedRead::new(&handle);
     authorize(
         &handle,
@@ -53,14 +53,14 @@ pub(super) async fn range_stream(
         &[Need::Read(converted.interval())],
     )
     .await?;
-    send(&handle, &read, converted, sorting, &sink).await
+    send(&handle, &read, converted, sort_reservation, &sink).await
 }
 
 async fn send(
     handle: &SequencerHandle,
     read: &PinnedRead,
     request: RangeRequest<'_>,
-    mut sorting: Option<Reservation>,
+    mut sort_reservation: Option<Reservation>,
     sink: &ResponseSink,
 ) -> Result<(), Status> {
     let current = loop {
@@ -80,10 +80,10 @@ async fn send(
         let head = encode::range_stream_head(missing + tail.len());
         sink.begin(head.len() + missing + tail.len(), head)?;
         while missing > 0 {
-            let allowance = wait_for_client(read, &mut sorting, sink.allowance()).await?;
+            let allowance = wait_for_client(read, &mut sort_reservation, sink.allowance()).await?;
             let piece = pieces.next(read, allowance, missing).await?;
             missing -= piece.len();
-            record_progress(&mut sorting, &piece);
+            record_progress(&mut sort_reservation, &piece);
             sink.push_piece(piece)?;
         }
         if summary.is_some() {
@@ -119,9 +119,11 @@ impl<'r> Chunks<'r> {
         // Measure one key-value more than fits, to know whether this message is the last.
         while self.summary.is_none() && self.lengths.len() <= self.pairs {
             let step = read.view(|view| {
-                self.task.step(view, &mut Budget::new(SLICE), &mut |pair| {
-                    self.lengths.push_back(encode::pair_length(&pair) as usize);
-                })
+                self.task
+                    .step(view, &mut Budget::new(RECORDS_PER_SLICE), &mut |pair| {
+                        self.lengths
+                            .push_back(encode::key_value_length(&pair) as usize);
+                    })
             });
             self.summary = read.finish_slice(step).await?;
         }
@@ -134,7 +136,7 @@ impl<'r> Chunks<'r> {
             bytes += length;
         }
         if bytes < self.bytes {
-            self.pairs = (self.pairs * 2).min(SLICE as usize);
+            self.pairs = (self.pairs * 2).min(RECORDS_PER_SLICE as usize);
         }
         Ok((bytes, self.summary.filter(|_| self.lengths.is_empty())))
     }

@@ -1,7 +1,7 @@
 //! Transactions that contain only ranges. They are served on this reactor from one pinned version of the store, and their responses
 //! are sent like those of single ranges.
 
-use super::measure::{SLICE, first_pass, measure};
+use super::measure::{RECORDS_PER_SLICE, first_pass, measure};
 use super::pieces::{Segment, respond};
 use super::{authorize, reserve_for_sorting};
 use crate::budget::Reservation;
@@ -28,7 +28,9 @@ pub(in crate::services) fn read_only_txn(
     reactor::spawn(async move {
         let txn = convert::txn(&request);
         match measure_txn(&handle, &context, &txn, &responder).await {
-            Ok((read, segments, sorting)) => respond(&read, segments, sorting, responder).await,
+            Ok((read, segments, sort_reservation)) => {
+                respond(&read, segments, sort_reservation, responder).await;
+            }
             Err(status) => responder.finish(Err(status)),
         }
     })
@@ -52,12 +54,13 @@ async fn measure_txn<'r>(
         Operation::Range(range) => Some(*range),
         _ => None,
     });
-    let sorting = unless_closed(responder, reserve_for_sorting(handle, context, ranges, 1)).await?;
+    let sort_reservation =
+        unless_closed(responder, reserve_for_sorting(handle, context, ranges, 1)).await?;
     let read = PinnedRead::new(handle);
     authorize(handle, context, &read, &Need::of_txn(txn)).await?;
     let mut task = ReadTxnTask::new(txn);
     let (revision, succeeded) = loop {
-        let step = read.view(|view| task.decide(view, &mut Budget::new(SLICE)));
+        let step = read.view(|view| task.decide(view, &mut Budget::new(RECORDS_PER_SLICE)));
         if let Some(decision) = read.finish_slice(step).await? {
             break decision;
         }
@@ -93,5 +96,5 @@ async fn measure_txn<'r>(
         yield_to_requests().await;
     }
     count_read_only_txn(txn.compares.len(), succeeded, branch.len());
-    Ok((read, segments, sorting))
+    Ok((read, segments, sort_reservation))
 }

@@ -1,6 +1,6 @@
 //! Logs Raft entries that were slow to apply, in etcd's format.
 
-use super::{CONTENT_BYTES, bytes, close, number, switch, within};
+use super::{CONTENT_BYTES, bool_field, bytes, close, message_field, number};
 use crate::metrics::{self, Count};
 use reeve_engine::command::{Body, Command, DeleteRange, Operation, Put, RangeRequest, Txn};
 use std::fmt::Write as _;
@@ -30,10 +30,10 @@ pub(crate) fn log_slow_entry(limit: Duration, took: Duration, command: &[u8]) {
 /// Appends the description of a command. Auth commands are logged without any details.
 fn body(body: &Body<'_>, to: &mut String) {
     match body {
-        Body::Put(request) => within("put", request, put, to),
-        Body::DeleteRange(request) => within("delete_range", request, delete, to),
-        Body::Txn(request) => within("txn", request, txn, to),
-        Body::Compact(request) => within("compaction", &request.revision, revision, to),
+        Body::Put(request) => message_field("put", request, put, to),
+        Body::DeleteRange(request) => message_field("delete_range", request, delete, to),
+        Body::Txn(request) => message_field("txn", request, txn, to),
+        Body::Compact(request) => message_field("compaction", &request.revision, revision, to),
         Body::LeaseGrant(request) => {
             // Writing to a string cannot fail.
             let _ = write!(
@@ -61,15 +61,15 @@ fn put(put: &Put<'_>, to: &mut String) {
     bytes("key", put.key, to);
     number("value_size", put.value.len() as i64, to);
     number("lease", put.lease, to);
-    switch("prev_kv", put.prev_kv, to);
-    switch("ignore_value", put.ignore_value, to);
-    switch("ignore_lease", put.ignore_lease, to);
+    bool_field("prev_kv", put.prev_kv, to);
+    bool_field("ignore_value", put.ignore_value, to);
+    bool_field("ignore_lease", put.ignore_lease, to);
 }
 
 fn delete(delete: &DeleteRange<'_>, to: &mut String) {
     bytes("key", delete.key, to);
     bytes("range_end", delete.range_end, to);
-    switch("prev_kv", delete.prev_kv, to);
+    bool_field("prev_kv", delete.prev_kv, to);
 }
 
 fn range(range: &RangeRequest<'_>, to: &mut String) {
@@ -92,17 +92,19 @@ fn txn(txn: &Txn<'_>, to: &mut String) {
             if to.len() > CONTENT_BYTES {
                 return;
             }
-            within(name, operation, write_operation, to);
+            message_field(name, operation, write_operation, to);
         }
     }
 }
 
 fn write_operation(operation: &Operation<'_>, to: &mut String) {
     match operation {
-        Operation::Range(request) => within("request_range", request, range, to),
-        Operation::Put(request) => within("request_put", request, put, to),
-        Operation::DeleteRange(request) => within("request_delete_range", request, delete, to),
-        Operation::Txn(request) => within("request_txn", request, txn, to),
+        Operation::Range(request) => message_field("request_range", request, range, to),
+        Operation::Put(request) => message_field("request_put", request, put, to),
+        Operation::DeleteRange(request) => {
+            message_field("request_delete_range", request, delete, to);
+        }
+        Operation::Txn(request) => message_field("request_txn", request, txn, to),
         Operation::Unset => {}
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
 /// Requests that take longer are logged with their stages. The threshold is etcd's.
-pub(super) const LIMIT: Duration = Duration::from_millis(100);
+pub(super) const TRACE_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// The name of the operation and the description of each stage; `None` unless it is a key-value request.
 fn steps(

@@ -1,7 +1,7 @@
 //! Reading past events from the store for watchers that lag.
 
 use super::deliveries::{Deliveries, LOW_MEMORY_BYTES};
-use super::hub::{CatchUp, Hub, ScanWatcher, Scanned};
+use super::hub::{CatchUp, Hub, ScanResult, ScanWatcher};
 use super::previous::{Prefetcher, read_previous};
 use crate::budget::budget;
 use crate::planted::{Bug, is_planted};
@@ -36,7 +36,7 @@ const CORRUPT: &str = "etcdserver: corrupt cluster";
 
 /// Runs one bounded scan for the lagging watchers whose streams have capacity. Returns false if there are none.
 pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
-    let Some(catch_up) = hub.lagging() else {
+    let Some(catch_up) = hub.plan_catch_up() else {
         return false;
     };
     let read = Rc::new(PinnedRead::new(hub.handle()));
@@ -96,13 +96,13 @@ pub(super) async fn catch_up(hub: &Hub, prefetcher: &mut Prefetcher) -> bool {
             Err(_) => return false,
         }
     };
-    let scanned = Scanned {
+    let scanned = ScanResult {
         deliveries,
         next,
         read,
         compacted,
     };
-    hub.caught_up(&catch_up, scanned).await;
+    hub.finish_scan(&catch_up, scanned).await;
     true
 }
 

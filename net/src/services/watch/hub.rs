@@ -8,17 +8,17 @@
 mod lag;
 mod live;
 
-pub(super) use lag::{CatchUp, ScanWatcher, Scanned};
+pub(super) use lag::{CatchUp, ScanResult, ScanWatcher};
 pub(super) use live::Scratch;
 
 use super::deliveries::Deliveries;
-use super::index::{Watched, WatcherIndex, WatcherNumber};
-use super::lagging::Lagging;
+use super::index::{WatchedKeys, WatcherIndex, WatcherNumber};
+use super::lagging::LaggingWatchers;
 use super::numbered::IdMap;
 use super::outbox::Sink;
 use super::watcher::{WatchOptions, Watcher};
 use crate::budget::{Charge, budget};
-use crate::metrics::{Gauge, Time, adjust_gauge, observe};
+use crate::metrics::{DurationHistogram, Gauge, adjust_gauge, observe};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::Signal;
 use crate::sequencer::SequencerHandle;
@@ -61,7 +61,7 @@ struct ProgressRequest {
     stream: u64,
     /// The response is sent when the hub's cursor reaches this batch.
     cursor: u64,
-    answered: Rc<Signal>,
+    response_sent: Rc<Signal>,
 }
 
 #[derive(Default)]
@@ -70,13 +70,13 @@ struct HubState {
     /// The watchers are boxed, so that growing the hash table moves little memory.
     watchers: IdMap<WatcherNumber, Box<Watcher>>,
     /// The watchers that want progress notifications, and the one to check next.
-    notified: BTreeSet<WatcherNumber>,
+    progress_watchers: BTreeSet<WatcherNumber>,
     next_to_notify: WatcherNumber,
     /// The watchers of closed streams that have not been removed yet.
     closed: Vec<btree_map::IntoValues<i64, WatcherNumber>>,
     progress_requests: VecDeque<ProgressRequest>,
     index: WatcherIndex,
-    lagging: Lagging,
+    lagging: LaggingWatchers,
     /// The stream that comes first in the next scan.
     next_to_catch_up: u64,
     next_stream: u64,
@@ -84,7 +84,7 @@ struct HubState {
     /// Live watchers have received all events up to this revision.
     revision: i64,
     /// The revision up to which events are being delivered. It exceeds `revision` only during a delivery.
-    delivering: i64,
+    delivering_revision: i64,
     /// The number of the next batch to read from the event ring.
     cursor: u64,
 }
@@ -173,7 +173,7 @@ impl Hub {
         &self,
         stream: u64,
         id: i64,
-        watched: &Watched,
+        watched: &WatchedKeys,
         options: WatchOptions,
         start: i64,
     ) -> Result<Creation, PageAccessError> {
@@ -194,13 +194,13 @@ impl Hub {
         };
         let id = if id == 0 { free_id(open) } else { id };
         let next_revision = if start <= 0 { current + 1 } else { start };
-        let live = next_revision > state.revision.max(state.delivering);
+        let live = next_revision > state.revision.max(state.delivering_revision);
         let number = state.next_watcher;
         state.next_watcher += 1;
         open.watchers.insert(id, number);
         let group = state.index.add(watched, number);
         if options.progress_notify {
-            state.notified.insert(number);
+            state.progress_watchers.insert(number);
         }
         if !live {
             state.lagging.insert(stream, number);
@@ -228,7 +228,7 @@ impl Hub {
         };
         state.watchers.insert(number, Box::new(watcher));
         self.count_memory(state);
-        observe(Time::WatchControl, started_at.elapsed());
+        observe(DurationHistogram::WatchControl, started_at.elapsed());
         Ok(Creation::Created(id))
     }
 
@@ -271,23 +271,23 @@ impl Hub {
             send(&open.sink, &response);
         }
         self.forget(&mut state, number);
-        observe(Time::WatchControl, started_at.elapsed());
+        observe(DurationHistogram::WatchControl, started_at.elapsed());
     }
 
     /// Responds to a progress request once the events that are now in the event ring have been delivered. So if a client requests
     /// progress after its write has completed, the reported revision includes that write.
     pub(super) async fn request_progress(&self, stream: u64) {
-        let answered = Rc::<Signal>::default();
+        let response_sent = Rc::<Signal>::default();
         self.state
             .borrow_mut()
             .progress_requests
             .push_back(ProgressRequest {
                 stream,
                 cursor: self.handle.events.next(),
-                answered: Rc::clone(&answered),
+                response_sent: Rc::clone(&response_sent),
             });
         self.wakeup.raise();
-        answered.wait().await;
+        response_sent.wait().await;
     }
 
     /// Responds to the progress requests that are due. Must not be called while a revision is partly delivered.
@@ -305,7 +305,7 @@ impl Hub {
             && let Some(request) = state.progress_requests.pop_front()
         {
             self.report_progress(state, request.stream);
-            request.answered.raise();
+            request.response_sent.raise();
         }
     }
 
@@ -338,7 +338,7 @@ impl Hub {
         if let Some(watcher) = state.watchers.remove(&number) {
             adjust_gauge(Gauge::Watchers, -1);
             state.index.remove(&watcher.group, number);
-            state.notified.remove(&number);
+            state.progress_watchers.remove(&number);
             state.lagging.remove(watcher.stream, number);
             self.handle.events.remove_watcher();
             self.count_memory(state);
@@ -364,7 +364,7 @@ impl Hub {
     /// Sends progress notifications to watchers that asked for them and have had no message for an interval.
     pub(crate) fn notify_progress(&self, now: Instant) {
         let state = &mut *self.state.borrow_mut();
-        let mut numbers = state.notified.range(state.next_to_notify..);
+        let mut numbers = state.progress_watchers.range(state.next_to_notify..);
         let mut has_notified = false;
         for number in numbers.by_ref().take(NOTIFICATIONS_PER_SLICE) {
             let Some(watcher) = state.watchers.get_mut(number) else {
@@ -384,7 +384,7 @@ impl Hub {
         }
         state.next_to_notify = numbers.next().copied().unwrap_or(0);
         if has_notified {
-            observe(Time::WatchProgress, now.elapsed());
+            observe(DurationHistogram::WatchProgress, now.elapsed());
         }
     }
 
@@ -396,7 +396,7 @@ impl Hub {
     /// Whether the delivery task needs periodic wakeups.
     pub(super) fn needs_ticks(&self) -> bool {
         let state = self.state.borrow();
-        !state.lagging.is_empty() || !state.notified.is_empty()
+        !state.lagging.is_empty() || !state.progress_watchers.is_empty()
     }
 
     /// Whether any watcher lags.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::reactor::{Capacity, mailbox};
 use crate::sequencer::{
-    EventRing, Pager, Published, Replacements, RequestSettings, ServerIdentity, StoreReader,
+    EventRing, Pager, Published, RequestSettings, ServerIdentity, StoreReader, StoreReplacements,
 };
 use reeve_engine::btree::{Store, StoreOptions};
 use reeve_engine::disk::FileDisk;
@@ -75,7 +75,7 @@ fn hub(store: &Store) -> Rc<Hub> {
         Arc::new(Published::new(0)),
         Arc::new(EventRing::default()),
         StoreReader::new(store.reader(), Pager::start(store.space(), 1).unwrap()),
-        Arc::new(Replacements::default()),
+        Arc::new(StoreReplacements::default()),
         mailbox(capacity).0,
         crate::auth::Authentication::for_tests(),
     );

@@ -18,7 +18,7 @@ const GROUP_BYTES: usize = 400;
 
 /// The keys that a watcher watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Watched {
+pub(crate) enum WatchedKeys {
     /// One key.
     Key(Bytes),
     /// A half-open key range.
@@ -27,7 +27,7 @@ pub(crate) enum Watched {
     From(Bytes),
 }
 
-impl Watched {
+impl WatchedKeys {
     /// The keys for a request's `key` and `range_end`; `None` if the range is empty.
     pub(crate) fn new(key: Bytes, range_end: Bytes) -> Option<Self> {
         // The empty key stands for the smallest possible key.
@@ -37,26 +37,26 @@ impl Watched {
             key
         };
         match range_end.as_ref() {
-            [] => Some(Watched::Key(key)),
-            [0] => Some(Watched::From(key)),
+            [] => Some(WatchedKeys::Key(key)),
+            [0] => Some(WatchedKeys::From(key)),
             end if end <= key.as_ref() => None,
-            _ => Some(Watched::Range(key, range_end)),
+            _ => Some(WatchedKeys::Range(key, range_end)),
         }
     }
 
     /// The smallest key that may be watched.
     pub(crate) fn start(&self) -> &[u8] {
         match self {
-            Watched::Key(key) | Watched::Range(key, _) | Watched::From(key) => key,
+            WatchedKeys::Key(key) | WatchedKeys::Range(key, _) | WatchedKeys::From(key) => key,
         }
     }
 
     /// The exclusive upper bound, if there is one. It is empty for a single key.
     fn end(&self) -> Option<&[u8]> {
         match self {
-            Watched::Key(_) => Some(&[]),
-            Watched::Range(_, end) => Some(end),
-            Watched::From(_) => None,
+            WatchedKeys::Key(_) => Some(&[]),
+            WatchedKeys::Range(_, end) => Some(end),
+            WatchedKeys::From(_) => None,
         }
     }
 
@@ -68,9 +68,9 @@ impl Watched {
     /// Whether the key is watched.
     pub(crate) fn contains(&self, key: &[u8]) -> bool {
         match self {
-            Watched::Key(only) => key == only.as_ref(),
-            Watched::Range(from, to) => from.as_ref() <= key && key < to.as_ref(),
-            Watched::From(from) => from.as_ref() <= key,
+            WatchedKeys::Key(only) => key == only.as_ref(),
+            WatchedKeys::Range(from, to) => from.as_ref() <= key && key < to.as_ref(),
+            WatchedKeys::From(from) => from.as_ref() <= key,
         }
     }
 }
@@ -78,7 +78,7 @@ impl Watched {
 /// The watchers of the same keys.
 #[derive(Debug)]
 pub(crate) struct Group {
-    pub(crate) watched: Watched,
+    pub(crate) watched: WatchedKeys,
     members: RefCell<BTreeSet<WatcherNumber>>,
 }
 
@@ -93,9 +93,9 @@ pub(crate) struct WatcherIndex {
 
 impl WatcherIndex {
     /// Adds a watcher, and returns its group.
-    pub(crate) fn add(&mut self, watched: &Watched, watcher: WatcherNumber) -> Rc<Group> {
+    pub(crate) fn add(&mut self, watched: &WatchedKeys, watcher: WatcherNumber) -> Rc<Group> {
         let known = match watched {
-            Watched::Key(key) => self.keys.get(key),
+            WatchedKeys::Key(key) => self.keys.get(key),
             _ => self.intervals.get(watched),
         };
         let group = known
@@ -105,11 +105,11 @@ impl WatcherIndex {
         group
     }
 
-    fn add_group(&mut self, watched: Watched) -> Rc<Group> {
+    fn add_group(&mut self, watched: WatchedKeys) -> Rc<Group> {
         self.bytes += GROUP_BYTES + watched.bytes();
         let members = RefCell::default();
         let group = Rc::new(Group { watched, members });
-        if let Watched::Key(key) = &group.watched {
+        if let WatchedKeys::Key(key) = &group.watched {
             self.keys.insert(key.clone(), Rc::clone(&group));
         } else {
             self.intervals.insert(Rc::clone(&group));
@@ -124,7 +124,7 @@ impl WatcherIndex {
             return;
         }
         self.bytes -= GROUP_BYTES + group.watched.bytes();
-        if let Watched::Key(key) = &group.watched {
+        if let WatchedKeys::Key(key) = &group.watched {
             self.keys.remove(key);
         } else {
             self.intervals.remove(&group.watched);
@@ -176,18 +176,18 @@ mod tests {
     #[test]
     fn key_and_range_end_are_interpreted_as_in_etcd() {
         assert_eq!(
-            Watched::new(text("a"), text("")),
-            Some(Watched::Key(text("a")))
+            WatchedKeys::new(text("a"), text("")),
+            Some(WatchedKeys::Key(text("a")))
         );
         assert_eq!(
-            Watched::new(text(""), text("\0")),
-            Some(Watched::From(text("\0")))
+            WatchedKeys::new(text(""), text("\0")),
+            Some(WatchedKeys::From(text("\0")))
         );
-        assert_eq!(Watched::new(text("b"), text("a")), None);
-        assert_eq!(Watched::new(text("b"), text("b")), None);
+        assert_eq!(WatchedKeys::new(text("b"), text("a")), None);
+        assert_eq!(WatchedKeys::new(text("b"), text("b")), None);
         assert_eq!(
-            Watched::new(text("b"), text("c")),
-            Some(Watched::Range(text("b"), text("c")))
+            WatchedKeys::new(text("b"), text("c")),
+            Some(WatchedKeys::Range(text("b"), text("c")))
         );
     }
 
@@ -211,9 +211,9 @@ mod tests {
             } else {
                 let (from, length) = (random(200), random(40));
                 let watched = match random(8) {
-                    0 => Watched::From(key(from)),
-                    1..=3 => Watched::Key(key(from)),
-                    _ => Watched::Range(key(from), key(from + 1 + length)),
+                    0 => WatchedKeys::From(key(from)),
+                    1..=3 => WatchedKeys::Key(key(from)),
+                    _ => WatchedKeys::Range(key(from), key(from + 1 + length)),
                 };
                 list.push((step, index.add(&watched, step)));
             }

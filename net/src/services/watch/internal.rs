@@ -2,7 +2,7 @@
 
 use super::OpenStream;
 use super::hub::Hub;
-use super::index::Watched;
+use super::index::WatchedKeys;
 use super::outbox::Sink;
 use super::watcher::WatchOptions;
 use crate::grpc::Status;
@@ -64,7 +64,7 @@ impl InternalWatch {
     }
 
     /// Adds a watcher for these keys, starting at revision `from`.
-    pub(crate) async fn add(&self, watched: Watched, from: i64) -> Result<(), Status> {
+    pub(crate) async fn add(&self, watched: WatchedKeys, from: i64) -> Result<(), Status> {
         let options = WatchOptions::default();
         let OpenStream { hub, number } = &self.stream;
         while let Err(error) = hub.create(*number, 0, &watched, options, from) {

@@ -5,9 +5,9 @@ use crate::metrics::{Gauge, adjust_gauge};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
-pub(super) struct Lagging(BTreeMap<u64, BTreeSet<WatcherNumber>>);
+pub(super) struct LaggingWatchers(BTreeMap<u64, BTreeSet<WatcherNumber>>);
 
-impl Lagging {
+impl LaggingWatchers {
     pub(super) fn insert(&mut self, stream: u64, number: WatcherNumber) {
         let is_new = self.0.entry(stream).or_default().insert(number);
         adjust_gauge(Gauge::SlowWatchers, i64::from(is_new));

@@ -15,7 +15,7 @@ mod streamed;
 mod watcher;
 
 pub(crate) use hub::Hub;
-pub(crate) use index::Watched;
+pub(crate) use index::WatchedKeys;
 pub(crate) use internal::InternalWatch;
 
 use super::kv::{check_leader, with_leader};
@@ -64,16 +64,16 @@ pub(crate) async fn run(hub: Rc<Hub>) {
 }
 
 async fn deliver(hub: &Hub) {
-    let mut notified = Instant::now();
+    let mut last_notified_at = Instant::now();
     let mut scratch = Scratch::default();
     loop {
         let mut busy = hub.deliver_live(&mut scratch).await;
         busy |= hub.has_lagging() && catch_up::catch_up(hub, &mut scratch.prefetcher).await;
         busy |= hub.remove_closed();
         // Checking for due progress notifications visits many watchers, so it is rate-limited.
-        if notified.elapsed() >= TICK / 2 {
-            notified = Instant::now();
-            hub.notify_progress(notified);
+        if last_notified_at.elapsed() >= TICK / 2 {
+            last_notified_at = Instant::now();
+            hub.notify_progress(last_notified_at);
         }
         if busy {
             reactor::yield_if_needed().await;
@@ -133,11 +133,11 @@ async fn serve(
             }
             Some(requests.next().await)
         };
-        let attention = async {
+        let flush_needed = async {
             outbox.needs_flush.wait().await;
             None
         };
-        let next = future::or(request, attention).await;
+        let next = future::or(request, flush_needed).await;
         match next.transpose()? {
             Some(Some(message)) => handle_message(&stream, &sink, guard, message).await?,
             Some(None) => has_requests = false,
@@ -215,7 +215,7 @@ fn create(
         Bytes::copy_from_slice(&request.key),
         Bytes::copy_from_slice(&request.range_end),
     );
-    let Some(watched) = Watched::new(key, range_end) else {
+    let Some(watched) = WatchedKeys::new(key, range_end) else {
         return refuse("mvcc: watcher range is empty");
     };
     let options = WatchOptions {

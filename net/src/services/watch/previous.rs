@@ -64,7 +64,7 @@ impl Prefetcher {
 /// Prefetches the previous values of the changes that follow `after`. Returns the last change covered.
 fn prefetch(store: &Rc<StoreReader>, after: Revision, wanted: &dyn Fn(&[u8]) -> bool) -> Revision {
     let view = store.view();
-    let mut ahead = LookAhead {
+    let mut prefetch_scan = PrefetchScan {
         store,
         view: &view,
         wanted,
@@ -75,11 +75,15 @@ fn prefetch(store: &Rc<StoreReader>, after: Revision, wanted: &dyn Fn(&[u8]) -> 
     let mut scan =
         WatchScan::new(Interval::From(&[]), after.main, i64::MAX, usize::MAX).starting_at(next);
     // Errors are ignored here, because the actual read reports them later.
-    let _ = scan.step_for(&view, &mut Budget::new(PREFETCH_CHANGES), &mut ahead);
-    ahead.last
+    let _ = scan.step_for(
+        &view,
+        &mut Budget::new(PREFETCH_CHANGES),
+        &mut prefetch_scan,
+    );
+    prefetch_scan.last
 }
 
-struct LookAhead<'a, 'v> {
+struct PrefetchScan<'a, 'v> {
     store: &'a Rc<StoreReader>,
     view: &'a ReadView<'v>,
     wanted: &'a dyn Fn(&[u8]) -> bool,
@@ -87,7 +91,7 @@ struct LookAhead<'a, 'v> {
     bytes: usize,
 }
 
-impl Observer for LookAhead<'_, '_> {
+impl Observer for PrefetchScan<'_, '_> {
     fn wants(&mut self, key: &[u8]) -> bool {
         (self.wanted)(key)
     }

@@ -1,6 +1,6 @@
 //! Metrics for the time that sending events to watchers takes.
 
-use crate::metrics::{Count, Time, count, observe_all};
+use crate::metrics::{Count, DurationHistogram, count, observe_all};
 use std::time::Instant;
 
 /// Times the delivery to a group of watchers. The clock is read once per group rather than per watcher.
@@ -34,7 +34,11 @@ impl SendTimer {
         };
         let took = self.started_at.elapsed();
         count(Count::WatchEvents, self.events);
-        observe_all(Time::WatchSend, took / watchers, self.watchers);
-        observe_all(Time::WatchSendEach, took / events, self.watchers);
+        observe_all(DurationHistogram::WatchSend, took / watchers, self.watchers);
+        observe_all(
+            DurationHistogram::WatchSendPerEvent,
+            took / events,
+            self.watchers,
+        );
     }
 }

@@ -180,7 +180,7 @@ impl Member {
             },
             large_store_keys: LARGE_STORE_KEYS,
             snapshots: SnapshotOptions::for_tick_ms(config.heartbeat_interval),
-            comparison_ticks: self.comparison_ticks(),
+            comparison_ticks: self.corruption_check_ticks(),
             // The auto-compaction flags were validated when the configuration was loaded.
             auto_compaction: config.auto_compaction().unwrap_or_default(),
             planted: Planted::default(),
@@ -189,7 +189,7 @@ impl Member {
 
     /// The interval of the corruption check, in heartbeats: `--corrupt-check-time`, or five seconds by default. With the
     /// CompactHashCheck feature gate, it is at most `--compact-hash-check-time`.
-    fn comparison_ticks(&self) -> u64 {
+    fn corruption_check_ticks(&self) -> u64 {
         let config = &self.config;
         let mut interval = match config.corrupt_check_time {
             Duration::ZERO => CORRUPTION_CHECK_INTERVAL,

@@ -6,7 +6,7 @@ use crate::log::DisplayValue;
 use crate::metrics::TimedDisk;
 use crate::peer::{HttpHandler, LinkOptions, Links, PeerPort};
 use crate::reactor::{self, NameResolver, StopSignal};
-use crate::sequencer::{Pager, Sequencer, Wiring, report_own_removal};
+use crate::sequencer::{Pager, Sequencer, SequencerSetup, report_own_removal};
 use crate::services::log_slow_entry;
 use crate::start::launch::{STOP_CORRUPT, STOP_FAILED, STOP_REMOVED};
 use crate::storage::{FatalError, fence};
@@ -70,7 +70,7 @@ impl Member {
             .take();
         let submissions = submissions.ok_or("the sequencer is already running")?;
         let tick = Duration::from_millis(self.config.heartbeat_interval);
-        let wiring = Wiring {
+        let setup = SequencerSetup {
             submissions,
             reactors: self.to_reactors.clone(),
             published: Arc::clone(&self.published),
@@ -88,19 +88,19 @@ impl Member {
             },
             known_members: self.bootstrap.peers.clone(),
         };
-        let sequencer = Sequencer::new(node, wiring);
+        let sequencer = Sequencer::new(node, setup);
         let sequencer =
             sequencer.map_err(|error| format!("failed to start the sequencer: {error}"))?;
         let member = Arc::clone(self);
         let task = async move {
-            let leaving = || stop.reason().is_some();
+            let is_stopping = || stop.reason().is_some();
             let ended = || member.serving.load(Ordering::Acquire) == 0;
             let on_removal = || {
                 report_own_removal(member.identity.member);
                 member.published.stop();
                 stop.raise(STOP_REMOVED);
             };
-            if let Err(error) = sequencer.run(leaving, ended, on_removal).await {
+            if let Err(error) = sequencer.run(is_stopping, ended, on_removal).await {
                 member.fence_if_diverged(&error);
                 let reason = member.record_failure(&FatalError::of_node(&error, &member.pages));
                 // Not `fatal`: Bitnami's start script deletes the data directory after a line of that level.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 
 /// The number of commands per window. It is reduced if their pages would not fit into memory.
-const WINDOW: usize = 1 << 15;
+const WINDOW_COMMANDS: usize = 1 << 15;
 
 /// The estimated number of unshared pages per command: one for the key and one for its metadata.
 const PAGES_PER_COMMAND: usize = 2;
@@ -31,7 +31,7 @@ const MAX_LOOKUPS: usize = 8;
 const MIN_COMMANDS: usize = 1000;
 
 /// One in this many commands is sampled to decide whether a window needs any pages.
-const SAMPLE: usize = 64;
+const SAMPLE_INTERVAL: usize = 64;
 
 const MAX_THREADS: usize = 4;
 
@@ -46,8 +46,8 @@ pub(super) fn warm_up(started: &mut Started<TimedDisk>) {
     let threads = (processors - 1).clamp(1, MAX_THREADS);
     let reader = started.node.reader();
     // Each prefetch thread keeps one window in memory, and the replay keeps another.
-    let fitting = reader.space().worst_case_cache_pages() / PAGES_PER_COMMAND / (threads + 1);
-    let window = fitting.clamp(1, WINDOW).min(commands.len());
+    let max_commands = reader.space().worst_case_cache_pages() / PAGES_PER_COMMAND / (threads + 1);
+    let window = max_commands.clamp(1, WINDOW_COMMANDS).min(commands.len());
     // Record the file's modification state now. Otherwise the first check for external writes would invalidate all prefetched
     // pages, and they would be verified again.
     reader.space().detect_external_writes();
@@ -109,7 +109,10 @@ fn sorted_keys<'a>(commands: impl IntoIterator<Item = &'a Bytes>) -> Vec<Bytes> 
 /// Whether a sample of these commands needs pages that are not loaded. Most pages are soon resident, and looking up every key would
 /// then waste memory bandwidth.
 fn lacks_pages(reader: &Reader, commands: &[Bytes]) -> bool {
-    let (view, keys) = (reader.view(), sorted_keys(commands.iter().step_by(SAMPLE)));
+    let (view, keys) = (
+        reader.view(),
+        sorted_keys(commands.iter().step_by(SAMPLE_INTERVAL)),
+    );
     keys.iter().any(|key| misses(&view, key, &mut Vec::new()))
 }
 

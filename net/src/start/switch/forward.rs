@@ -70,8 +70,8 @@ pub(super) fn choose(upstreams: &[Upstream], arrival: &Arrival, turn: usize) -> 
     let fits = |upstream: &&Upstream| {
         upstream.is_secure == arrival.is_secure && arrival.traffic != Traffic::Http
     };
-    let fitting = upstreams.iter().filter(fits);
-    let mut addresses: Vec<SocketAddr> = fitting.map(|upstream| upstream.address).collect();
+    let candidates = upstreams.iter().filter(fits);
+    let mut addresses: Vec<SocketAddr> = candidates.map(|upstream| upstream.address).collect();
     let first = turn.checked_rem(addresses.len()).unwrap_or(0);
     addresses.rotate_left(first);
     addresses

@@ -26,17 +26,17 @@ const PROMOTION_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A member that was a voter in etcd, and may not have been promoted in the Reeve cluster yet.
-pub(in crate::start) struct Joining {
+pub(in crate::start) struct JoiningMember {
     marker: PathBuf,
     /// Duplicates of the client listeners.
     listeners: Mutex<Vec<UrlListener>>,
 }
 
-impl Joining {
+impl JoiningMember {
     /// Returns `None` unless the directory `member` records a pending promotion.
     pub(in crate::start) fn find(member: &Path) -> Option<Self> {
         let marker = member.join(PENDING_PROMOTION);
-        marker.exists().then(|| Joining {
+        marker.exists().then(|| JoiningMember {
             marker,
             listeners: Mutex::default(),
         })

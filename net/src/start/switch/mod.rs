@@ -13,7 +13,7 @@ mod log_transfer;
 mod standby;
 mod survey;
 
-pub(super) use joining::Joining;
+pub(super) use joining::JoiningMember;
 
 use super::notify;
 use super::opening::OpenError;

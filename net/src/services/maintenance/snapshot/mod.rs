@@ -6,7 +6,7 @@
 use super::check_leader;
 use super::permit::Permit;
 use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
-use crate::metrics::{Time, observe};
+use crate::metrics::{DurationHistogram, observe};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{SequencerHandle, StoreReader};
 use crate::services::downgrade;
@@ -78,7 +78,7 @@ async fn snapshot(
         }
         if is_complete {
             sender.finish().await?;
-            observe(Time::Snapshot, started_at.elapsed());
+            observe(DurationHistogram::Snapshot, started_at.elapsed());
             return Ok(());
         }
     }

@@ -37,7 +37,7 @@ pub(in super::super) struct CatchUp {
 }
 
 /// The result of a scan.
-pub(in super::super) struct Scanned {
+pub(in super::super) struct ScanResult {
     pub(in super::super) deliveries: Deliveries,
     /// The first revision that was not scanned.
     pub(in super::super) next: i64,
@@ -48,7 +48,7 @@ pub(in super::super) struct Scanned {
 
 impl Hub {
     /// Selects lagging watchers whose streams have capacity. If they do not all fit in one scan, the streams take turns.
-    pub(in super::super) fn lagging(&self) -> Option<CatchUp> {
+    pub(in super::super) fn plan_catch_up(&self) -> Option<CatchUp> {
         let state = &mut *self.state.borrow_mut();
         let (mut members, mut index) = (Vec::new(), WatcherIndex::default());
         let (mut is_for_clients, mut left_out) = (None, None);
@@ -90,7 +90,7 @@ impl Hub {
     }
 
     /// Delivers the result of a scan. Watchers that have reached the hub's revision become live.
-    pub(in super::super) async fn caught_up(&self, catch_up: &CatchUp, mut scanned: Scanned) {
+    pub(in super::super) async fn finish_scan(&self, catch_up: &CatchUp, mut scanned: ScanResult) {
         let mut batches = scanned.deliveries.finish();
         let revision = self.state.borrow().revision.max(scanned.next - 1);
         let head = Rc::new(Head::new(self.handle.header(revision)));
@@ -161,7 +161,7 @@ impl HubState {
         &mut self,
         number: WatcherNumber,
         batch: Option<Batch>,
-        scanned: &Scanned,
+        scanned: &ScanResult,
         head: &Rc<Head>,
         send_timer: &mut SendTimer,
     ) {

@@ -68,7 +68,7 @@ impl Hub {
         if batch.revision <= delivered {
             return;
         }
-        self.state.borrow_mut().delivering = batch.revision;
+        self.state.borrow_mut().delivering_revision = batch.revision;
         let has_gap = follows_loss || batch.after_revision > delivered;
         let events = batch
             .events
@@ -178,7 +178,7 @@ impl Hub {
             let mut send_timer = SendTimer::begin();
             for &(number, options) in watchers {
                 if !fits {
-                    state.lag(number, revision);
+                    state.mark_lagging(number, revision);
                 } else if let Some((watcher, sink)) =
                     state.accept_live(number, revision, 1, &mut send_timer)
                 {
@@ -245,7 +245,7 @@ impl Hub {
         let numbers: Vec<WatcherNumber> = self.state.borrow().watchers.keys().copied().collect();
         for numbers in numbers.chunks(WATCHERS_PER_SLICE) {
             for &number in numbers {
-                self.state.borrow_mut().lag(number, revision);
+                self.state.borrow_mut().mark_lagging(number, revision);
             }
             yield_if_needed().await;
         }
@@ -277,7 +277,7 @@ impl HubState {
     }
 
     /// Makes a live watcher catch up from the store, starting at `revision`.
-    fn lag(&mut self, number: WatcherNumber, revision: i64) {
+    fn mark_lagging(&mut self, number: WatcherNumber, revision: i64) {
         if let Some(watcher) = self
             .watchers
             .get_mut(&number)

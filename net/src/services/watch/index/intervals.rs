@@ -1,6 +1,6 @@
 //! An interval tree (Cormen et al., "Introduction to Algorithms", section 14.3), balanced as a treap.
 
-use super::{Group, Watched};
+use super::{Group, WatchedKeys};
 use std::cmp::Ordering;
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
@@ -28,7 +28,7 @@ pub(super) struct Intervals {
 
 impl Intervals {
     /// The group that watches exactly these keys.
-    pub(super) fn get(&self, watched: &Watched) -> Option<&Rc<Group>> {
+    pub(super) fn get(&self, watched: &WatchedKeys) -> Option<&Rc<Group>> {
         let mut node = self.root.as_ref()?;
         loop {
             node = match node.locate(watched) {
@@ -53,7 +53,7 @@ impl Intervals {
         self.root = join(join(before, Some(Box::new(node))), after);
     }
 
-    pub(super) fn remove(&mut self, watched: &Watched) {
+    pub(super) fn remove(&mut self, watched: &WatchedKeys) {
         let (before, after) = split(self.root.take(), watched);
         self.root = join(before, after);
     }
@@ -66,7 +66,7 @@ impl Intervals {
 
 impl Node {
     /// Where `watched` belongs relative to this node.
-    fn locate(&self, watched: &Watched) -> Ordering {
+    fn locate(&self, watched: &WatchedKeys) -> Ordering {
         let own = &self.group.watched;
         (watched.start(), watched.end()).cmp(&(own.start(), own.end()))
     }
@@ -86,7 +86,7 @@ impl Node {
 }
 
 /// Splits a tree into the nodes before and after `watched`. A node that equals `watched` is dropped.
-fn split(tree: Tree, watched: &Watched) -> (Tree, Tree) {
+fn split(tree: Tree, watched: &WatchedKeys) -> (Tree, Tree) {
     let Some(mut node) = tree else {
         return (None, None);
     };
