@@ -128,7 +128,7 @@ impl Recovered {
     }
 
     pub(crate) fn check(&self) -> Result<(), StartError> {
-        let wrong = |rule| Err(StartError::Recovered(rule));
+        let invalid = |rule| Err(StartError::Recovered(rule));
         let last = self
             .entries
             .last()
@@ -140,20 +140,20 @@ impl Recovered {
                 .first()
                 .is_some_and(|first| Some(first.index) != expected)
             {
-                return wrong("entries do not begin after the start of the log");
+                return invalid("entries do not begin after the start of the log");
             }
         } else if self.entries.is_empty() {
-            return wrong("term runs without entries");
+            return invalid("term runs without entries");
         }
         if (self.start.index == 0) != (self.start.term == 0) {
-            return wrong(
+            return invalid(
                 "the start of the log has an index without a term, or a term without an index",
             );
         }
         let mut previous = self.start;
         for run in &self.terms {
             if run.index <= previous.index || run.term < previous.term {
-                return wrong("term runs are not increasing");
+                return invalid("term runs are not increasing");
             }
             previous = *run;
         }
@@ -162,30 +162,30 @@ impl Recovered {
             .first()
             .is_some_and(|run| run.index != self.start.index + 1)
         {
-            return wrong("term runs do not begin after the start of the log");
+            return invalid("term runs do not begin after the start of the log");
         }
         for pair in self.entries.windows(2) {
             if pair[1].index != pair[0].index + 1 || pair[1].term < pair[0].term {
-                return wrong("entries have a gap or decreasing terms");
+                return invalid("entries have a gap or decreasing terms");
             }
         }
         if self.entries.first().is_some_and(|first| {
             first.index <= previous.index && !self.terms.is_empty() || first.term < previous.term
         }) {
-            return wrong("entries begin before the term runs end");
+            return invalid("entries begin before the term runs end");
         }
         let last_term = self
             .entries
             .last()
             .map_or(self.start.term, |entry| entry.term);
         if last_term > self.hard_state.term {
-            return wrong("the log ends in a later term than the hard state");
+            return invalid("the log ends in a later term than the hard state");
         }
         if last > MAX_PLAUSIBLE || self.hard_state.term > MAX_PLAUSIBLE {
-            return wrong("term or index out of range");
+            return invalid("term or index out of range");
         }
         if self.applied < self.start.index || self.applied > last {
-            return wrong("the applied index is outside the log");
+            return invalid("the applied index is outside the log");
         }
         Ok(())
     }

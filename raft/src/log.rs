@@ -209,8 +209,8 @@ impl Log {
         if self.slot(last).is_some_and(|slot| slot.end <= limit) {
             return last;
         }
-        let fitting = self.memory.partition_point(|slot| slot.end <= limit) as u64;
-        (self.first_in_memory + fitting)
+        let slots_within_limit = self.memory.partition_point(|slot| slot.end <= limit) as u64;
+        (self.first_in_memory + slots_within_limit)
             .saturating_sub(1)
             .clamp(first, last)
     }
@@ -228,7 +228,7 @@ impl Log {
     }
 
     /// Returns the entries `first..=last`, which must be in memory, as a slice that several messages can share.
-    pub(crate) fn share(&self, first: u64, last: u64) -> Arc<[Entry]> {
+    pub(crate) fn shared_entries(&self, first: u64, last: u64) -> Arc<[Entry]> {
         self.entries(first, last).cloned().collect()
     }
 

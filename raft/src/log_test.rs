@@ -95,7 +95,10 @@ fn compare_memory(log: &Log, model: &Model, random: &mut Random) {
         end == last || size(end + 1) > limit,
         "the next entry would also have fit in the batch"
     );
-    assert_eq!(log.share(from, end).to_vec(), model.range(from, end));
+    assert_eq!(
+        log.shared_entries(from, end).to_vec(),
+        model.range(from, end)
+    );
 }
 
 #[test]

@@ -42,15 +42,15 @@ pub(crate) struct Progress {
     phase: PeerPhase,
     inflight: Inflight,
     /// A probe was sent, and no append or heartbeat response has arrived since.
-    waiting: bool,
+    is_probe_in_flight: bool,
     /// Entries for this peer are being read back.
-    pub(crate) reading: bool,
+    pub(crate) is_reading_log: bool,
     /// The highest commit index sent to the peer.
     pub(crate) sent_commit: u64,
     /// The highest commit index that the peer has reported.
     pub(crate) known_commit: u64,
     /// An append is due, even an empty one, so that a lost message is detected.
-    pub(crate) check_due: bool,
+    pub(crate) is_append_due: bool,
     /// The peer has responded since the last quorum check.
     pub(crate) active: bool,
     /// The latest ReadIndex round that the peer has confirmed.
@@ -65,11 +65,11 @@ impl Progress {
             next,
             phase: PeerPhase::Probe,
             inflight: Inflight::default(),
-            waiting: false,
-            reading: false,
+            is_probe_in_flight: false,
+            is_reading_log: false,
             sent_commit: 0,
             known_commit: 0,
-            check_due: false,
+            is_append_due: false,
             active: false,
             round: 0,
         }
@@ -81,9 +81,9 @@ impl Progress {
 
     /// Whether sending entries is paused. `window` is the limit on unacknowledged bytes.
     pub(crate) fn is_paused(&self, window: u64) -> bool {
-        self.reading
+        self.is_reading_log
             || match self.phase {
-                PeerPhase::Probe => self.waiting,
+                PeerPhase::Probe => self.is_probe_in_flight,
                 PeerPhase::Replicate => self.inflight.bytes >= window,
                 PeerPhase::Snapshot { .. } => true,
             }
@@ -91,9 +91,9 @@ impl Progress {
 
     /// Whether a message may be sent to the peer, ignoring the limit on unacknowledged bytes.
     pub(crate) fn is_reachable(&self) -> bool {
-        !self.reading
+        !self.is_reading_log
             && match self.phase {
-                PeerPhase::Probe => !self.waiting,
+                PeerPhase::Probe => !self.is_probe_in_flight,
                 PeerPhase::Replicate => true,
                 PeerPhase::Snapshot { .. } => false,
             }
@@ -102,7 +102,7 @@ impl Progress {
     /// Entries up to `last` have been sent.
     pub(crate) fn sent(&mut self, last: u64, bytes: u64) {
         match self.phase {
-            PeerPhase::Probe => self.waiting = true,
+            PeerPhase::Probe => self.is_probe_in_flight = true,
             PeerPhase::Replicate => {
                 if last >= self.next {
                     self.inflight.add(last, bytes);
@@ -119,8 +119,8 @@ impl Progress {
         self.phase = phase;
         self.next = next;
         self.inflight.clear();
-        self.waiting = false;
-        self.reading = false;
+        self.is_probe_in_flight = false;
+        self.is_reading_log = false;
     }
 
     /// Falls back to one message at a time.
@@ -130,20 +130,22 @@ impl Progress {
 
     /// Holds back the next probe until the peer responds.
     pub(crate) fn wait(&mut self) {
-        self.waiting = true;
+        self.is_probe_in_flight = true;
     }
 
     /// Handles a heartbeat response: the peer has the leader's entries up to `received`, durable or not. Lost messages may now be
     /// resent.
     pub(crate) fn resume(&mut self, received: u64, last_index: u64) {
-        let found = received >= self.next - 1 && received > self.matched;
+        let is_match_found = received >= self.next - 1 && received > self.matched;
         match self.phase {
-            PeerPhase::Probe if self.waiting && found && received <= last_index => {
+            PeerPhase::Probe
+                if self.is_probe_in_flight && is_match_found && received <= last_index =>
+            {
                 self.enter(PeerPhase::Replicate, received + 1);
-                self.check_due = true;
+                self.is_append_due = true;
             }
-            PeerPhase::Probe => self.waiting = false,
-            PeerPhase::Replicate => self.check_due |= self.matched < last_index,
+            PeerPhase::Probe => self.is_probe_in_flight = false,
+            PeerPhase::Replicate => self.is_append_due |= self.matched < last_index,
             PeerPhase::Snapshot { .. } => {}
         }
     }

@@ -19,7 +19,7 @@ pub(crate) fn quorum_value(reached: &mut [u64]) -> u64 {
 pub(crate) enum Tally {
     Won,
     Lost,
-    Open,
+    Pending,
 }
 
 /// Counts votes: one item per voter, `None` if it has not responded.
@@ -38,6 +38,6 @@ pub(crate) fn tally(votes: impl Iterator<Item = Option<bool>>) -> Tally {
     } else if voters - refused < majority(voters) {
         Tally::Lost
     } else {
-        Tally::Open
+        Tally::Pending
     }
 }

@@ -43,7 +43,7 @@ fn an_election_is_won_by_a_majority_and_lost_when_no_majority_is_possible() {
             } else if yes + open <= voters / 2 {
                 Tally::Lost
             } else {
-                Tally::Open
+                Tally::Pending
             };
             assert_eq!(tally(votes.iter().copied()), expected, "{votes:?}");
         }

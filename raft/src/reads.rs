@@ -23,13 +23,13 @@ pub(crate) struct Round {
     /// The commit index when the round began.
     pub(crate) index: u64,
     /// A time before any of its heartbeats were sent.
-    pub(crate) began: u64,
+    pub(crate) started_at: u64,
     pub(crate) readers: Vec<Reader>,
 }
 
 /// Reads that a follower has forwarded to the leader.
 #[derive(Debug)]
-struct Forwarded {
+struct ForwardedReads {
     number: u64,
     age_ticks: u32,
     readers: Vec<Reader>,
@@ -42,7 +42,7 @@ pub(crate) struct Reads {
     waiting: Vec<Reader>,
     rounds: VecDeque<Round>,
     last_round: u64,
-    forwarded: VecDeque<Forwarded>,
+    forwarded: VecDeque<ForwardedReads>,
     last_forwarded: u64,
     pub(crate) ready: Vec<ReadReady>,
 }
@@ -77,13 +77,13 @@ impl Reads {
     }
 
     /// Starts a round for all waiting reads.
-    pub(crate) fn begin(&mut self, index: u64, began: u64) {
+    pub(crate) fn begin(&mut self, index: u64, started_at: u64) {
         self.last_round += 1;
         let readers = std::mem::take(&mut self.waiting);
         self.rounds.push_back(Round {
             number: self.last_round,
             index,
-            began,
+            started_at,
             readers,
         });
     }
@@ -105,7 +105,7 @@ impl Reads {
         self.last_forwarded += 1;
         let readers = std::mem::take(&mut self.waiting);
         let number = self.last_forwarded;
-        self.forwarded.push_back(Forwarded {
+        self.forwarded.push_back(ForwardedReads {
             number,
             age_ticks: 0,
             readers,
@@ -114,7 +114,7 @@ impl Reads {
     }
 
     /// Handles the leader's response for a group.
-    pub(crate) fn answered(&mut self, number: u64, index: u64) {
+    pub(crate) fn handle_response(&mut self, number: u64, index: u64) {
         let Ok(position) = self
             .forwarded
             .binary_search_by_key(&number, |group| group.number)

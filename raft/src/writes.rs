@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::output::HardState;
 
 #[derive(Debug)]
-struct Outstanding {
+struct OutstandingWrite {
     sequence: u64,
     /// Last index of the log as of this write, lowered if entries in it are superseded later.
     last_index: u64,
@@ -18,9 +18,9 @@ pub(crate) struct Writes {
     next: u64,
     durable: u64,
     durable_index: u64,
-    outstanding: VecDeque<Outstanding>,
+    outstanding: VecDeque<OutstandingWrite>,
     /// Hard state of the latest write.
-    written: HardState,
+    written_hard_state: HardState,
     /// The write that holds the current term and vote. It may not have been issued yet.
     term_sequence: u64,
     /// The commit index must be written even if nothing else is.
@@ -34,7 +34,7 @@ impl Writes {
             durable: 0,
             durable_index: last_index,
             outstanding: VecDeque::new(),
-            written: hard,
+            written_hard_state: hard,
             term_sequence: 0,
             must_persist_commit: false,
         }
@@ -88,21 +88,22 @@ impl Writes {
         &self,
         hard: HardState,
         commit: u64,
-        with_log: bool,
+        has_log_changes: bool,
     ) -> Option<HardState> {
         assert!(
-            commit >= self.written.commit,
+            commit >= self.written_hard_state.commit,
             "the written commit index must not decrease"
         );
-        let changed = (hard.term, hard.vote) != (self.written.term, self.written.vote);
-        let may_write_commit = with_log || self.must_persist_commit;
-        let is_new = changed || may_write_commit && commit != self.written.commit;
+        let changed =
+            (hard.term, hard.vote) != (self.written_hard_state.term, self.written_hard_state.vote);
+        let may_write_commit = has_log_changes || self.must_persist_commit;
+        let is_new = changed || may_write_commit && commit != self.written_hard_state.commit;
         is_new.then_some(HardState { commit, ..hard })
     }
 
     /// The commit index of the latest write.
     pub(crate) fn written_commit(&self) -> u64 {
-        self.written.commit
+        self.written_hard_state.commit
     }
 
     /// Registers a write and returns its number.
@@ -110,10 +111,10 @@ impl Writes {
         let sequence = self.next;
         self.next += 1;
         if let Some(hard) = hard {
-            self.written = hard;
+            self.written_hard_state = hard;
         }
-        self.must_persist_commit &= self.written.commit < commit;
-        self.outstanding.push_back(Outstanding {
+        self.must_persist_commit &= self.written_hard_state.commit < commit;
+        self.outstanding.push_back(OutstandingWrite {
             sequence,
             last_index,
         });

@@ -48,7 +48,7 @@ pub(crate) struct Limits {
     /// Entries that may start.
     pub(crate) entries: usize,
     /// If at least this many pages are free, an entry starts without an estimate of the space that it needs.
-    pub(crate) ample_pages: u64,
+    pub(crate) estimate_threshold_pages: u64,
     /// Start the next entry even if too few pages are free.
     pub(crate) force_next: bool,
     /// The time of the current turn.
@@ -112,7 +112,7 @@ pub(crate) struct Pipeline {
     /// Counts of applied commands that were not yet reported.
     applied: Vec<AppliedCommands>,
     applier: Applier,
-    recent: RecentDigests,
+    recent_digests: RecentDigests,
     /// Results that wait for the root to be published.
     unpublished: Vec<CommandResult>,
     /// Disarmed alarms that were not yet reported.
@@ -132,9 +132,9 @@ pub(crate) struct Pipeline {
     /// The highest command format that this member supports.
     format: u64,
     /// Planted bug: skip the entries whose index modulo 16 equals this value.
-    skip_residue: Option<u64>,
+    skipped_index_remainder: Option<u64>,
     /// Planted bug: apply the first entry twice.
-    repeats_first: bool,
+    applies_first_entry_twice: bool,
 }
 
 impl Pipeline {
@@ -153,9 +153,9 @@ impl Pipeline {
         Ok(Pipeline {
             members,
             format,
-            skip_residue: skips_entries.then_some(options.member_id % 16),
-            recent: RecentDigests::new(&applier.state()),
-            repeats_first: options.planted.applies_twice(),
+            skipped_index_remainder: skips_entries.then_some(options.member_id % 16),
+            recent_digests: RecentDigests::new(&applier.state()),
+            applies_first_entry_twice: options.planted.applies_twice(),
             entries: VecDeque::new(),
             current: None,
             current_command: Bytes::new(),
@@ -231,15 +231,19 @@ impl Pipeline {
 
     /// The state digest at `index`, if that entry was applied recently.
     pub(crate) fn digest_at(&self, index: u64) -> Option<Digest> {
-        self.recent.at(index)
+        self.recent_digests.at(index)
     }
 
     /// Queues committed entries.
     pub(crate) fn queue(&mut self, entries: impl Iterator<Item = Entry>) {
         self.entries.extend(entries);
-        if let Some(first) = self.entries.front().filter(|_| self.repeats_first) {
+        if let Some(first) = self
+            .entries
+            .front()
+            .filter(|_| self.applies_first_entry_twice)
+        {
             self.entries.push_front(first.clone());
-            self.repeats_first = false;
+            self.applies_first_entry_twice = false;
         }
     }
 
@@ -285,7 +289,9 @@ impl Pipeline {
                     return Ok(Pause::Idle);
                 };
                 match entry.kind {
-                    EntryKind::Command if self.skip_residue == Some(entry.index % 16) => {
+                    EntryKind::Command
+                        if self.skipped_index_remainder == Some(entry.index % 16) =>
+                    {
                         self.skip(&entry);
                     }
                     EntryKind::Command => {
@@ -327,7 +333,7 @@ impl Pipeline {
         let next = next.filter(|entry| entry.kind == EntryKind::Command)?;
         let force_next = std::mem::take(&mut limits.force_next);
         let free = store.free_pages();
-        if force_next || free >= limits.ample_pages {
+        if force_next || free >= limits.estimate_threshold_pages {
             return None;
         }
         let needed = SpaceEstimate::free_before(store, &next.data);
@@ -365,7 +371,7 @@ impl Pipeline {
     fn skip(&mut self, entry: &Entry) {
         self.applier.skip(entry.index, entry.term);
         self.follows_short_expiry = false;
-        self.recent.note(&self.applier.state());
+        self.recent_digests.note(&self.applier.state());
         self.dirty = true;
     }
 
@@ -399,7 +405,7 @@ impl Pipeline {
         // As in etcd, compacting an already compacted revision counts as a success.
         let is_success = matches!(outcome, Ok(_) | Err(Refusal::Compacted { .. }));
         count_applied(&mut self.applied, task.name(), is_success);
-        self.recent.note(&self.applier.state());
+        self.recent_digests.note(&self.applier.state());
         self.current = None;
         self.dirty = true;
         let took_ms = limits.now_ms.saturating_sub(self.current_since_ms);

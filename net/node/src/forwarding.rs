@@ -70,13 +70,13 @@ impl Forwarding {
     /// The upper half of each proposal ID derives from the incarnation, so that a late rejection meant for an earlier process is
     /// ignored.
     pub(crate) fn new(incarnation: u64, nonce: u64, election_ticks: u32) -> Self {
-        let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let incarnation_hash = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Forwarding {
             waiting: Vec::new(),
             in_flight: VecDeque::new(),
             unanswered: BTreeMap::new(),
             nonce,
-            next: mixed & !u64::from(u32::MAX) | 1,
+            next: incarnation_hash & !u64::from(u32::MAX) | 1,
             ticks: 0,
             timeout_ticks: u64::from(election_ticks.saturating_mul(EXPIRY_ELECTION_TIMEOUTS)),
         }

@@ -31,7 +31,7 @@ enum Bug {
 }
 
 #[cfg(feature = "planted-bugs")]
-const NAMED: [(&str, Bug); 14] = [
+const BUGS_BY_NAME: [(&str, Bug); 14] = [
     (
         "vote-not-synced",
         Bug::Consensus(reeve_raft::PlantedBug::VoteNotSynced),
@@ -74,13 +74,13 @@ impl Planted {
     /// The names of all bugs.
     #[must_use]
     pub fn names() -> Vec<&'static str> {
-        NAMED.iter().map(|(name, _)| *name).collect()
+        BUGS_BY_NAME.iter().map(|(name, _)| *name).collect()
     }
 
     /// The bug with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        let found = NAMED.iter().find(|(known, _)| *known == name);
+        let found = BUGS_BY_NAME.iter().find(|(known, _)| *known == name);
         found.map(|(_, bug)| Planted { bug: Some(*bug) })
     }
 

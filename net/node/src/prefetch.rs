@@ -27,40 +27,42 @@ const ACTIVE_ENTRIES: u32 = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Prefetcher {
     /// Entries left to inspect before the prefetcher turns off. A missing page resets this count.
-    remaining: u32,
+    entries_left: u32,
     /// Missing pages found since the last turn.
-    found: Vec<PageFault>,
+    page_faults: Vec<PageFault>,
 }
 
 impl Prefetcher {
     /// Turns the prefetcher on, because applying had to wait for a page.
     pub(crate) fn activate(&mut self) {
-        self.remaining = ACTIVE_ENTRIES;
+        self.entries_left = ACTIVE_ENTRIES;
     }
 
     /// Looks for the missing pages of an entry that was just appended.
     pub(crate) fn inspect(&mut self, store: &Store, entry: &Entry) {
-        if self.remaining == 0 || entry.kind != EntryKind::Command || self.found.len() >= MAX_PAGES
+        if self.entries_left == 0
+            || entry.kind != EntryKind::Command
+            || self.page_faults.len() >= MAX_PAGES
         {
             return;
         }
-        let before = self.found.len();
-        missing_pages(store, &entry.data, &mut self.found);
-        self.remaining = if self.found.len() > before {
+        let before = self.page_faults.len();
+        missing_pages(store, &entry.data, &mut self.page_faults);
+        self.entries_left = if self.page_faults.len() > before {
             ACTIVE_ENTRIES
         } else {
-            self.remaining - 1
+            self.entries_left - 1
         };
     }
 
     /// Adds pages that another part of the node will need soon.
     pub(crate) fn add(&mut self, faults: Vec<PageFault>) {
-        self.found.extend(faults);
+        self.page_faults.extend(faults);
     }
 
     /// Takes the pages to prefetch.
     pub(crate) fn take(&mut self) -> Vec<PageFault> {
-        std::mem::take(&mut self.found)
+        std::mem::take(&mut self.page_faults)
     }
 }
 

@@ -10,8 +10,8 @@ const CAPACITY: usize = 8192;
 /// A ring buffer of the most recent digests.
 #[derive(Debug)]
 pub(crate) struct RecentDigests {
-    since: u64,
-    last: u64,
+    digest_base_index: u64,
+    last_index: u64,
     values: VecDeque<u64>,
 }
 
@@ -19,8 +19,8 @@ impl RecentDigests {
     /// Starts with the digest of the current state.
     pub(crate) fn new(state: &State) -> Self {
         RecentDigests {
-            since: state.digest.since,
-            last: state.applied_index,
+            digest_base_index: state.digest.since,
+            last_index: state.applied_index,
             values: VecDeque::from([state.digest.value]),
         }
     }
@@ -30,16 +30,16 @@ impl RecentDigests {
         if self.values.len() == CAPACITY {
             self.values.pop_front();
         }
-        self.last = state.applied_index;
+        self.last_index = state.applied_index;
         self.values.push_back(state.digest.value);
     }
 
     /// The digest at `index`, if that entry was applied recently.
     pub(crate) fn at(&self, index: u64) -> Option<Digest> {
-        let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
-        let position = self.values.len().checked_sub(back + 1)?;
+        let offset_from_end = usize::try_from(self.last_index.checked_sub(index)?).ok()?;
+        let position = self.values.len().checked_sub(offset_from_end + 1)?;
         let value = *self.values.get(position)?;
-        let since = self.since;
+        let since = self.digest_base_index;
         Some(Digest { since, value })
     }
 }

@@ -16,7 +16,7 @@ pub(crate) const VERSION: u8 = 1;
 pub const HANDSHAKE_BYTES: usize = 1 << 10;
 
 /// The minimum step by which the reader grows its buffer for an incomplete frame, unless fewer bytes are missing.
-const STEP_BYTES: usize = 256 << 10;
+const MIN_GROWTH_BYTES: usize = 256 << 10;
 
 /// The type of a frame's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -236,7 +236,7 @@ impl FrameReader {
     /// large frame.
     fn grow(&mut self, received: usize, missing: usize) {
         if self.content.capacity() - self.content.len() < received {
-            let growth = (self.content.len() + received).max(STEP_BYTES);
+            let growth = (self.content.len() + received).max(MIN_GROWTH_BYTES);
             self.content.reserve_exact(missing.min(growth));
         }
     }

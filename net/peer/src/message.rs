@@ -80,64 +80,68 @@ impl Fields {
             ..Fields::default()
         };
         match body {
-            Body::PreVote { last } => fields(kind::PRE_VOTE).at(*last),
+            Body::PreVote { last } => fields(kind::PRE_VOTE).with_point(*last),
             Body::PreVoteResponse {
                 campaign_term,
                 granted,
             } => fields(kind::PRE_VOTE_RESPONSE)
-                .numbered(*campaign_term)
-                .flagged(*granted),
-            Body::Vote { last, transfer } => fields(kind::VOTE).at(*last).flagged(*transfer),
-            Body::VoteResponse { granted } => fields(kind::VOTE_RESPONSE).flagged(*granted),
+                .with_number(*campaign_term)
+                .with_flag(*granted),
+            Body::Vote { last, transfer } => {
+                fields(kind::VOTE).with_point(*last).with_flag(*transfer)
+            }
+            Body::VoteResponse { granted } => fields(kind::VOTE_RESPONSE).with_flag(*granted),
             Body::Append {
                 previous, commit, ..
-            } => fields(kind::APPEND).at(*previous).committed(*commit),
-            Body::AppendResponse { index } => fields(kind::APPEND_RESPONSE).indexed(*index),
-            Body::AppendRejected { previous, hint } => {
-                fields(kind::APPEND_REJECTED).at(*hint).indexed(*previous)
-            }
-            Body::Heartbeat { round } => fields(kind::HEARTBEAT).numbered(*round),
+            } => fields(kind::APPEND)
+                .with_point(*previous)
+                .with_commit(*commit),
+            Body::AppendResponse { index } => fields(kind::APPEND_RESPONSE).with_index(*index),
+            Body::AppendRejected { previous, hint } => fields(kind::APPEND_REJECTED)
+                .with_point(*hint)
+                .with_index(*previous),
+            Body::Heartbeat { round } => fields(kind::HEARTBEAT).with_number(*round),
             Body::HeartbeatResponse {
                 round,
                 commit,
                 matched,
             } => fields(kind::HEARTBEAT_RESPONSE)
-                .numbered(*round)
-                .committed(*commit)
-                .indexed(*matched),
-            Body::Commit { point } => fields(kind::COMMIT).at(*point),
-            Body::Snapshot { point } => fields(kind::SNAPSHOT).at(point.point),
+                .with_number(*round)
+                .with_commit(*commit)
+                .with_index(*matched),
+            Body::Commit { point } => fields(kind::COMMIT).with_point(*point),
+            Body::Snapshot { point: snapshot } => fields(kind::SNAPSHOT).with_point(snapshot.point),
             Body::TimeoutNow => fields(kind::TIMEOUT_NOW),
             Body::ReadIndex { context } => fields(kind::READ_INDEX).with_context(*context),
             Body::ReadIndexResponse { context, index } => fields(kind::READ_INDEX_RESPONSE)
                 .with_context(*context)
-                .indexed(*index),
+                .with_index(*index),
             Body::Propose { id, kind, .. } => Fields {
                 entry_kind: kind.to_byte(),
-                ..fields(kind::PROPOSE).numbered(*id)
+                ..fields(kind::PROPOSE).with_number(*id)
             },
-            Body::ProposeRefused { id } => fields(kind::PROPOSE_REFUSED).numbered(*id),
+            Body::ProposeRefused { id } => fields(kind::PROPOSE_REFUSED).with_number(*id),
             Body::NewerTerm => fields(kind::NEWER_TERM),
         }
     }
 
-    fn at(self, point: LogPoint) -> Self {
+    fn with_point(self, point: LogPoint) -> Self {
         Fields { point, ..self }
     }
 
-    fn indexed(self, index: u64) -> Self {
+    fn with_index(self, index: u64) -> Self {
         Fields { index, ..self }
     }
 
-    fn committed(self, commit: u64) -> Self {
+    fn with_commit(self, commit: u64) -> Self {
         Fields { commit, ..self }
     }
 
-    fn numbered(self, number: u64) -> Self {
+    fn with_number(self, number: u64) -> Self {
         Fields { number, ..self }
     }
 
-    fn flagged(self, flag: bool) -> Self {
+    fn with_flag(self, flag: bool) -> Self {
         Fields { flag, ..self }
     }
 
@@ -154,7 +158,7 @@ impl Fields {
 #[derive(Default)]
 pub struct Encoder {
     builder: FlatBufferBuilder<'static>,
-    descriptions: Vec<u8>,
+    entry_headers: Vec<u8>,
     lengths: Vec<u32>,
     head: Vec<u8>,
 }
@@ -169,18 +173,18 @@ impl Encoder {
     /// Appends a message as a frame. Entry indexes are not encoded, because an append's entries always follow its `previous`
     /// without gaps.
     pub fn push_message(&mut self, message: &Message, output: &mut Output) {
-        self.descriptions.clear();
+        self.entry_headers.clear();
         self.lengths.clear();
         let mut configuration = Bytes::new();
         match &message.body {
             Body::Append { entries, .. } => {
-                self.descriptions.reserve(entries.len() * ENTRY_BYTES);
+                self.entry_headers.reserve(entries.len() * ENTRY_BYTES);
                 for entry in entries.iter() {
-                    self.descriptions
+                    self.entry_headers
                         .extend_from_slice(&entry.term.to_le_bytes());
                     let length = length(&entry.data).to_le_bytes();
-                    self.descriptions.extend_from_slice(&length);
-                    self.descriptions.push(entry.kind.to_byte());
+                    self.entry_headers.extend_from_slice(&length);
+                    self.entry_headers.push(entry.kind.to_byte());
                 }
             }
             Body::Propose { data, .. } => self.lengths.extend(data.iter().map(length)),
@@ -209,7 +213,7 @@ impl Encoder {
         let bytes = |builder: &mut FlatBufferBuilder<'static>, bytes: &[u8]| {
             (!bytes.is_empty()).then(|| builder.create_vector(bytes))
         };
-        let entries = bytes(builder, &self.descriptions);
+        let entries = bytes(builder, &self.entry_headers);
         let configuration = bytes(builder, configuration);
         let lengths = (!self.lengths.is_empty()).then(|| builder.create_vector(&self.lengths));
         let fields = Fields::of(&message.body);
@@ -259,7 +263,7 @@ pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
     let end = length.checked_add(4).ok_or(Malformed::Bounds)?;
     let table = content.get(4..end).ok_or(Malformed::Bounds)?;
     let table = Table::root(table, IDENTIFIER)?;
-    let mut data = Data {
+    let mut data = Payloads {
         content,
         position: end,
     };
@@ -278,7 +282,7 @@ pub fn decode_message(content: &Bytes) -> Result<Message, Malformed> {
     }
 }
 
-fn body(table: &Table<'_>, data: &mut Data<'_>) -> Result<Body, Malformed> {
+fn body(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Body, Malformed> {
     let index = || table.u64(field::INDEX);
     let commit = || table.u64(field::COMMIT);
     let number = || table.u64(field::NUMBER);
@@ -360,9 +364,9 @@ fn configuration(table: &Table<'_>) -> Result<ConfigurationState, Malformed> {
 fn entries(
     table: &Table<'_>,
     previous: LogPoint,
-    data: &mut Data<'_>,
+    data: &mut Payloads<'_>,
 ) -> Result<Arc<[Entry]>, Malformed> {
-    let (descriptions, rest) = table.vector(field::ENTRIES, 1)?.as_chunks::<ENTRY_BYTES>();
+    let (entry_headers, rest) = table.vector(field::ENTRIES, 1)?.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() {
         return Err(Malformed::Field("entries"));
     }
@@ -376,11 +380,11 @@ fn entries(
             data: data.take(u32::from_le_bytes([l0, l1, l2, l3]))?,
         })
     };
-    let entries: Result<Vec<Entry>, Malformed> = (0..).zip(descriptions).map(entry).collect();
+    let entries: Result<Vec<Entry>, Malformed> = (0..).zip(entry_headers).map(entry).collect();
     entries.map(Arc::from)
 }
 
-fn proposals(table: &Table<'_>, data: &mut Data<'_>) -> Result<Vec<Bytes>, Malformed> {
+fn proposals(table: &Table<'_>, data: &mut Payloads<'_>) -> Result<Vec<Bytes>, Malformed> {
     let (lengths, _) = table.vector(field::LENGTHS, 4)?.as_chunks::<4>();
     lengths
         .iter()
@@ -389,12 +393,12 @@ fn proposals(table: &Table<'_>, data: &mut Data<'_>) -> Result<Vec<Bytes>, Malfo
 }
 
 /// The payloads after the table.
-struct Data<'a> {
+struct Payloads<'a> {
     content: &'a Bytes,
     position: usize,
 }
 
-impl Data<'_> {
+impl Payloads<'_> {
     fn take(&mut self, length: u32) -> Result<Bytes, Malformed> {
         let end = self.position.checked_add(length as usize);
         match end.filter(|end| *end <= self.content.len()) {

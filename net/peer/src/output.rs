@@ -49,20 +49,26 @@ impl Output {
         head: &[u8],
         data: impl Iterator<Item = &'a Bytes> + Clone,
     ) {
-        let mut large = false;
+        let mut has_large_payload = false;
         let length = data.clone().fold(head.len(), |length, data| {
-            large |= data.len() >= ZERO_COPY_BYTES;
+            has_large_payload |= data.len() >= ZERO_COPY_BYTES;
             length + data.len()
         });
-        let Ok(announced) = u32::try_from(length) else {
+        let Ok(frame_length) = u32::try_from(length) else {
             return;
         };
-        let start = header_start(kind, announced);
+        let start = header_start(kind, frame_length);
         self.length += HEADER_BYTES + length;
-        self.tail
-            .reserve(HEADER_BYTES + if large { head.len() } else { length });
+        self.tail.reserve(
+            HEADER_BYTES
+                + if has_large_payload {
+                    head.len()
+                } else {
+                    length
+                },
+        );
         self.tail.extend_from_slice(&start);
-        if large {
+        if has_large_payload {
             self.push_large(start, head, data);
             return;
         }

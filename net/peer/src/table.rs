@@ -66,8 +66,8 @@ impl<'a> Table<'a> {
         if array::<4>(buffer, 4)? != *identifier.as_bytes() {
             return Err(Malformed::Identifier);
         }
-        let back = i64::from(i32::from_le_bytes(array(buffer, position)?));
-        let vtable = i64::try_from(position).map_err(|_| Malformed::Bounds)? - back;
+        let vtable_offset = i64::from(i32::from_le_bytes(array(buffer, position)?));
+        let vtable = i64::try_from(position).map_err(|_| Malformed::Bounds)? - vtable_offset;
         let vtable = usize::try_from(vtable).map_err(|_| Malformed::Bounds)?;
         let vtable_length = u16_at(buffer, vtable)?;
         let length = u16_at(buffer, vtable + 2)?;

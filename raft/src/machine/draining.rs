@@ -31,8 +31,8 @@ impl Raft {
             &mut self.requests.snapshots_needed,
         );
         let leadership = self.leadership();
-        if self.reported != Some(leadership) {
-            self.reported = Some(leadership);
+        if self.reported_leadership != Some(leadership) {
+            self.reported_leadership = Some(leadership);
             output.leadership = Some(leadership);
         }
         self.evict();
@@ -42,13 +42,13 @@ impl Raft {
     /// towards its proposal backlog (`waiting_bytes`). A follower has no such back-pressure, so it evicts committed entries and
     /// reads them back to apply them.
     fn evict(&mut self) {
-        let evictable = match self.role {
+        let evictable_index = match self.role {
             Role::Leader => self.apply.applying_index,
             Role::Follower | Role::PreCandidate | Role::Candidate => self.hard.commit,
         };
         let durable = self.writes.durable_index();
         self.log
-            .evict(durable.min(evictable), self.config.memory_bytes);
+            .evict(durable.min(evictable_index), self.config.memory_bytes);
     }
 
     /// The current term, leader and role.
@@ -64,14 +64,14 @@ impl Raft {
     fn collect_write(&mut self, output: &mut Output) {
         output.install = self.requests.install.take();
         self.log.take_unwritten(&mut output.entries);
-        let with_log = output.install.is_some() || !output.entries.is_empty();
+        let has_log_changes = output.install.is_some() || !output.entries.is_empty();
         let commit = match (&output.install, output.entries.first()) {
             (Some(_), _) => self.writes.written_commit(),
             (None, Some(first)) => self.hard.commit.min(first.index - 1),
             (None, None) => self.hard.commit,
         };
-        output.hard_state = self.writes.hard_state(self.hard, commit, with_log);
-        if with_log || output.hard_state.is_some() {
+        output.hard_state = self.writes.hard_state(self.hard, commit, has_log_changes);
+        if has_log_changes || output.hard_state.is_some() {
             let last = self.log.last_index();
             output.write = Some(self.writes.begin(output.hard_state, self.hard.commit, last));
         }
@@ -84,14 +84,14 @@ impl Raft {
         let read_back = std::mem::take(&mut self.apply.read_back);
         if let Some(last) = read_back.last() {
             let bytes = read_back.iter().map(Entry::size).sum();
-            self.apply.hand_over(last.index, bytes);
+            self.apply.mark_applying(last.index, bytes);
             output.committed.extend(read_back);
         }
         let Some(capacity) = self.apply.capacity(self.config.apply_bytes) else {
             return;
         };
         let (first, commit) = (self.apply.applying_index + 1, self.hard.commit);
-        if first > commit || self.apply.reading {
+        if first > commit || self.apply.is_reading_log {
             return;
         }
         if first < self.log.first_in_memory() {
@@ -99,7 +99,7 @@ impl Raft {
             if capacity < self.config.apply_bytes.div_ceil(2) {
                 return;
             }
-            self.apply.reading = true;
+            self.apply.is_reading_log = true;
             self.requests.log_reads.push(LogRead {
                 purpose: LogReadPurpose::Apply,
                 first,
@@ -116,7 +116,7 @@ impl Raft {
         };
         let last = self.log.batch_end(first, commit, capacity);
         self.log.copy(first, last, &mut output.committed);
-        self.apply.hand_over(last, self.log.bytes(first, last));
+        self.apply.mark_applying(last, self.log.bytes(first, last));
     }
 }
 
@@ -128,7 +128,7 @@ impl Apply {
             .filter(|capacity| *capacity > 0)
     }
 
-    fn hand_over(&mut self, last: u64, bytes: u64) {
+    fn mark_applying(&mut self, last: u64, bytes: u64) {
         assert!(
             last > self.applying_index,
             "entries must be handed over once and in order"

@@ -24,7 +24,7 @@ impl Election {
             },
             votes: std::collections::BTreeMap::new(),
             transfer: false,
-            early: false,
+            is_early_pre_vote: false,
         }
     }
 }
@@ -33,9 +33,9 @@ impl Election {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Campaign {
     /// Run a pre-vote first.
-    Pre,
+    PreVote,
     /// Start an election in a new term.
-    Real,
+    Election,
     /// Start an election in a new term, in which voters vote even if they have recently heard from the leader.
     Transfer,
 }
@@ -113,25 +113,25 @@ impl Raft {
         }
         self.set_leader(None);
         let timer = (self.election.elapsed, self.election.timeout);
-        self.start_campaign(Campaign::Pre);
+        self.start_campaign(Campaign::PreVote);
         if self.role == Role::PreCandidate {
             (self.election.elapsed, self.election.timeout) = timer;
-            self.election.early = true;
+            self.election.is_early_pre_vote = true;
         }
     }
 
     fn campaign_now(&mut self) {
         self.start_campaign(if self.config.pre_vote {
-            Campaign::Pre
+            Campaign::PreVote
         } else {
-            Campaign::Real
+            Campaign::Election
         });
     }
 
     /// Starts an election immediately if this member is the only voter.
     pub(super) fn campaign_if_alone(&mut self) {
         if self.is_alone() && matches!(self.role, Role::Follower | Role::PreCandidate) {
-            self.start_campaign(Campaign::Real);
+            self.start_campaign(Campaign::Election);
         }
     }
 
@@ -161,12 +161,12 @@ impl Raft {
             return;
         }
         self.election.elapsed = 0;
-        self.draw_timeout();
+        self.randomize_election_timeout();
         self.set_leader(None);
         self.election.votes.clear();
         self.election.transfer = campaign == Campaign::Transfer;
-        self.election.early = false;
-        if campaign == Campaign::Pre && !self.is_alone() {
+        self.election.is_early_pre_vote = false;
+        if campaign == Campaign::PreVote && !self.is_alone() {
             self.role = Role::PreCandidate;
             self.ask_for_votes();
             self.count_vote(self.config.id, true);
@@ -185,9 +185,9 @@ impl Raft {
             Role::PreCandidate => Body::PreVote { last },
             _ => Body::Vote { last, transfer },
         };
-        let own = self.config.id;
+        let own_id = self.config.id;
         let voters = self.configuration.voters().to_vec();
-        for voter in voters.into_iter().filter(|&voter| voter != own) {
+        for voter in voters.into_iter().filter(|&voter| voter != own_id) {
             self.send(voter, body.clone());
         }
     }
@@ -210,14 +210,14 @@ impl Raft {
                 .map(|id| votes.get(id).copied()),
         );
         match (tally, self.role) {
-            (Tally::Open, _) => {}
+            (Tally::Pending, _) => {}
             // A voter may hear from the old leader again after granting the pre-vote, and would then ignore a normal vote request.
             // The new term deposes that leader anyway, so the cluster would have no leader for a whole election timeout. Voters do
             // not ignore a transfer campaign.
-            (Tally::Won, Role::PreCandidate) if self.election.early => {
+            (Tally::Won, Role::PreCandidate) if self.election.is_early_pre_vote => {
                 self.start_campaign(Campaign::Transfer);
             }
-            (Tally::Won, Role::PreCandidate) => self.start_campaign(Campaign::Real),
+            (Tally::Won, Role::PreCandidate) => self.start_campaign(Campaign::Election),
             (Tally::Won, _) => self.become_leader(),
             // A lost pre-vote does not disrupt the cluster, so keep repeating the request until the timeout.
             (Tally::Lost, Role::PreCandidate) => {}
@@ -235,11 +235,11 @@ impl Raft {
     /// done only with pre-vote, which keeps the extra campaigns from raising the term needlessly.
     fn shorten_election_timeout(&mut self) {
         if self.config.pre_vote {
-            let soon = 1 + self
+            let short_timeout = 1 + self
                 .election
                 .random
                 .below(self.config.election_ticks.div_ceil(2));
-            let timeout = self.election.elapsed.saturating_add(soon);
+            let timeout = self.election.elapsed.saturating_add(short_timeout);
             self.election.timeout = self.election.timeout.min(timeout);
         }
     }
@@ -250,7 +250,7 @@ impl Raft {
         self.hard.term = term;
         self.hard.vote = None;
         self.writes.term_changed();
-        self.held.clear();
+        self.held_messages.clear();
         self.reads.restart();
         self.following = FollowerState::default();
     }
@@ -266,7 +266,7 @@ impl Raft {
         self.lease.confirmed = None;
         self.election.elapsed = 0;
         self.election.votes.clear();
-        self.draw_timeout();
+        self.randomize_election_timeout();
     }
 
     fn become_leader(&mut self) {
@@ -293,8 +293,12 @@ impl Raft {
             ..LeaderState::default()
         };
         self.lease.confirmed = None;
-        let own = self.config.id;
-        for member in self.configuration.members().filter(|&member| member != own) {
+        let own_id = self.config.id;
+        for member in self
+            .configuration
+            .members()
+            .filter(|&member| member != own_id)
+        {
             self.leading.progress.insert(member, Progress::new(next));
         }
         // The next drain sends this entry to all peers, which also serves as a heartbeat.
@@ -309,7 +313,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn draw_timeout(&mut self) {
+    pub(super) fn randomize_election_timeout(&mut self) {
         let election = self.config.election_ticks;
         self.election.timeout = election + self.election.random.below(election);
     }
@@ -323,13 +327,16 @@ impl Raft {
 
     pub(super) fn handle_pre_vote(&mut self, from: MemberId, term: u64, last: LogPoint) {
         let campaign_term = term + 1;
-        let own = self.log.last();
+        let own_last = self.log.last();
         let mut granted =
-            campaign_term > self.hard.term && last.is_up_to_date_with(own) && !self.in_lease();
+            campaign_term > self.hard.term && last.is_up_to_date_with(own_last) && !self.in_lease();
         // All followers learn of a leader's crash at the same moment, so no random timeout separates their campaigns. To avoid a
         // split vote, the member with the more up-to-date log takes priority, and with equal logs the one with the lower ID.
-        if self.role == Role::PreCandidate && self.election.early && term == self.hard.term {
-            granted &= last != own || from < self.config.id;
+        if self.role == Role::PreCandidate
+            && self.election.is_early_pre_vote
+            && term == self.hard.term
+        {
+            granted &= last != own_last || from < self.config.id;
             if granted {
                 self.role = Role::Follower;
                 self.election.votes.clear();

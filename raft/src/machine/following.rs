@@ -9,13 +9,13 @@ use crate::output::Role;
 
 /// The content of an append message.
 #[derive(Clone, Copy)]
-pub(super) struct Appended<'a> {
+pub(super) struct AppendRequest<'a> {
     pub(super) previous: LogPoint,
     pub(super) entries: &'a [Entry],
     pub(super) commit: u64,
 }
 
-impl Appended<'_> {
+impl AppendRequest<'_> {
     fn end(&self) -> u64 {
         self.previous.index + self.entries.len() as u64
     }
@@ -25,7 +25,7 @@ impl Raft {
     pub(super) fn handle_append(
         &mut self,
         from: MemberId,
-        append: Appended<'_>,
+        append: AppendRequest<'_>,
     ) -> Result<(), StepError> {
         let append = self.skip_committed(append);
         if append.end() < self.hard.commit {
@@ -62,15 +62,15 @@ impl Raft {
 
     /// Skips the entries of the message that are already committed on this member. A message that ends below the commit index is
     /// returned unchanged.
-    fn skip_committed<'a>(&self, append: Appended<'a>) -> Appended<'a> {
-        let known = self.hard.commit.saturating_sub(append.previous.index) as usize;
-        match known
+    fn skip_committed<'a>(&self, append: AppendRequest<'a>) -> AppendRequest<'a> {
+        let committed_count = self.hard.commit.saturating_sub(append.previous.index) as usize;
+        match committed_count
             .checked_sub(1)
             .and_then(|last| append.entries.get(last))
         {
-            Some(entry) => Appended {
+            Some(entry) => AppendRequest {
                 previous: entry.point(),
-                entries: &append.entries[known..],
+                entries: &append.entries[committed_count..],
                 commit: append.commit,
             },
             None => append,
@@ -79,8 +79,8 @@ impl Raft {
 
     /// Appends the new entries, after truncating any that conflict with them.
     fn append_from_leader(&mut self, from: MemberId, entries: &[Entry]) -> Result<(), StepError> {
-        let differs = |entry: &&Entry| self.log.term(entry.index) != Some(entry.term);
-        let Some(first) = entries.iter().find(differs).map(|entry| entry.index) else {
+        let conflicts = |entry: &&Entry| self.log.term(entry.index) != Some(entry.term);
+        let Some(first) = entries.iter().find(conflicts).map(|entry| entry.index) else {
             return Ok(());
         };
         if first <= self.hard.commit || first <= self.following.matched {

@@ -53,7 +53,7 @@ impl Raft {
         &mut self,
         change: Option<&ConfigurationChange>,
     ) -> &ConfigurationState {
-        self.apply.resolved += 1;
+        self.apply.resolved_configurations += 1;
         // An invalid change has no effect on any member, because all validate it against the same state.
         if let Some(next) = change.and_then(|change| self.configuration.with(change).ok())
             && next != self.configuration
@@ -71,12 +71,12 @@ impl Raft {
         if !self.configuration.is_voter(self.config.id) {
             self.leading.leaving = Some(self.hard.commit);
         }
-        let (own, next) = (self.config.id, self.log.last_index() + 1);
+        let (own_id, next) = (self.config.id, self.log.last_index() + 1);
         let configuration = &self.configuration;
         self.leading
             .progress
             .retain(|&member, _| configuration.contains(member));
-        for member in configuration.members().filter(|&member| member != own) {
+        for member in configuration.members().filter(|&member| member != own_id) {
             // A new peer starts as active, so that it has time to respond before the next quorum check.
             self.leading.progress.entry(member).or_insert_with(|| {
                 let mut progress = Progress::new(next);
@@ -101,9 +101,9 @@ impl Raft {
     /// removal entry has the leader's whole log and can win its vote. Otherwise the remaining members of an even-sized cluster
     /// might need that vote and never get it.
     pub(super) fn is_leaving(&self) -> bool {
-        let own = Some(self.config.id);
+        let own_id = Some(self.config.id);
         let mut pending = self.apply.configurations.iter();
-        self.leading.leaving.is_some() || pending.any(|change| change.removes == own)
+        self.leading.leaving.is_some() || pending.any(|change| change.removed_member == own_id)
     }
 
     /// A removed leader steps down once a majority of the remaining voters knows that the removal is committed. The thesis (section

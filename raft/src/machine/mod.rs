@@ -49,9 +49,9 @@ pub struct Raft {
     /// Messages that are ready to be sent.
     outbox: Vec<Message>,
     /// Held-back messages in sending order, each with the number of the write that must be durable before it is sent.
-    held: VecDeque<(u64, Message)>,
+    held_messages: VecDeque<(u64, Message)>,
     requests: Requests,
-    reported: Option<Leadership>,
+    reported_leadership: Option<Leadership>,
 }
 
 /// Timers and votes.
@@ -71,7 +71,7 @@ struct Election {
     /// The current campaign was requested by the leader, or follows an early pre-vote.
     transfer: bool,
     /// The current pre-vote began early, because the application reported the leader down.
-    early: bool,
+    is_early_pre_vote: bool,
 }
 
 /// Tracks committed entries from hand-over to the application until they are applied.
@@ -86,7 +86,7 @@ struct Apply {
     window: VecDeque<(u64, u64)>,
     window_bytes: u64,
     /// A log read for entries to apply is outstanding.
-    reading: bool,
+    is_reading_log: bool,
     /// Entries that were read back and wait to be delivered.
     read_back: Vec<Entry>,
     /// The known configuration entries above `applied`.
@@ -94,7 +94,7 @@ struct Apply {
     /// Entries up to this index were not loaded at startup and may include configuration entries.
     unloaded_up_to: u64,
     /// How many configuration entries above `applied` the application has resolved.
-    resolved: usize,
+    resolved_configurations: usize,
     /// The index of a snapshot that is being installed. No entries are delivered until it is applied.
     installing: Option<u64>,
 }
@@ -104,7 +104,7 @@ struct Apply {
 struct PendingChange {
     index: u64,
     /// The member that it removes, if any.
-    removes: Option<MemberId>,
+    removed_member: Option<MemberId>,
 }
 
 /// A follower's state in the current term.
@@ -198,11 +198,11 @@ impl Raft {
             reads: Reads::default(),
             lease: Lease::default(),
             outbox: Vec::new(),
-            held: VecDeque::new(),
+            held_messages: VecDeque::new(),
             requests: Requests::default(),
-            reported: None,
+            reported_leadership: None,
         };
-        raft.draw_timeout();
+        raft.randomize_election_timeout();
         raft.campaign_if_alone();
         Ok(raft)
     }
@@ -221,7 +221,8 @@ impl Raft {
         if self.writes.is_term_durable() || unsynced {
             self.outbox.push(message);
         } else {
-            self.held.push_back((self.writes.term_sequence(), message));
+            self.held_messages
+                .push_back((self.writes.term_sequence(), message));
         }
     }
 
@@ -243,12 +244,12 @@ impl Raft {
     pub fn persisted(&mut self, write: u64) {
         self.writes.persisted(write);
         while self
-            .held
+            .held_messages
             .front()
             .is_some_and(|(needed, _)| *needed <= write)
         {
             self.outbox
-                .extend(self.held.pop_front().map(|(_, message)| message));
+                .extend(self.held_messages.pop_front().map(|(_, message)| message));
         }
         match self.role {
             Role::Leader => self.advance_commit(),
@@ -297,11 +298,11 @@ impl Apply {
             recovered: entries.last().map_or(0, |entry| entry.index),
             window: VecDeque::new(),
             window_bytes: 0,
-            reading: false,
+            is_reading_log: false,
             read_back: Vec::new(),
             configurations: VecDeque::new(),
             unloaded_up_to,
-            resolved: 0,
+            resolved_configurations: 0,
             installing: None,
         };
         for entry in entries {
@@ -313,13 +314,13 @@ impl Apply {
     /// Records an appended entry.
     fn appended(&mut self, entry: &Entry) {
         if entry.kind == EntryKind::Configuration && entry.index > self.applied {
-            let removes = match ConfigurationChange::from_bytes(&entry.data) {
+            let removed_member = match ConfigurationChange::from_bytes(&entry.data) {
                 Ok(change) if change.kind == ChangeKind::Remove => Some(change.member),
                 _ => None,
             };
             self.configurations.push_back(PendingChange {
                 index: entry.index,
-                removes,
+                removed_member,
             });
         }
     }
@@ -351,8 +352,8 @@ impl Apply {
     /// An index that is certainly committed. A leader proposes a configuration entry only after applying the previous one, so every
     /// configuration entry in a log except the last is committed.
     fn proven_commit(&self) -> u64 {
-        let mut from_the_end = self.configurations.iter().rev();
-        from_the_end.nth(1).map_or(0, |change| change.index)
+        let mut newest_first = self.configurations.iter().rev();
+        newest_first.nth(1).map_or(0, |change| change.index)
     }
 
     /// The last index above `applied` that holds, or may hold, a configuration entry.
@@ -382,13 +383,13 @@ impl Apply {
             .is_some_and(|change| change.index <= index)
         {
             self.configurations.pop_front();
-            let resolved = self.resolved.checked_sub(1);
-            let Some(resolved) = resolved else {
+            let resolved_configurations = self.resolved_configurations.checked_sub(1);
+            let Some(resolved_configurations) = resolved_configurations else {
                 unreachable!(
                     "apply_configuration must be called before its entry is reported as applied"
                 );
             };
-            self.resolved = resolved;
+            self.resolved_configurations = resolved_configurations;
         }
         while let Some(&(last, bytes)) = self.window.front() {
             if last > index {

@@ -69,7 +69,7 @@ impl Raft {
         }
         if self.is_alone() || self.planted(PlantedBug::StaleReadIndex) {
             let readers = self.reads.take_waiting();
-            self.answer(readers, self.hard.commit);
+            self.respond_to_readers(readers, self.hard.commit);
         } else if self.reads.can_begin() {
             self.begin_round();
             self.send_heartbeats();
@@ -88,7 +88,7 @@ impl Raft {
 
     /// Ends the rounds that a majority has confirmed.
     pub(super) fn confirm_rounds(&mut self) {
-        let own = self.config.id;
+        let own_id = self.config.id;
         let progress = &self.leading.progress;
         let scratch = &mut self.leading.scratch;
         scratch.clear();
@@ -98,20 +98,20 @@ impl Raft {
                 .iter()
                 .map(|voter| match progress.get(voter) {
                     Some(progress) => progress.round,
-                    None if *voter == own => u64::MAX,
+                    None if *voter == own_id => u64::MAX,
                     None => 0,
                 }),
         );
         let confirmed = quorum::quorum_value(scratch);
         while let Some(round) = self.reads.finish(confirmed) {
             if round.number > self.lease.invalid_up_to {
-                self.lease.confirmed = self.lease.confirmed.max(Some(round.began));
+                self.lease.confirmed = self.lease.confirmed.max(Some(round.started_at));
             }
-            self.answer(round.readers, round.index);
+            self.respond_to_readers(round.readers, round.index);
         }
     }
 
-    fn answer(&mut self, readers: Vec<Reader>, index: u64) {
+    fn respond_to_readers(&mut self, readers: Vec<Reader>, index: u64) {
         for reader in readers {
             match reader {
                 Reader::Local(_) => self.reads.complete_local(reader, index),
@@ -146,7 +146,7 @@ impl Raft {
 
     pub(super) fn handle_read_index_response(&mut self, context: ReadContext, index: u64) {
         if context.incarnation == self.config.incarnation {
-            self.reads.answered(context.number, index);
+            self.reads.handle_response(context.number, index);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Incoming messages: validation, term handling and dispatch.
 
 use super::Raft;
-use super::following::Appended;
+use super::following::AppendRequest;
 use crate::MemberId;
 use crate::entry::LogPoint;
 use crate::error::StepError;
@@ -43,7 +43,7 @@ impl Raft {
         self.dispatch(from, body)
     }
 
-    /// Handles a message's newer term. Returns whether to adopt the term and process the message.
+    /// Handles a message's newer term. Returns true if it adopted the term, or false if the message must be ignored.
     fn adopt_term(&mut self, from: MemberId, term: u64, body: &Body) -> bool {
         if matches!(
             body,
@@ -58,7 +58,7 @@ impl Raft {
         if self.role == Role::Leader && body.is_response() && !self.configuration.contains(from) {
             return false;
         }
-        let waited = (self.election.elapsed, self.election.timeout);
+        let saved_timer = (self.election.elapsed, self.election.timeout);
         let lacks_entries =
             matches!(body, Body::Vote { last, .. } if !last.is_up_to_date_with(self.log.last()));
         let keeps_timer = lacks_entries && self.role == Role::Follower;
@@ -66,7 +66,7 @@ impl Raft {
         if keeps_timer {
             // Keep the election timer running. Otherwise candidates with stale logs and faster clocks could keep resetting it, and
             // the members that can win would never campaign.
-            (self.election.elapsed, self.election.timeout) = waited;
+            (self.election.elapsed, self.election.timeout) = saved_timer;
         }
         true
     }
@@ -139,7 +139,7 @@ impl Raft {
             } => {
                 return self.handle_append(
                     from,
-                    Appended {
+                    AppendRequest {
                         previous,
                         entries: &entries,
                         commit,
@@ -173,12 +173,12 @@ impl Raft {
             Body::NewerTerm => {}
             Body::AppendResponse { .. }
             | Body::AppendRejected { .. }
-            | Body::HeartbeatResponse { .. } => return self.dispatch_to_leader(from, &body),
+            | Body::HeartbeatResponse { .. } => return self.handle_follower_response(from, &body),
         }
         Ok(())
     }
 
-    fn dispatch_to_leader(&mut self, from: MemberId, body: &Body) -> Result<(), StepError> {
+    fn handle_follower_response(&mut self, from: MemberId, body: &Body) -> Result<(), StepError> {
         if self.role != Role::Leader {
             return Ok(());
         }
@@ -205,13 +205,13 @@ impl Raft {
 }
 
 /// Rejects messages that no correct peer sends, before any state changes.
-fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
+fn check(message: &Message, own_id: MemberId) -> Result<(), StepError> {
     let from = message.from;
     let malformed = |what| Err(StepError::Malformed { from, what });
-    if message.to != own {
+    if message.to != own_id {
         return Err(StepError::WrongRecipient { to: message.to });
     }
-    if from == 0 || from == own {
+    if from == 0 || from == own_id {
         return malformed("invalid sender ID");
     }
     if message.term == 0 || message.term > MAX_PLAUSIBLE {
@@ -243,11 +243,11 @@ fn check(message: &Message, own: MemberId) -> Result<(), StepError> {
                 before = entry.point();
             }
         }
-        Body::Snapshot { point }
-            if point.point.index == 0
-                || point.point.index > MAX_SNAPSHOT_INDEX
-                || !is_valid_point(point.point)
-                || point.point.term > message.term =>
+        Body::Snapshot { point: snapshot }
+            if snapshot.point.index == 0
+                || snapshot.point.index > MAX_SNAPSHOT_INDEX
+                || !is_valid_point(snapshot.point)
+                || snapshot.point.term > message.term =>
         {
             return malformed("invalid snapshot index or term");
         }

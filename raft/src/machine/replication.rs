@@ -237,9 +237,9 @@ impl Raft {
     /// CheckQuorum: whether a majority has responded since the last call.
     pub(super) fn quorum_is_active(&mut self) -> bool {
         let progress = &mut self.leading.progress;
-        let own = self.config.id;
+        let own_id = self.config.id;
         let active = quorum::tally(self.configuration.voters().iter().map(|voter| {
-            Some(*voter == own || progress.get(voter).is_some_and(|progress| progress.active))
+            Some(*voter == own_id || progress.get(voter).is_some_and(|progress| progress.active))
         }));
         for progress in progress.values_mut() {
             progress.active = false;
@@ -301,10 +301,10 @@ impl Raft {
 
     fn drop_log_read(&mut self, purpose: LogReadPurpose) {
         match purpose {
-            LogReadPurpose::Apply => self.apply.reading = false,
+            LogReadPurpose::Apply => self.apply.is_reading_log = false,
             LogReadPurpose::Peer(peer) => {
                 if let Some(progress) = self.leading.progress.get_mut(&peer) {
-                    progress.reading = false;
+                    progress.is_reading_log = false;
                 }
             }
         }
@@ -314,7 +314,7 @@ impl Raft {
         let Some(progress) = self.leading.progress.get_mut(&peer) else {
             return;
         };
-        if !std::mem::take(&mut progress.reading) {
+        if !std::mem::take(&mut progress.is_reading_log) {
             return;
         }
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
@@ -348,10 +348,10 @@ impl Raft {
     /// Reports that the application cannot read the entries back. A peer that needs them gets a snapshot.
     pub fn entries_unavailable(&mut self, purpose: LogReadPurpose) {
         match purpose {
-            LogReadPurpose::Apply => self.apply.reading = false,
+            LogReadPurpose::Apply => self.apply.is_reading_log = false,
             LogReadPurpose::Peer(peer) => {
                 if let Some(progress) = self.leading.progress.get_mut(&peer)
-                    && progress.reading
+                    && progress.is_reading_log
                 {
                     progress.need_snapshot();
                     self.requests.snapshots_needed.push(peer);
@@ -396,7 +396,7 @@ impl Sender<'_> {
             }
         }
         if progress.phase() == PeerPhase::Replicate {
-            if progress.check_due {
+            if progress.is_append_due {
                 self.send(peer, progress, Arc::default());
             }
             self.send_commit(peer, progress);
@@ -424,7 +424,7 @@ impl Sender<'_> {
     }
 
     fn request_log_read(&mut self, peer: MemberId, progress: &mut Progress) {
-        progress.reading = true;
+        progress.is_reading_log = true;
         self.requests.log_reads.push(LogRead {
             purpose: LogReadPurpose::Peer(peer),
             first: progress.next,
@@ -442,7 +442,7 @@ impl Sender<'_> {
                 let end = self
                     .log
                     .batch_end(first, last, self.config.max_append_bytes);
-                let batch = self.log.share(first, end);
+                let batch = self.log.shared_entries(first, end);
                 self.last_batch = Some((first, Arc::clone(&batch)));
                 batch
             }
@@ -459,7 +459,7 @@ impl Sender<'_> {
         let bytes = self.log.bytes(index + 1, last);
         progress.sent(last, if entries.is_empty() { 0 } else { bytes });
         progress.sent_commit = progress.sent_commit.max(self.commit.min(last));
-        progress.check_due = false;
+        progress.is_append_due = false;
         let previous = LogPoint { index, term };
         let body = Body::Append {
             previous,

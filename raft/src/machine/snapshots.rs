@@ -101,7 +101,7 @@ impl Raft {
     }
 
     pub(super) fn handle_entries_to_apply(&mut self, entries: Vec<Entry>) {
-        if !std::mem::take(&mut self.apply.reading) {
+        if !std::mem::take(&mut self.apply.is_reading_log) {
             return;
         }
         let next = self.apply.applying_index + 1;
@@ -119,11 +119,11 @@ impl super::Apply {
         self.applying_index = index;
         self.window.clear();
         self.window_bytes = 0;
-        self.reading = false;
+        self.is_reading_log = false;
         self.read_back.clear();
         self.configurations.clear();
         self.unloaded_up_to = 0;
-        self.resolved = 0;
+        self.resolved_configurations = 0;
         self.installing = Some(index);
     }
 }

@@ -14,7 +14,7 @@ impl World {
         if self.random.chance(300) {
             id = self.some_leader().unwrap_or(id);
         }
-        let burst = if !self.calm && self.random.chance(50) {
+        let burst = if !self.faults_stopped && self.random.chance(50) {
             20
         } else {
             1

@@ -37,7 +37,7 @@ impl World {
     }
 
     pub(crate) fn fault(&mut self, fault: Fault) -> Result<(), String> {
-        if self.calm && !matches!(fault, Fault::Compact) {
+        if self.faults_stopped && !matches!(fault, Fault::Compact) {
             return Ok(());
         }
         self.schedule_fault(fault);
@@ -63,7 +63,7 @@ impl World {
 
     /// Sometimes crashes or partitions a newly elected leader.
     pub(crate) fn maybe_depose(&mut self, id: MemberId) {
-        if !self.calm && self.random.chance(self.options.depose_permille) {
+        if !self.faults_stopped && self.random.chance(self.options.depose_permille) {
             let delay = self.random.between(0, 3 * self.options.delay);
             self.schedule(delay, Event::Depose(id));
             if self.random.chance(500) {
@@ -74,7 +74,7 @@ impl World {
 
     /// Deposes a leader by crashing or partitioning it.
     pub(crate) fn depose(&mut self, id: MemberId) {
-        if self.calm {
+        if self.faults_stopped {
             return;
         }
         if self.random.chance(500) {
@@ -89,8 +89,8 @@ impl World {
     fn crash_some(&mut self, id: MemberId) {
         let all = self.random.chance(100);
         for victim in self.options.all() {
-            let hit = victim == id || all;
-            if hit && self.nodes[&victim].host.is_up() {
+            let is_victim = victim == id || all;
+            if is_victim && self.nodes[&victim].host.is_up() {
                 self.crash_and_restart(victim);
             }
         }
@@ -100,8 +100,8 @@ impl World {
     pub(crate) fn crash_and_restart(&mut self, id: MemberId) {
         self.crash(id);
         let longest = self.random.pick(&[20 * MILLISECOND, SECOND]);
-        let down = self.random.between(MILLISECOND, longest);
-        self.schedule(down, Event::Restart(id));
+        let downtime = self.random.between(MILLISECOND, longest);
+        self.schedule(downtime, Event::Restart(id));
     }
 
     pub(crate) fn partition(&mut self, id: MemberId) {

@@ -64,13 +64,13 @@ pub(crate) struct Node {
     pub(crate) host: Host,
     /// Counts restarts, so that events meant for an earlier process can be ignored.
     pub(crate) incarnation: u64,
-    /// This member's clock runs at `rate` / 1000 of the true speed.
-    pub(crate) rate: u64,
+    /// This member's clock runs at `clock_rate_permille` / 1000 of the true speed.
+    pub(crate) clock_rate_permille: u64,
     pub(crate) paused_until: u64,
     flushing: bool,
     applying: bool,
     /// The commit index up to which durability on a majority has been checked.
-    checked: u64,
+    checked_index: u64,
     /// Pending reads, with the minimum index that each must see.
     pub(crate) reads: BTreeMap<u64, u64>,
 }
@@ -86,7 +86,7 @@ pub(crate) struct World {
     pub(crate) checks: Checks,
     pub(crate) summary: Summary,
     /// Whether the run is in its final phase, in which no faults are injected.
-    pub(crate) calm: bool,
+    pub(crate) faults_stopped: bool,
     /// Data of snapshots by sender, recipient and index.
     snapshots: BTreeMap<(MemberId, MemberId, u64), Machine>,
     pub(crate) counter: u64,
@@ -103,7 +103,7 @@ impl World {
             cuts: BTreeSet::new(),
             checks: Checks::default(),
             summary: Summary::default(),
-            calm: false,
+            faults_stopped: false,
             snapshots: BTreeMap::new(),
             counter: 0,
             options,
@@ -114,17 +114,17 @@ impl World {
             config.seed = world.random.next();
             config.planted = world.options.planted;
             let host = Host::new(config, configuration(&world.options.initial_voters(), &[]));
-            let rate = world.random.between(950, 1050);
+            let clock_rate_permille = world.random.between(950, 1050);
             world.nodes.insert(
                 id,
                 Node {
                     host,
                     incarnation: 0,
-                    rate,
+                    clock_rate_permille,
                     paused_until: 0,
                     flushing: false,
                     applying: false,
-                    checked: 0,
+                    checked_index: 0,
                     reads: BTreeMap::new(),
                 },
             );
@@ -237,7 +237,7 @@ impl World {
                 Ok(())
             }
             Event::Cut(id) => {
-                if !self.calm {
+                if !self.faults_stopped {
                     self.partition(id);
                 }
                 Ok(())
@@ -248,7 +248,7 @@ impl World {
             }
             Event::Die { id, incarnation } => {
                 let node = &self.nodes[&id];
-                if !self.calm && node.incarnation == incarnation && node.host.is_up() {
+                if !self.faults_stopped && node.incarnation == incarnation && node.host.is_up() {
                     self.crash_and_restart(id);
                 }
                 Ok(())
@@ -278,18 +278,21 @@ impl World {
 
     pub(crate) fn clock(&self, id: MemberId) -> u64 {
         // The result is in nanoseconds.
-        self.now * self.nodes[&id].rate + 7_000_000 * id
+        self.now * self.nodes[&id].clock_rate_permille + 7_000_000 * id
     }
 
     fn tick(&mut self, id: MemberId) -> Result<(), String> {
         let clock = self.clock(id);
         let node = self.nodes.get_mut(&id).unwrap();
-        let (wait, rate) = (node.paused_until.saturating_sub(self.now), node.rate);
+        let (wait, clock_rate_permille) = (
+            node.paused_until.saturating_sub(self.now),
+            node.clock_rate_permille,
+        );
         if wait == 0 && node.host.is_up() {
             node.host.raft().observe_time(clock);
             node.host.raft().tick();
         }
-        self.schedule(wait.max(TICK * 1000 / rate), Event::Tick(id));
+        self.schedule(wait.max(TICK * 1000 / clock_rate_permille), Event::Tick(id));
         if wait == 0 {
             self.drain_output(id)
         } else {
@@ -356,7 +359,7 @@ impl World {
         }
         let incarnation = self.nodes[&id].incarnation;
         for read in drained.log_reads {
-            let slowest = if self.calm { 1 } else { 10 };
+            let slowest = if self.faults_stopped { 1 } else { 10 };
             let delay = self.random.between(0, slowest * MILLISECOND);
             self.schedule(
                 delay,
@@ -389,7 +392,8 @@ impl World {
         let node = &self.nodes[&id];
         let raft = node.host.raft.as_ref().unwrap();
         if raft.role() == Role::Leader {
-            for index in node.checked.max(raft.start_point().index) + 1..=raft.commit_index() {
+            for index in node.checked_index.max(raft.start_point().index) + 1..=raft.commit_index()
+            {
                 let term = raft.term_at(index).unwrap();
                 let point = reeve_raft::LogPoint { index, term };
                 self.checks
@@ -400,7 +404,7 @@ impl World {
         let trace = (commit, raft.term(), raft.last_point().index, id);
         let mixed = trace.0 ^ trace.1 << 20 ^ trace.2 << 40 ^ trace.3 << 60 ^ self.now;
         self.summary.trace = self.summary.trace.rotate_left(5).wrapping_add(mixed);
-        self.nodes.get_mut(&id).unwrap().checked = commit;
+        self.nodes.get_mut(&id).unwrap().checked_index = commit;
         Ok(())
     }
 
@@ -416,8 +420,8 @@ impl World {
         node.applying |= start_apply;
         if start_flush {
             if self.random.chance(self.options.fsync_crash_permille) {
-                let moment = self.random.between(0, flush);
-                self.schedule(moment, Event::Die { id, incarnation });
+                let crash_delay = self.random.between(0, flush);
+                self.schedule(crash_delay, Event::Die { id, incarnation });
             }
             self.schedule(
                 flush,
@@ -447,10 +451,10 @@ impl World {
             );
         }
         let cut = self.cuts.contains(&(message.from, message.to));
-        if cut || !self.calm && self.random.chance(self.options.loss_permille) {
+        if cut || !self.faults_stopped && self.random.chance(self.options.loss_permille) {
             return;
         }
-        if !self.calm && self.random.chance(self.options.repeat_permille) {
+        if !self.faults_stopped && self.random.chance(self.options.repeat_permille) {
             let delay = self.delay();
             self.schedule(
                 delay,
@@ -462,7 +466,7 @@ impl World {
     }
 
     fn delay(&mut self) -> u64 {
-        if self.calm {
+        if self.faults_stopped {
             return self.random.between(100, MILLISECOND);
         }
         let usual = self.random.between(50, self.options.delay);
@@ -480,7 +484,7 @@ impl World {
         incarnation: u64,
         peer: MemberId,
     ) -> Result<(), String> {
-        let fails = !self.calm && self.random.chance(200);
+        let fails = !self.faults_stopped && self.random.chance(200);
         let node = self.nodes.get_mut(&id).unwrap();
         if node.incarnation != incarnation || !node.host.is_up() {
             return Ok(());
@@ -536,14 +540,14 @@ impl World {
         node.incarnation += 1;
         node.flushing = false;
         node.applying = false;
-        node.checked = 0;
+        node.checked_index = 0;
         node.reads.clear();
         self.summary.crashes += 1;
     }
 
     /// Ends all faults and restarts the crashed members.
     fn end_faults(&mut self) -> Result<(), String> {
-        self.calm = true;
+        self.faults_stopped = true;
         self.options.propose = self.options.propose.max(100 * MILLISECOND);
         self.cuts.clear();
         self.options.flush = MILLISECOND;

@@ -164,7 +164,7 @@ pub(crate) struct Host {
     pub(crate) machine: Machine,
     pub(crate) to_apply: VecDeque<Entry>,
     /// Snapshot data that is complete and durable, until the core accepts or rejects it.
-    offered: Option<Machine>,
+    offered_snapshot: Option<Machine>,
     /// An accepted snapshot that is not in use yet, because its write is not durable.
     installing: Option<(u64, Machine)>,
     output: Output,
@@ -180,7 +180,7 @@ impl Host {
             disk,
             pending: VecDeque::new(),
             to_apply: VecDeque::new(),
-            offered: None,
+            offered_snapshot: None,
             installing: None,
             output: Output::default(),
         };
@@ -223,7 +223,7 @@ impl Host {
         }
         self.pending.clear();
         self.to_apply.clear();
-        self.offered = None;
+        self.offered_snapshot = None;
         self.installing = None;
         self.raft = None;
     }
@@ -236,7 +236,7 @@ impl Host {
         if let Body::Snapshot { point } = &message.body
             && self.raft().wants_snapshot(point)
         {
-            self.offered = data;
+            self.offered_snapshot = data;
         }
         self.raft().step(message)
     }
@@ -257,7 +257,7 @@ impl Host {
         };
         let mut install = None;
         if let Some(point) = output.install.take() {
-            let machine = self.offered.take().unwrap();
+            let machine = self.offered_snapshot.take().unwrap();
             self.to_apply.clear();
             self.installing = Some((output.write.unwrap(), machine.clone()));
             install = Some((point, machine));
@@ -329,12 +329,12 @@ impl Host {
 
     /// Writes a checkpoint if all of its entries are durable in this member's log, as the contract requires.
     pub(crate) fn checkpoint(&mut self) -> bool {
-        let allowed =
+        let may_checkpoint =
             self.installing.is_none() && self.machine.applied.index <= self.raft().durable_index();
-        if allowed {
+        if may_checkpoint {
             self.disk.checkpoint = self.snapshot();
         }
-        allowed
+        may_checkpoint
     }
 
     /// Drops the log up to the checkpoint, but keeps `keep` entries.
@@ -349,8 +349,8 @@ impl Host {
         let start = self.raft().compact(index);
         if start > self.disk.start.index && self.installing.is_none() {
             let point = self.disk.entry(start).unwrap().point();
-            let gone = (start - self.disk.start.index) as usize;
-            self.disk.entries.drain(..gone);
+            let compacted_count = (start - self.disk.start.index) as usize;
+            self.disk.entries.drain(..compacted_count);
             self.disk.start = point;
         }
     }

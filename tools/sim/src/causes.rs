@@ -98,11 +98,11 @@ impl<'a> Causes<'a> {
 
     /// Whether a client deleted, or may have deleted, the key at this revision.
     fn is_client_delete(&self, revision: i64, key: &[u8], record: &RevisionRecord) -> bool {
-        let may_be = |request: &Request| {
+        let may_be_cause = |request: &Request| {
             let deletes = matches!(&request.kind, Kind::Delete { key: deleted } if deleted == key);
             deletes && request.response == Response::Unknown && request.sent_at <= record.at
         };
-        self.deletions.contains(&revision) || self.requests.iter().any(may_be)
+        self.deletions.contains(&revision) || self.requests.iter().any(may_be_cause)
     }
 
     /// The minimum real lifetime of a lease with this TTL, given that the leader's clock may run fast.

@@ -56,12 +56,12 @@ impl Checks {
         for entry in entries.iter() {
             let mut hasher = DefaultHasher::new();
             (entry.kind, &entry.data).hash(&mut hasher);
-            let this = (hasher.finish(), before);
+            let fingerprint = (hasher.finish(), before);
             let known = *self
                 .entries
                 .entry((entry.index, entry.term))
-                .or_insert(this);
-            if known != this {
+                .or_insert(fingerprint);
+            if known != fingerprint {
                 return Err(finding!(
                     "two different entries at {:?}, one from {}",
                     entry.point(),
@@ -73,10 +73,10 @@ impl Checks {
         Ok(())
     }
 
-    /// State machine safety: only one entry is ever committed at each index. This member's entries up to index `checked` were
+    /// State machine safety: only one entry is ever committed at each index. This member's entries up to index `checked_index` were
     /// checked earlier.
-    pub(crate) fn committed(&mut self, raft: &Raft, checked: u64) -> SimResult {
-        let first = checked.max(raft.start_point().index) + 1;
+    pub(crate) fn committed(&mut self, raft: &Raft, checked_index: u64) -> SimResult {
+        let first = checked_index.max(raft.start_point().index) + 1;
         for index in first..=raft.commit_index() {
             let Some(term) = raft.term_at(index) else {
                 return Err(finding!("{} lacks its committed entry {index}", raft.id()));
@@ -118,13 +118,13 @@ impl Checks {
 
     /// A follower keeps its in-memory entries within the limit, however far its applied index lags.
     pub(crate) fn memory(&self, raft: &Raft) -> SimResult {
-        let settled = raft.commit_index().min(raft.durable_index());
+        let durable_commit_index = raft.commit_index().min(raft.durable_index());
         let (first, bytes) = (raft.first_in_memory(), raft.bytes_in_memory());
-        if raft.is_leader() || bytes <= raft.config().memory_bytes || first > settled {
+        if raft.is_leader() || bytes <= raft.config().memory_bytes || first > durable_commit_index {
             return Ok(());
         }
         Err(finding!(
-            "{} holds {bytes} bytes of entries from {first} on, although all up to {settled} could have been evicted",
+            "{} holds {bytes} bytes of entries from {first} on, although all up to {durable_commit_index} could have been evicted",
             raft.id()
         ))
     }

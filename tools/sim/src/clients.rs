@@ -2,7 +2,7 @@
 
 use super::history::{Kind, Request, Response, values_of};
 use super::holders::Holder;
-use super::lockers::{GUARDED, LOCK, Locker};
+use super::lockers::{GUARDED_KEY, LOCK_KEY, Locker};
 use super::member::Found;
 use super::options::{MILLISECOND, SECOND};
 use super::world::{Event, World};
@@ -33,14 +33,14 @@ pub(crate) struct Clients {
     /// In-flight commands that a leader rejected and that wait to be proposed again.
     parked: BTreeSet<u64>,
     /// The last mod revision of each key that any client has seen.
-    changed: BTreeMap<Vec<u8>, i64>,
+    mod_revisions: BTreeMap<Vec<u8>, i64>,
     /// Leases that were granted.
     leases: Vec<i64>,
     pub(crate) holders: BTreeMap<u64, Holder>,
     pub(crate) lockers: BTreeMap<u64, Locker>,
     encoder: Encoder,
     pub(crate) stopped: bool,
-    newest: i64,
+    newest_revision: i64,
 }
 
 impl World {
@@ -154,7 +154,7 @@ impl World {
             },
             66..75 => Kind::Delete { key },
             75..88 => {
-                let expected = self.clients.changed.get(&key).copied().unwrap_or(0);
+                let expected = self.clients.mod_revisions.get(&key).copied().unwrap_or(0);
                 let lease = 0;
                 Kind::Swap {
                     key,
@@ -175,7 +175,7 @@ impl World {
             }
             91..98 => Kind::Put { key, lease: 0 },
             _ => Kind::Compact {
-                revision: (self.clients.newest - 20).max(1),
+                revision: (self.clients.newest_revision - 20).max(1),
             },
         }
     }
@@ -199,8 +199,9 @@ impl World {
             return Ok(());
         }
         let open = &self.clients.open;
-        let is_here = |number: &&u64| open.get(number).is_some_and(|(_, member, _)| *member == id);
-        let parked = self.clients.parked.iter().filter(is_here);
+        let is_for_member =
+            |number: &&u64| open.get(number).is_some_and(|(_, member, _)| *member == id);
+        let parked = self.clients.parked.iter().filter(is_for_member);
         for number in parked.copied().collect::<Vec<_>>() {
             let kind = self.clients.requests[number as usize - 1].kind.clone();
             if self.submit(id, number, &kind)? {
@@ -345,8 +346,8 @@ impl Clients {
         else {
             return;
         };
-        self.newest = self.newest.max(*revision);
-        let changed = match response {
+        self.newest_revision = self.newest_revision.max(*revision);
+        let mod_revision = match response {
             Response::Saw { found, .. } => found.as_ref().map_or(0, |found| found.mod_revision),
             _ if matches!(kind, Kind::Delete { .. }) => 0,
             _ => *revision,
@@ -363,14 +364,14 @@ impl Clients {
             Kind::PutTwo {
                 first: key, second, ..
             } => {
-                self.changed.insert(key, changed);
-                self.changed.insert(second, changed);
+                self.mod_revisions.insert(key, mod_revision);
+                self.mod_revisions.insert(second, mod_revision);
             }
             Kind::Read { key }
             | Kind::Put { key, .. }
             | Kind::Delete { key }
             | Kind::Swap { key, .. } => {
-                self.changed.insert(key, changed);
+                self.mod_revisions.insert(key, mod_revision);
             }
         }
     }
@@ -479,7 +480,7 @@ fn encode(
             expected,
             lease,
         } => put_if(key, *expected, put(key, *lease)),
-        Kind::Fenced { lock } => put_if(LOCK, *lock, put(GUARDED, 0)),
+        Kind::Fenced { lock } => put_if(LOCK_KEY, *lock, put(GUARDED_KEY, 0)),
         Kind::Grant { seconds } => Body::LeaseGrant(LeaseGrant {
             id: request.sequence.cast_signed(),
             ttl: *seconds,

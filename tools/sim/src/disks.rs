@@ -123,7 +123,7 @@ impl World {
 
     /// Handles a member that stopped by itself or failed to start. That is acceptable only after a disk fault. A full disk may
     /// prevent a start, but must not stop a running member.
-    pub(crate) fn stopped(&mut self, id: MemberId, why: &str) -> SimResult {
+    pub(crate) fn stopped(&mut self, id: MemberId, reason: &str) -> SimResult {
         let (is_corrupt, is_full, has_failed) = {
             let disk_faults = &self.members[&id].disk_faults;
             (
@@ -151,7 +151,7 @@ impl World {
             self.retire_corrupt_member(id);
             return Ok(());
         }
-        Err(finding!("member {id} stopped unexpectedly: {why}"))
+        Err(finding!("member {id} stopped unexpectedly: {reason}"))
     }
 
     /// Permanently stops a member whose disk is corrupt.

@@ -241,12 +241,15 @@ impl World {
     /// Sometimes crashes or isolates a new leader just as its first append responses arrive.
     pub(crate) fn maybe_fail_early(&mut self, id: MemberId) {
         let span = 4 * (self.options.network.delay + self.options.max_fsync_latency);
-        let is_new = self.elected.get(&id).is_some_and(|at| self.now < at + span);
+        let is_new = self
+            .elected_at
+            .get(&id)
+            .is_some_and(|at| self.now < at + span);
         if is_new
             && !self.faults_stopped
             && self.random.chance(self.options.faults.fail_early_permille)
         {
-            self.elected.remove(&id);
+            self.elected_at.remove(&id);
             self.summary.count("leaders that failed early");
             if self.random.chance(500) {
                 // Isolate the leader, so that no other member learns what the response has committed.

@@ -250,7 +250,7 @@ fn check_response(request: &Request, log: &History) -> SimResult {
                 }
             }
             if let Kind::Swap { expected, .. } = &request.kind {
-                let before = present(log, key, revision - 1).map_or(0, |(at, _)| at);
+                let before = value_at(log, key, revision - 1).map_or(0, |(at, _)| at);
                 if before != *expected {
                     return Err(finding!(
                         "{request:?} succeeded although the mod revision was {before}"
@@ -265,7 +265,7 @@ fn check_response(request: &Request, log: &History) -> SimResult {
             | Kind::Swap { key, .. },
             Response::Saw { revision, found },
         ) => {
-            let stored = present(log, key, *revision).map(|(mod_revision, value)| Found {
+            let stored = value_at(log, key, *revision).map(|(mod_revision, value)| Found {
                 value: value.to_vec(),
                 mod_revision,
             });
@@ -287,7 +287,7 @@ fn check_response(request: &Request, log: &History) -> SimResult {
 }
 
 /// The mod revision and value of a key at a revision.
-fn present<'a>(log: &'a History, key: &[u8], revision: i64) -> Option<(i64, &'a [u8])> {
+fn value_at<'a>(log: &'a History, key: &[u8], revision: i64) -> Option<(i64, &'a [u8])> {
     let (at, change) = log.last_change(key, revision)?;
     Some((at, change.value.as_deref()?))
 }

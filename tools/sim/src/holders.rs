@@ -56,18 +56,18 @@ impl Holder {
         response: &Response,
         random: &mut Random,
     ) -> u64 {
-        let soon = random.between(MILLISECOND, 50 * MILLISECOND);
+        let short_delay = random.between(MILLISECOND, 50 * MILLISECOND);
         match (self.phase, response) {
             (Phase::Granting, Response::Done { .. }) => {
                 self.lease = number.cast_signed();
                 self.phase = Phase::Attaching;
-                soon
+                short_delay
             }
-            (Phase::Granting, _) => soon,
+            (Phase::Granting, _) => short_delay,
             // Without a response, the key may still have been attached.
             (Phase::Attaching, Response::Wrote { .. } | Response::Unknown) => {
                 self.phase = Phase::Holding(random.between(1, 20));
-                soon
+                short_delay
             }
             (
                 Phase::Holding(_),
@@ -75,7 +75,7 @@ impl Holder {
             )
             | (Phase::Attaching, _) => {
                 self.start_over(random);
-                soon
+                short_delay
             }
             (Phase::Holding(0), _) => {
                 let until_expired = self.seconds * 2 * SECOND;

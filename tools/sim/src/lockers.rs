@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 pub(crate) const FIRST_LOCKER: u64 = 2000;
 
 /// The lock's key, and the key that it guards.
-pub(crate) const LOCK: &[u8] = b"lock";
-pub(crate) const GUARDED: &[u8] = b"guarded";
+pub(crate) const LOCK_KEY: &[u8] = b"lock";
+pub(crate) const GUARDED_KEY: &[u8] = b"guarded";
 
-const SECONDS: i64 = 2;
+const LEASE_TTL_SECONDS: i64 = 2;
 
 /// The state of one competing client.
 #[derive(Clone, Debug, Default)]
@@ -42,9 +42,11 @@ impl Locker {
     pub(crate) fn next_request(&self, random: &mut Random) -> Kind {
         let lease = self.lease;
         match self.phase {
-            Phase::Granting => Kind::Grant { seconds: SECONDS },
+            Phase::Granting => Kind::Grant {
+                seconds: LEASE_TTL_SECONDS,
+            },
             Phase::Waiting => Kind::Swap {
-                key: LOCK.to_vec(),
+                key: LOCK_KEY.to_vec(),
                 expected: 0,
                 lease,
             },
@@ -98,7 +100,8 @@ pub(crate) fn check(requests: &[Request], log: &History) -> SimResult<u64> {
         fenced.insert(request.value(), lock);
         if let Response::Wrote { revision } = request.response {
             let value = Some(request.value());
-            let matches_write = |change: &Change| change.key == GUARDED && change.value == value;
+            let matches_write =
+                |change: &Change| change.key == GUARDED_KEY && change.value == value;
             let record = log.at(revision);
             if !record.is_some_and(|record| record.changes.iter().any(matches_write)) {
                 return Err(finding!(
@@ -111,12 +114,14 @@ pub(crate) fn check(requests: &[Request], log: &History) -> SimResult<u64> {
     for (revision, record) in log.iter() {
         for change in &record.changes {
             let value = change.value.as_ref();
-            if change.key == GUARDED && value.and_then(|value| fenced.get(value)) != Some(&holder) {
+            if change.key == GUARDED_KEY
+                && value.and_then(|value| fenced.get(value)) != Some(&holder)
+            {
                 return Err(finding!(
                     "{change:?} was written at {revision} while the lock acquired at {holder} was held"
                 ));
             }
-            if change.key == LOCK {
+            if change.key == LOCK_KEY {
                 if value.is_some() && holder != 0 {
                     return Err(finding!(
                         "the lock was acquired at {revision} while still held since {holder}"

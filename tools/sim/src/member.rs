@@ -155,7 +155,7 @@ impl DiskFaults {
 }
 
 /// The state of a running member.
-pub(crate) struct Running {
+pub(crate) struct RunningMember {
     pub(crate) node: Node<SimulatedDisk>,
     pub(crate) space: Arc<PageSpace>,
     pub(crate) reader: Reader,
@@ -169,12 +169,12 @@ pub(crate) struct Member {
     pub(crate) id: MemberId,
     pub(crate) device: SimulatedDevice,
     pub(crate) disk_faults: Rc<DiskFaults>,
-    pub(crate) running: Option<Running>,
+    pub(crate) running: Option<RunningMember>,
     /// The number of times that the member has started. It identifies events that were meant for an earlier process.
     pub(crate) incarnation: u64,
     pub(crate) paused_until: u64,
-    /// This member's clock runs at `rate` / 1000 of the true speed.
-    pub(crate) rate: u64,
+    /// This member's clock runs at `clock_rate_permille` / 1000 of the true speed.
+    pub(crate) clock_rate_permille: u64,
     /// The clock's initial value.
     clock: u64,
     /// The disk is corrupt, so the member is replaced instead of restarted.
@@ -182,9 +182,9 @@ pub(crate) struct Member {
     /// The member has left the cluster permanently.
     pub(crate) has_left: bool,
     /// The commit index up to which this member's entry terms were compared with those of the other members.
-    pub(crate) checked: u64,
+    pub(crate) checked_index: u64,
     /// Applied index at which the store was last hashed.
-    pub(crate) hashed: u64,
+    pub(crate) hashed_index: u64,
 }
 
 /// The value and mod revision that a read returned.
@@ -222,12 +222,13 @@ impl Member {
             running: None,
             incarnation: 0,
             paused_until: 0,
-            rate: random.between(1000 - options.skew_permille, 1000 + options.skew_permille),
+            clock_rate_permille: random
+                .between(1000 - options.skew_permille, 1000 + options.skew_permille),
             clock: random.between(0, 1000 * SECOND),
             is_lost: false,
             has_left: false,
-            checked: 0,
-            hashed: 0,
+            checked_index: 0,
+            hashed_index: 0,
         }
     }
 
@@ -238,7 +239,7 @@ impl Member {
 
     /// The member's local time in milliseconds.
     pub(crate) fn local_ms(&self, now: u64) -> u64 {
-        (self.clock + now / 1000 * self.rate) / MILLISECOND
+        (self.clock + now / 1000 * self.clock_rate_permille) / MILLISECOND
     }
 
     /// Whether the member has stopped permanently.
@@ -253,8 +254,8 @@ impl Member {
     pub(crate) fn start(&mut self, options: &Options, seed: u64, now: u64) -> Result<(), String> {
         self.device.advance_to(now);
         self.incarnation += 1;
-        self.checked = 0;
-        self.hashed = 0;
+        self.checked_index = 0;
+        self.hashed_index = 0;
         let nonce = self.id << 32 | self.incarnation;
         let max_latency = self.disk_faults.max_latency.get();
         if options.is_quick_to_start {
@@ -267,7 +268,7 @@ impl Member {
         Ok(())
     }
 
-    fn open(&self, options: &Options, seed: u64, nonce: u64) -> Result<Running, String> {
+    fn open(&self, options: &Options, seed: u64, nonce: u64) -> Result<RunningMember, String> {
         let mut disk = self.device.attach();
         let identity = Identity {
             cluster_id: 1,
@@ -314,7 +315,7 @@ impl Member {
         let started = started.map_err(text)?;
         let mut node = started.node;
         node.keep_events(true);
-        Ok(Running {
+        Ok(RunningMember {
             reader: node.reader(),
             node,
             space,
@@ -392,7 +393,7 @@ impl Member {
     }
 }
 
-impl Running {
+impl RunningMember {
     /// Switches to the node's new store if it was replaced.
     pub(crate) fn follow_store(&mut self) {
         if std::mem::take(&mut self.turn.store_replaced) {
@@ -454,7 +455,7 @@ fn refused(refusal: Refusal) -> super::Finding {
 
 fn stopped(error: PageAccessError) -> super::Finding {
     match error {
-        PageAccessError::Damage(damage) => finding!("{CORRUPT_PAGE}: {damage}"),
+        PageAccessError::Damage(corruption) => finding!("{CORRUPT_PAGE}: {corruption}"),
         error => finding!("a read failed: {error}"),
     }
 }

@@ -145,13 +145,13 @@ impl World {
             return Ok(());
         };
         let raft = running.node.consensus();
-        self.checks.committed(raft, member.checked)?;
-        member.checked = raft.commit_index();
+        self.checks.committed(raft, member.checked_index)?;
+        member.checked_index = raft.commit_index();
         let state = running.node.state();
         if running.node.status().applied == state.applied_index {
             self.checks.state(id, state)?;
-            if state.applied_index.is_multiple_of(16) && state.applied_index > member.hashed {
-                member.hashed = state.applied_index;
+            if state.applied_index.is_multiple_of(16) && state.applied_index > member.hashed_index {
+                member.hashed_index = state.applied_index;
                 self.compare_store(id, state.applied_index)?;
             }
         }
@@ -176,7 +176,7 @@ impl World {
         if turn.leadership.take().is_some() {
             if self.checks.leader(raft)? {
                 self.summary.count("leaders");
-                self.elected.insert(id, self.now);
+                self.elected_at.insert(id, self.now);
                 self.maybe_depose(id);
             }
             self.schedule(0, Event::ProposeParked(id));

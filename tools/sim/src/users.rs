@@ -6,11 +6,11 @@ use super::{SimResult, finding};
 use reeve_engine::auth::{Access, AuthState, Permission, ROOT, Secret};
 use reeve_engine::command::{AuthCommand, Header, RequestId};
 
-/// A user who may write only the keys from [`FROM`] up to [`TO`].
+/// A user who may write only the keys from [`GUEST_RANGE_START`] up to [`GUEST_RANGE_END`].
 pub(crate) const GUEST: &[u8] = b"guest";
 const GUEST_ROLE: &[u8] = b"few";
-const FROM: &[u8] = b"key 0";
-const TO: &[u8] = b"key 2";
+const GUEST_RANGE_START: &[u8] = b"key 0";
+const GUEST_RANGE_END: &[u8] = b"key 2";
 
 /// One in this many commands is sent as the guest.
 const GUEST_SHARE: u64 = 4;
@@ -31,8 +31,8 @@ const SETUP: [AuthCommand<'static>; 7] = [
         role: GUEST_ROLE,
         permission: Permission {
             access: Access::ReadWrite,
-            key: FROM,
-            range_end: TO,
+            key: GUEST_RANGE_START,
+            range_end: GUEST_RANGE_END,
         },
     },
     AuthCommand::UserAdd {
@@ -120,7 +120,9 @@ pub(crate) fn check(requests: &[Request]) -> SimResult {
             Kind::Put { key, .. } | Kind::Delete { key } | Kind::Swap { key, .. } => vec![key],
             _ => Vec::new(),
         };
-        let is_permitted = |key: &&Vec<u8>| FROM <= key.as_slice() && key.as_slice() < TO;
+        let is_permitted = |key: &&Vec<u8>| {
+            GUEST_RANGE_START <= key.as_slice() && key.as_slice() < GUEST_RANGE_END
+        };
         let was_done = matches!(
             request.response,
             Response::Wrote { .. } | Response::Saw { .. }

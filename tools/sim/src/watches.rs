@@ -35,7 +35,7 @@ pub(crate) struct Watcher {
     /// The watcher's start revision.
     from: i64,
     /// Half-open ranges of revisions that were compacted before the watcher received them.
-    missed: Vec<(i64, i64)>,
+    compacted_ranges: Vec<(i64, i64)>,
 }
 
 /// Converts a store event to a [`Change`].
@@ -56,7 +56,7 @@ impl Watcher {
             next: 1,
             received: Vec::new(),
             from: 1,
-            missed: Vec::new(),
+            compacted_ranges: Vec::new(),
         }
     }
 
@@ -80,7 +80,7 @@ impl Watcher {
         let mut received = self.received.iter();
         for (revision, record) in log.iter() {
             let is_missed = |(from, to): &(i64, i64)| (*from..*to).contains(&revision);
-            if revision < self.from || self.missed.iter().any(is_missed) {
+            if revision < self.from || self.compacted_ranges.iter().any(is_missed) {
                 continue;
             }
             let changes = record.changes.iter();
@@ -193,7 +193,7 @@ impl World {
             }
             Step::Refused(Refusal::Compacted { compacted }) if watcher.next < compacted => {
                 self.summary.count("watches compacted");
-                watcher.missed.push((watcher.next, compacted));
+                watcher.compacted_ranges.push((watcher.next, compacted));
                 watcher.next = compacted;
             }
             other => return Err(finding!("a catch-up scan ended with {other:?}")),

@@ -90,7 +90,7 @@ pub(crate) struct World {
     /// The revision that each member has published.
     pub(crate) published: BTreeMap<MemberId, i64>,
     /// When each member last became leader.
-    pub(crate) elected: BTreeMap<MemberId, u64>,
+    pub(crate) elected_at: BTreeMap<MemberId, u64>,
     /// Members that an operator has added, and when.
     pub(crate) added_members: Vec<(u64, MemberId)>,
     /// Each membership, by the index of the entry that established it.
@@ -113,7 +113,7 @@ impl World {
             log: History::default(),
             watchers: Vec::new(),
             published: BTreeMap::new(),
-            elected: BTreeMap::new(),
+            elected_at: BTreeMap::new(),
             deferred: BTreeSet::new(),
             added_members: Vec::new(),
             configurations: BTreeMap::new(),
@@ -291,13 +291,13 @@ impl World {
         if member.running.is_some() || member.is_gone() {
             return Ok(());
         }
-        if let Err(why) = member.start(&self.options, seed, now) {
+        if let Err(reason) = member.start(&self.options, seed, now) {
             if member.disk_faults.is_full(now) {
                 self.summary.count("failed starts on a full disk");
                 self.schedule(SECOND, Event::Restart(id));
                 return Ok(());
             }
-            return self.stopped(id, &why);
+            return self.stopped(id, &reason);
         }
         self.published.insert(
             id,
@@ -321,7 +321,7 @@ impl World {
         let Some(member) = self.members.get_mut(&id) else {
             return Ok(());
         };
-        let interval = TICK * 1000 / member.rate;
+        let interval = TICK * 1000 / member.clock_rate_permille;
         if member.is_active(now)
             && let Some(running) = &mut member.running
         {
@@ -351,10 +351,10 @@ impl World {
             let loaded = fetch.space.load_pages(&fetch.faults);
             // Ignore pages that were requested from a store that has since been replaced.
             let is_current = Arc::ptr_eq(&fetch.space, &running.space);
-            if let Err(damage) = loaded
+            if let Err(corruption) = loaded
                 && is_current
             {
-                return self.stopped(id, &format!("{CORRUPT_PAGE}: {damage}"));
+                return self.stopped(id, &format!("{CORRUPT_PAGE}: {corruption}"));
             }
             match (is_current, fetch.is_background) {
                 (false, _) => {}
@@ -424,8 +424,9 @@ impl World {
         // is retried only after this timeout, and the recipient sends no responses for the entries that the snapshot covers. A
         // learner may also need this long to catch up if messages are small and many are lost.
         let timeout = self.options.snapshots.patience_ticks * TICK;
-        let settled = self.options.fault_phase + 5 * SECOND + timeout;
-        let late = |request: &&history::Request| request.sent_at > settled && !request.was_behind;
+        let recovered_by = self.options.fault_phase + 5 * SECOND + timeout;
+        let late =
+            |request: &&history::Request| request.sent_at > recovered_by && !request.was_behind;
         let requests = self.clients.requests.iter().filter(late);
         let unanswered: Vec<_> = requests.filter(|request| request.ended.is_none()).collect();
         let traffic = &self.options.traffic;

@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// # Errors
 /// [`NodeError`].
 pub(crate) fn force_new_cluster(
-    own: MemberId,
+    own_id: MemberId,
     table: &MemberTable,
     recovered: &mut Recovered,
     wal: &mut Wal,
@@ -24,16 +24,16 @@ pub(crate) fn force_new_cluster(
     let configuration = &recovered.configuration;
     let mut others: BTreeSet<MemberId> = configuration.members().collect();
     others.extend(table.members.keys());
-    let mut is_learner = configuration.is_learner(own);
-    each_change(wal, disk, recovered.applied + 1, |change| {
+    let mut is_learner = configuration.is_learner(own_id);
+    for_each_change(wal, disk, recovered.applied + 1, |change| {
         others.insert(change.member);
-        is_learner |= change.member == own && change.kind == ChangeKind::AddLearner;
+        is_learner |= change.member == own_id && change.kind == ChangeKind::AddLearner;
     })?;
-    others.remove(&own);
+    others.remove(&own_id);
     if others.is_empty() {
         return Ok(());
     }
-    let promotion = is_learner.then_some((own, MemberAction::Promote));
+    let promotion = is_learner.then_some((own_id, MemberAction::Promote));
     let removals = others.into_iter().map(|id| (id, MemberAction::Remove));
     let term = recovered.hard_state.term + 1;
     let mut index = wal.last_index();
@@ -60,30 +60,30 @@ pub(crate) fn force_new_cluster(
         }
     }
     recovered.hard_state.term = term;
-    recovered.hard_state.vote = Some(own);
+    recovered.hard_state.vote = Some(own_id);
     recovered.hard_state.commit = index;
     wal.append(Record::HardState(HardState {
         term,
-        vote: own,
+        vote: own_id,
         commit: index,
     }))?;
     Ok(())
 }
 
-/// The peers of `own` in the latest configuration in the Raft log, committed or not. They may have entries that this member
+/// The peers of `own_id` in the latest configuration in the Raft log, committed or not. They may have entries that this member
 /// missed. `table` is the membership at index `applied`.
 ///
 /// # Errors
 /// [`NodeError`].
 pub fn last_known_others(
-    own: MemberId,
+    own_id: MemberId,
     mut table: MemberTable,
     applied: u64,
     wal: &mut Wal,
     disk: &mut impl Disk,
 ) -> Result<Vec<MemberRecord>, NodeError> {
     let members = &mut table.members;
-    each_change(wal, disk, applied + 1, |change| {
+    for_each_change(wal, disk, applied + 1, |change| {
         // An invalid change is rejected when it is applied.
         let Ok(change) = MemberChange::from_configuration_change(change) else {
             return;
@@ -103,12 +103,12 @@ pub fn last_known_others(
             MemberAction::Promote => {}
         }
     })?;
-    members.remove(&own);
+    members.remove(&own_id);
     Ok(table.members.into_values().collect())
 }
 
 /// Calls `visit` for each membership change in the WAL from index `first` on.
-fn each_change(
+fn for_each_change(
     wal: &mut Wal,
     disk: &mut dyn Disk,
     first: u64,

@@ -197,8 +197,8 @@ mod tests {
             let entry = change.to_configuration_change();
             let data = entry.to_bytes();
             assert_eq!(ConfigurationChange::from_bytes(&data).unwrap(), entry);
-            let back = MemberChange::from_configuration_change(&entry);
-            assert_eq!(back, Ok(change));
+            let decoded = MemberChange::from_configuration_change(&entry);
+            assert_eq!(decoded, Ok(change));
             assert!(is_readable(&data));
         }
     }

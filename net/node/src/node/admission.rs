@@ -82,7 +82,7 @@ pub(super) struct Admission {
     /// Since the last tick, a command was deferred until a checkpoint frees pages.
     awaits_checkpoint: bool,
     /// Forwarded groups that wait for space.
-    held: Vec<Message>,
+    held_groups: Vec<Message>,
     /// The sender of a forwarded group that did not fit. A member with a full disk forwards no command that grows the store, so the
     /// sender has more space than this member.
     transfer_target: Option<MemberId>,
@@ -262,9 +262,9 @@ impl<D: Disk> Node<D> {
             None => Demand::default(),
             Some((_, Ok(demand))) => demand,
             Some((_, Err(ProposalRefusal::AwaitsRoom)))
-                if self.admission.held.len() < MAX_HELD_GROUPS =>
+                if self.admission.held_groups.len() < MAX_HELD_GROUPS =>
             {
-                self.admission.held.push(message);
+                self.admission.held_groups.push(message);
                 return Ok(());
             }
             Some((id, Err(refusal))) => {
@@ -287,7 +287,7 @@ impl<D: Disk> Node<D> {
     /// Rejects the forwarded groups that still wait after a heartbeat interval. Their senders retry for as long as a client waits.
     pub(super) fn tick_admission(&mut self) {
         self.admission.tick();
-        for message in std::mem::take(&mut self.admission.held) {
+        for message in std::mem::take(&mut self.admission.held_groups) {
             if let Body::Propose { id, .. } = message.body {
                 self.raft.refuse(message.from, id);
             }
@@ -296,7 +296,7 @@ impl<D: Disk> Node<D> {
 
     /// Retries the forwarded groups that wait for space.
     pub(super) fn retry_held_groups(&mut self) {
-        for message in std::mem::take(&mut self.admission.held) {
+        for message in std::mem::take(&mut self.admission.held_groups) {
             // An error has no effect here and is the sender's fault.
             let _ = self.admit_group(message);
         }
@@ -371,7 +371,7 @@ impl<D: Disk> Node<D> {
 
     /// The number of free pages above which an entry starts without a space estimate. As long as no allocation has failed, the file
     /// is assumed to grow in time; afterwards, every entry is estimated.
-    pub(super) fn ample_pages(&self) -> u64 {
+    pub(super) fn estimate_threshold_pages(&self) -> u64 {
         if self.store.was_refused_space() {
             u64::MAX
         } else {
@@ -430,7 +430,7 @@ impl<D: Disk> Node<D> {
         self.admission.has_reserved_runs = false;
         if std::mem::take(&mut self.admission.awaits_earlier_proposals) {
             turn.room_settled = true;
-            turn.work_left |= !self.admission.held.is_empty();
+            turn.work_left |= !self.admission.held_groups.is_empty();
         }
     }
 

@@ -27,17 +27,17 @@ const RESPONSE_BYTES: usize = 17;
 #[derive(Debug, Default)]
 pub(super) struct AuthConfirmations {
     /// Confirmations that wait for their read index.
-    requested: BTreeSet<ReadId>,
+    awaiting_read_index: BTreeSet<ReadId>,
     /// Confirmations that have their read index.
-    waiting: WaitingReads,
+    awaiting_apply: WaitingReads,
     /// The lowest read index that a confirmation was waiting for at the previous tick.
-    waited_for: Option<u64>,
-    /// A confirmation has been waiting for `waited_for` to be applied for a whole tick.
+    lowest_index_at_last_tick: Option<u64>,
+    /// A confirmation has been waiting for `lowest_index_at_last_tick` to be applied for a whole tick.
     is_stalled: bool,
     /// The auth state that readers currently see.
     published: AuthState,
     /// The highest applied index that a leader has reported, with its auth state.
-    reported: Option<(u64, AuthState)>,
+    leader_report: Option<(u64, AuthState)>,
     /// Members that wait for a response.
     requesters: BTreeSet<MemberId>,
 }
@@ -45,17 +45,18 @@ pub(super) struct AuthConfirmations {
 impl AuthConfirmations {
     /// Moves the confirmations out of `reads`, which have just received their read index.
     pub(super) fn take_from(&mut self, reads: &mut Vec<ReadReady>) {
-        if !self.requested.is_empty() {
-            let own = reads.extract_if(.., |read| self.requested.remove(&read.id));
-            self.waiting.await_index(own);
+        if !self.awaiting_read_index.is_empty() {
+            let confirmation_reads =
+                reads.extract_if(.., |read| self.awaiting_read_index.remove(&read.id));
+            self.awaiting_apply.await_index(confirmation_reads);
         }
     }
 
     /// Detects, once per heartbeat interval, whether applying has stalled.
     pub(super) fn tick(&mut self) {
-        let index = self.waiting.first_index();
-        self.is_stalled = index.is_some() && index == self.waited_for;
-        self.waited_for = index;
+        let index = self.awaiting_apply.first_index();
+        self.is_stalled = index.is_some() && index == self.lowest_index_at_last_tick;
+        self.lowest_index_at_last_tick = index;
     }
 }
 
@@ -67,7 +68,7 @@ impl<D: Disk> Node<D> {
     /// Too many reads are already pending.
     pub fn confirm_auth_state(&mut self, id: ReadId) -> Result<(), ReadError> {
         self.raft.read_index(id)?;
-        self.auth_confirmations.requested.insert(id);
+        self.auth_confirmations.awaiting_read_index.insert(id);
         Ok(())
     }
 
@@ -75,7 +76,7 @@ impl<D: Disk> Node<D> {
     #[must_use]
     pub fn is_auth_state_outdated(&self) -> bool {
         let confirmations = &self.auth_confirmations;
-        confirmations.reported.is_some_and(|(index, state)| {
+        confirmations.leader_report.is_some_and(|(index, state)| {
             index > self.raft.applied_index() && state != confirmations.published
         })
     }
@@ -87,12 +88,14 @@ impl<D: Disk> Node<D> {
         if !self.pipeline.is_dirty() {
             confirmations.published = applier.auth();
         }
-        let confirmed = match confirmations.reported {
+        let confirmed = match confirmations.leader_report {
             Some((index, state)) if state == confirmations.published => index,
             _ => 0,
         };
         let confirmed = confirmed.max(self.raft.applied_index());
-        confirmations.waiting.take_ready(confirmed, &mut turn.reads);
+        confirmations
+            .awaiting_apply
+            .take_ready(confirmed, &mut turn.reads);
         let mut send = |to, kind, body: &[u8]| {
             let (bulk, bytes) = (false, encode_node_message(kind, body));
             turn.parcels.push(NodeMessage { to, bulk, bytes });
@@ -122,9 +125,9 @@ impl<D: Disk> Node<D> {
         body: &[u8],
     ) -> Result<(), NodeMessageError> {
         let (index, state) = decode_response(body)?;
-        let reported = &mut self.auth_confirmations.reported;
-        if reported.is_none_or(|(known, _)| known < index) {
-            *reported = Some((index, state));
+        let leader_report = &mut self.auth_confirmations.leader_report;
+        if leader_report.is_none_or(|(known, _)| known < index) {
+            *leader_report = Some((index, state));
         }
         Ok(())
     }

@@ -34,10 +34,10 @@ pub(crate) struct CompactionSchedule {
     /// The sampled revisions, oldest first.
     samples: VecDeque<i64>,
     /// The revision and time of the last compaction. Before the first compaction, the time is that of the first sample.
-    last: (i64, u64),
+    last_compaction: (i64, u64),
     has_compacted: bool,
     /// The revision and time of a proposed compaction that is not applied yet.
-    proposed: Option<(i64, u64)>,
+    pending_compaction: Option<(i64, u64)>,
 }
 
 /// The current and the compacted revision.
@@ -57,9 +57,9 @@ impl CompactionSchedule {
             mode,
             next_sample_ms: None,
             samples: VecDeque::new(),
-            last: (0, 0),
+            last_compaction: (0, 0),
             has_compacted: false,
-            proposed: None,
+            pending_compaction: None,
         }
     }
 
@@ -80,7 +80,7 @@ impl CompactionSchedule {
         match self.next_sample_ms {
             Some(due) if now_ms < due => return None,
             Some(_) => {}
-            None => self.last.1 = now_ms,
+            None => self.last_compaction.1 = now_ms,
         }
         let is_first = self.next_sample_ms.is_none();
         self.next_sample_ms = Some(now_ms.saturating_add(sample_interval));
@@ -93,7 +93,7 @@ impl CompactionSchedule {
                 } else {
                     milliseconds(age)
                 };
-                let is_due = now_ms.saturating_sub(self.last.1) >= wait;
+                let is_due = now_ms.saturating_sub(self.last_compaction.1) >= wait;
                 self.samples.front().copied().filter(|_| is_due)
             }
             AutoCompaction::Revision(kept) => {
@@ -108,20 +108,20 @@ impl CompactionSchedule {
                 self.samples.pop_front();
             }
         }
-        let target =
-            target.filter(|revision| leads && *revision > 0 && *revision != self.last.0)?;
+        let target = target
+            .filter(|revision| leads && *revision > 0 && *revision != self.last_compaction.0)?;
         if target <= revisions.compacted {
             // A client or an earlier leader has already compacted this revision.
-            self.done(target, now_ms);
+            self.record_compaction(target, now_ms);
             return None;
         }
         Some(target)
     }
 
-    fn done(&mut self, revision: i64, now_ms: u64) {
-        self.last = (revision, now_ms);
+    fn record_compaction(&mut self, revision: i64, now_ms: u64) {
+        self.last_compaction = (revision, now_ms);
         self.has_compacted = true;
-        self.proposed = None;
+        self.pending_compaction = None;
     }
 }
 
@@ -140,23 +140,23 @@ impl<D: Disk> Node<D> {
             AutoCompaction::Periodic(_) => "periodic",
             AutoCompaction::Revision(_) => "revision",
         };
-        if let Some((revision, begun_ms)) = schedule.proposed
+        if let Some((revision, begun_ms)) = schedule.pending_compaction
             && revision <= revisions.compacted
         {
-            schedule.done(revision, now_ms);
-            let took = now_ms.saturating_sub(begun_ms);
+            schedule.record_compaction(revision, now_ms);
+            let took_ms = now_ms.saturating_sub(begun_ms);
             turn.reports.push(format!(
-                "completed auto {mode_name} compaction at revision {revision} after {took} ms"
+                "completed auto {mode_name} compaction at revision {revision} after {took_ms} ms"
             ));
         }
         let leads = self.raft.is_leader();
         if !leads {
-            schedule.proposed = None;
+            schedule.pending_compaction = None;
         }
         let Some(revision) = schedule.sample(now_ms, revisions, leads) else {
             return;
         };
-        if let Some((revision, _)) = schedule.proposed.take() {
+        if let Some((revision, _)) = schedule.pending_compaction.take() {
             turn.notices.push(format!(
                 "{AUTO_COMPACTION_FAILED} {mode_name} compaction at revision {revision}; trying again"
             ));
@@ -173,7 +173,7 @@ impl<D: Disk> Node<D> {
         };
         // A rejected proposal is retried at the next sample.
         let _ = self.raft.propose(command);
-        schedule.proposed = Some((revision, now_ms));
+        schedule.pending_compaction = Some((revision, now_ms));
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
             };
             if let Some(revision) = schedule.sample(now_ms, revisions, leads(minute)) {
                 compacted = revision;
-                schedule.done(revision, now_ms);
+                schedule.record_compaction(revision, now_ms);
                 all.push((minute, revision));
             }
         }
@@ -224,10 +224,10 @@ mod tests {
 
     #[test]
     fn a_new_leader_continues_the_schedule() {
-        let ten = AutoCompaction::Periodic(Duration::from_secs(600));
-        let never = compactions(ten, 100, |_| false);
+        let ten_minutes = AutoCompaction::Periodic(Duration::from_secs(600));
+        let never = compactions(ten_minutes, 100, |_| false);
         assert_eq!(never, []);
-        let later = compactions(ten, 36, |minute| minute >= 25);
+        let later = compactions(ten_minutes, 36, |minute| minute >= 25);
         assert_eq!(later, [(25, 15), (35, 25)]);
     }
 

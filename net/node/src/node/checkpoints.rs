@@ -30,7 +30,7 @@ const TOKEN_JOB: u64 = TOKEN_TAG << 56 | 1;
 const TOKEN_RESIZE: u64 = TOKEN_TAG << 56 | 2;
 
 /// The number of written pages whose memory the store releases per turn after a write-out has finished.
-const IMAGES_PER_TURN: usize = 1024;
+const PAGES_RELEASED_PER_TURN: usize = 1024;
 
 /// Delay before an operation is retried on a full disk.
 const RETRY_MS: u64 = 1000;
@@ -85,16 +85,16 @@ pub(crate) struct Checkpoints {
     /// The most recently started checkpoint is identical to its predecessor, so a further checkpoint would free no pages.
     matches_previous: bool,
     /// The WAL's statistics when the last checkpoint started.
-    wal_at_last: Statistics,
+    wal_at_last_checkpoint: Statistics,
     /// Bytes replayed at startup; reset when a checkpoint that contains them starts. They count as WAL growth, because otherwise a
     /// member that is killed repeatedly would have a longer replay each time.
     replayed_bytes: u64,
     /// The time since which a due checkpoint has been blocked because the applied index is ahead of this member's durable WAL.
-    ahead_since_ms: Option<u64>,
+    wal_lag_since_ms: Option<u64>,
     /// The last index of the WAL, and when it was appended.
-    quiet_since: (u64, u64),
+    last_wal_append: (u64, u64),
     /// Whether the member was idle at the last check.
-    was_quiet: bool,
+    was_member_idle: bool,
     /// The applied index when a write-out last interrupted an entry's page loads.
     interrupted_index: Option<u64>,
 }
@@ -111,11 +111,11 @@ impl Checkpoints {
             has_resize_finished: false,
             wal_retry_ms: 0,
             matches_previous: false,
-            wal_at_last: Statistics::default(),
+            wal_at_last_checkpoint: Statistics::default(),
             replayed_bytes,
-            ahead_since_ms: None,
-            quiet_since: (0, 0),
-            was_quiet: false,
+            wal_lag_since_ms: None,
+            last_wal_append: (0, 0),
+            was_member_idle: false,
             interrupted_index: None,
         }
     }
@@ -151,13 +151,13 @@ impl Checkpoints {
     }
 
     /// Whether no resize is in flight or pending.
-    pub(crate) fn is_length_settled(&self) -> bool {
+    pub(crate) fn is_resize_idle(&self) -> bool {
         !self.is_changing_length() && !matches!(self.file_space, FileSpace::ShrinkPending(..))
     }
 
     /// Schedules the truncation of the file from `current` to `length` bytes.
     pub(crate) fn schedule_truncation(&mut self, current: u64, length: u64) {
-        assert!(self.is_length_settled(), "a resize is already in progress");
+        assert!(self.is_resize_idle(), "a resize is already in progress");
         self.file_space = FileSpace::ShrinkPending(current, length);
     }
 
@@ -445,8 +445,9 @@ impl<D: Disk> Node<D> {
     }
 
     /// Whether the member is idle: nothing was appended to the WAL for `quiet_ms`.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.checkpoints.was_quiet && self.checkpoints.quiet_since.0 == self.wal.last_index()
+    pub(crate) fn is_member_idle(&self) -> bool {
+        self.checkpoints.was_member_idle
+            && self.checkpoints.last_wal_append.0 == self.wal.last_index()
     }
 
     /// The number of entries applied since the newest checkpoint.
@@ -509,7 +510,7 @@ impl<D: Disk> Node<D> {
             None
         };
         if is_consistent && job.is_some() {
-            self.checkpoints.wal_at_last = self.wal.statistics();
+            self.checkpoints.wal_at_last_checkpoint = self.wal.statistics();
             self.checkpoints.replayed_bytes -= self.replayed_bytes();
             self.checkpoints.matches_previous = matches_previous;
             self.defragmentation.checkpoint_begun();
@@ -557,7 +558,7 @@ impl<D: Disk> Node<D> {
                 turn.work_left = true;
             }
             // Releasing the written pages blocks clients, so it is done in slices.
-            Progress::Finished if !self.store.release_written(job, IMAGES_PER_TURN) => {
+            Progress::Finished if !self.store.release_written(job, PAGES_RELEASED_PER_TURN) => {
                 turn.work_left = true;
             }
             Progress::Finished => {

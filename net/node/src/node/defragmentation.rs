@@ -33,7 +33,7 @@ enum Stage {
         has_moved: bool,
     },
     /// The final truncation is in progress.
-    Cutting,
+    Truncating,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(crate) struct Defragmentation {
     /// The number of pages in multi-page allocations (runs) that the last pass found.
     run_pages: u64,
     /// Bytes of pages moved since the last checkpoint started.
-    unwritten: u64,
+    moved_bytes: u64,
 }
 
 impl Defragmentation {
@@ -53,16 +53,16 @@ impl Defragmentation {
     }
 
     /// Bytes that the running pass has moved since the last checkpoint started; 0 if no pass is running.
-    pub(crate) fn unwritten(&self) -> u64 {
+    pub(crate) fn moved_bytes(&self) -> u64 {
         match self.stage {
-            Stage::Moving(_) => self.unwritten,
+            Stage::Moving(_) => self.moved_bytes,
             _ => 0,
         }
     }
 
     /// Records the start of a checkpoint.
     pub(crate) fn checkpoint_begun(&mut self) {
-        self.unwritten = 0;
+        self.moved_bytes = 0;
         if let Stage::AwaitingCheckpoints {
             checkpoint_started, ..
         } = &mut self.stage
@@ -137,7 +137,7 @@ impl<D: Disk> Node<D> {
             }
             Stage::AwaitingCheckpoints {
                 left: 0, has_moved, ..
-            } if self.checkpoints.is_length_settled() && !self.incoming.is_installing() => {
+            } if self.checkpoints.is_resize_idle() && !self.incoming.is_installing() => {
                 if self.store.collect() {
                     turn.work_left = true;
                     return Ok(());
@@ -153,11 +153,11 @@ impl<D: Disk> Node<D> {
                     self.begin_pass();
                     turn.work_left = true;
                 } else {
-                    self.defragmentation.stage = Stage::Cutting;
+                    self.defragmentation.stage = Stage::Truncating;
                 }
                 Ok(())
             }
-            Stage::Cutting if self.checkpoints.is_length_settled() => {
+            Stage::Truncating if self.checkpoints.is_resize_idle() => {
                 self.store.prefer_low_pages(false);
                 self.defragmentation.stage = Stage::Idle;
                 Ok(())
@@ -178,7 +178,7 @@ impl<D: Disk> Node<D> {
         turn.work_left = true;
         let before = self.store.dirty_bytes();
         let step = task.step(&mut self.store, pages);
-        self.defragmentation.unwritten += self.store.dirty_bytes().saturating_sub(before);
+        self.defragmentation.moved_bytes += self.store.dirty_bytes().saturating_sub(before);
         match step {
             Ok(None) => {}
             Ok(Some(moved)) => {

@@ -39,7 +39,7 @@ impl<D: Disk> Node<D> {
             }
             if let Some(leadership) = self.output.leadership {
                 self.follow_leadership(leadership, now_ms);
-                turn.work_left |= self.lease_requests.are_due();
+                turn.work_left |= self.lease_requests.has_unsent();
                 turn.leadership = Some(leadership);
             }
         }

@@ -22,11 +22,11 @@ pub(crate) struct Housekeeping {
     /// Dead rows that are expensive to remove were left for a full sweep.
     has_dead_rows: bool,
     /// A physical compaction or a defragmentation is waiting for a full sweep.
-    is_awaited: bool,
+    is_sweep_awaited: bool,
     /// The target revision of the awaited sweep. It is fixed, so that later compactions do not restart the sweep.
     awaited_revision: Option<i64>,
     /// Another waiter arrived after the target was fixed and needs a further sweep.
-    is_awaited_again: bool,
+    needs_another_sweep: bool,
     /// The number of awaited sweeps that have finished.
     awaited_sweeps: u64,
     /// The last step ran out of space.
@@ -57,9 +57,9 @@ impl Housekeeping {
                 compacted
             },
             has_dead_rows,
-            is_awaited: false,
+            is_sweep_awaited: false,
             awaited_revision: None,
-            is_awaited_again: false,
+            needs_another_sweep: false,
             awaited_sweeps: 0,
             lacks_space: false,
             swept_bytes: 0,
@@ -79,14 +79,14 @@ pub(crate) struct AwaitedSweep(u64);
 impl Housekeeping {
     /// Requests a full sweep of all compactions applied so far.
     pub(crate) fn await_all(&mut self) -> AwaitedSweep {
-        self.is_awaited = true;
-        self.is_awaited_again = self.awaited_revision.is_some();
-        AwaitedSweep(self.awaited_sweeps + u64::from(self.is_awaited_again))
+        self.is_sweep_awaited = true;
+        self.needs_another_sweep = self.awaited_revision.is_some();
+        AwaitedSweep(self.awaited_sweeps + u64::from(self.needs_another_sweep))
     }
 
     /// The target revision of the current sweep, given the store's compacted revision.
     fn target(&mut self, compacted: i64) -> i64 {
-        if self.is_awaited {
+        if self.is_sweep_awaited {
             *self.awaited_revision.get_or_insert(compacted)
         } else {
             compacted
@@ -96,14 +96,14 @@ impl Housekeeping {
     fn finish(&mut self, target: i64, has_dead_rows: bool) {
         self.compaction = None;
         (self.compacted, self.has_dead_rows) = (target, has_dead_rows);
-        self.awaited_sweeps += u64::from(self.is_awaited);
-        self.is_awaited = std::mem::take(&mut self.is_awaited_again);
+        self.awaited_sweeps += u64::from(self.is_sweep_awaited);
+        self.is_sweep_awaited = std::mem::take(&mut self.needs_another_sweep);
         self.awaited_revision = None;
     }
 
     /// Whether `sweep` is unfinished and able to make progress.
     pub(crate) fn is_under_way(&self, sweep: AwaitedSweep) -> bool {
-        self.is_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_space
+        self.is_sweep_awaited && self.awaited_sweeps <= sweep.0 && !self.lacks_space
     }
 
     /// Whether no sweep is running.
@@ -156,8 +156,8 @@ impl<D: Disk> Node<D> {
     /// Runs one bounded step of the sweep, if background work may run.
     pub(crate) fn housekeep(&mut self, turn: &mut Turn) -> Result<(), NodeError> {
         let compacted = self.pipeline.applier().state().compacted;
-        let wants_full_sweep = self.housekeeping.is_awaited || self.housekeeping.saves_space;
-        let sweep_mode = if wants_full_sweep || self.is_quiet() || self.is_disk_full {
+        let wants_full_sweep = self.housekeeping.is_sweep_awaited || self.housekeeping.saves_space;
+        let sweep_mode = if wants_full_sweep || self.is_member_idle() || self.is_disk_full {
             SweepMode::Everything
         } else {
             SweepMode::Worthwhile
@@ -174,7 +174,7 @@ impl<D: Disk> Node<D> {
         }
         let target = self.housekeeping.target(compacted);
         let Some(task) = &mut self.housekeeping.compaction else {
-            self.housekeeping.is_awaited = false;
+            self.housekeeping.is_sweep_awaited = false;
             self.housekeeping.awaited_revision = None;
             return Ok(());
         };
@@ -197,7 +197,7 @@ impl<D: Disk> Node<D> {
             Ok(Step::Yield) => turn.work_left = true,
             Ok(Step::Done(has_dead_rows)) => {
                 self.housekeeping.finish(target, has_dead_rows);
-                turn.work_left |= target < compacted || self.housekeeping.is_awaited;
+                turn.work_left |= target < compacted || self.housekeeping.is_sweep_awaited;
             }
             Ok(Step::Refused(_)) => unreachable!("the store rejected a compaction sweep"),
             Err(PageAccessError::NeedPages(faults)) => self.wait_in_background(faults, turn),

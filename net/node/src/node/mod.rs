@@ -72,7 +72,7 @@ const APPLY_BUDGET: u32 = 4096;
 const PAGES_PER_RECORD: u64 = 3;
 
 /// Entries applied per turn while free pages are scarce, so that applying does not exhaust the reserve between two checkpoints.
-const ENTRIES_WHEN_SHORT: usize = 64;
+const LOW_SPACE_ENTRIES_PER_TURN: usize = 64;
 
 /// One member of a cluster. See the [crate documentation](crate).
 #[derive(Debug)]
@@ -275,12 +275,12 @@ impl<D: Disk> Node<D> {
         let waiting = self.pipeline.waiting();
         self.exchange(now_ms, turn)?;
         turn.work_left |= self.pipeline.waiting() > waiting;
-        let readable = if self.options.planted.reads_before_applied() {
+        let readable_index = if self.options.planted.reads_before_applied() {
             u64::MAX
         } else {
             self.raft.applied_index()
         };
-        self.reads.take_ready(readable, &mut turn.reads);
+        self.reads.take_ready(readable_index, &mut turn.reads);
         self.end_lease_rounds(now_ms, turn);
         self.advance_auth_confirmations(turn);
         turn.work_left |= self.can_expire_more(now_ms);
@@ -398,11 +398,11 @@ impl<D: Disk> Node<D> {
         let mut limits = Limits {
             budget: Budget::new(self.record_budget()),
             entries: if self.is_short_of_pages() {
-                ENTRIES_WHEN_SHORT
+                LOW_SPACE_ENTRIES_PER_TURN
             } else {
                 usize::MAX
             },
-            ample_pages: self.ample_pages(),
+            estimate_threshold_pages: self.estimate_threshold_pages(),
             // If an entry was waiting for free pages, it now has them or no more can be provided, so it starts regardless.
             force_next: self.admission.take_next_entry_pages() > 0,
             now_ms,

@@ -27,13 +27,13 @@ const SYNC_BYTES: u64 = 1 << 20;
 const CATCH_UP_SLICES: u64 = 64;
 
 /// A WAL group commit of up to this size indicates that few clients are writing.
-const FEW_CLIENTS_BYTES: u64 = 2 * BLOCK_BYTES as u64;
+const FEW_CLIENTS_GROUP_BYTES: u64 = 2 * BLOCK_BYTES as u64;
 
 /// Bytes between fsyncs of the page file when few clients are writing. Such an fsync takes about as long as a WAL fsync.
-const GENTLE_SYNC_BYTES: u64 = 64 << 10;
+const FEW_CLIENTS_SYNC_BYTES: u64 = 64 << 10;
 
 /// With few clients, the rate is divided by this.
-const GENTLE_PACE_DIVISOR: u64 = 4;
+const FEW_CLIENTS_PACE_DIVISOR: u64 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct WritePace {
@@ -46,7 +46,7 @@ pub(super) struct WritePace {
     /// The earliest time of the next truncation step.
     next_shrink_ms: u64,
     /// When defragmentation last moved pages.
-    moved_ms: u64,
+    last_move_ms: u64,
     /// The counters of `deadlines` when the last write-out started.
     counters_at_start: [u64; 3],
     /// The WAL's record bytes at that time.
@@ -106,8 +106,8 @@ impl<D: Disk> Node<D> {
         let options = self.options.checkpoints;
         let (pace, sync_bytes) = if self.may_use_lowest_rate() {
             (
-                options.pace.div_ceil(GENTLE_PACE_DIVISOR),
-                GENTLE_SYNC_BYTES,
+                options.pace.div_ceil(FEW_CLIENTS_PACE_DIVISOR),
+                FEW_CLIENTS_SYNC_BYTES,
             )
         } else {
             (options.pace, SYNC_BYTES)
@@ -200,7 +200,7 @@ impl<D: Disk> Node<D> {
             let since = (amount.saturating_sub(begun), limit.saturating_sub(begun));
             is_ahead(progress, since)
         };
-        self.wal.last_group_bytes() <= FEW_CLIENTS_BYTES
+        self.wal.last_group_bytes() <= FEW_CLIENTS_GROUP_BYTES
             && self.housekeeping.is_idle()
             && !self.is_defragmenting()
             && !self.incoming.is_installing()
@@ -213,10 +213,10 @@ impl<D: Disk> Node<D> {
         if !self.should_throttle(now_ms) {
             return Some(max_pages);
         }
-        if self.is_over_move_limit(now_ms) || now_ms == self.pace.moved_ms {
+        if self.is_over_move_limit(now_ms) || now_ms == self.pace.last_move_ms {
             return None;
         }
-        self.pace.moved_ms = now_ms;
+        self.pace.last_move_ms = now_ms;
         // Doubled, because not every visited page is moved.
         let pages = 2 * self.options.checkpoints.pace / PAGE_BYTES as u64;
         Some(u32::try_from(pages).map_or(max_pages, |pages| pages.clamp(1, max_pages)))

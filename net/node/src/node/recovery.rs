@@ -69,8 +69,8 @@ impl<D: Disk> Node<D> {
             recovered.entries = membership::bootstrap(&options, &mut wal)?;
             recovered.hard_state.commit = recovered.entries.len() as u64;
         } else if options.force_new_cluster {
-            let own = options.member_id;
-            membership::force_new_cluster(own, &members, &mut recovered, &mut wal, &mut disk)?;
+            let own_id = options.member_id;
+            membership::force_new_cluster(own_id, &members, &mut recovered, &mut wal, &mut disk)?;
         }
         let entries_to_apply = wal.last_index() - state.applied_index;
         let entries = recovered.entries.iter();

@@ -42,8 +42,8 @@ impl SlowDisk {
     /// Takes the WAL's fsync count and whether an fsync is running or pending. Returns for how many milliseconds all fsyncs have
     /// been slow.
     fn observe(&mut self, now_ms: u64, flushes: u64, is_flushing: bool) -> u64 {
-        if let Some((since, done)) = self.running_fsync {
-            if flushes > done || !is_flushing {
+        if let Some((since, flushes_at_start)) = self.running_fsync {
+            if flushes > flushes_at_start || !is_flushing {
                 self.running_fsync = None;
                 self.last_fsync_end_ms = now_ms;
                 if now_ms.saturating_sub(since) <= SLOW_FSYNC_MS {

@@ -19,12 +19,12 @@ pub(crate) struct VersionProposals {
     format: u64,
 }
 
-/// The format that a leader should propose, if any, given that the leader itself supports formats up to `own`: the highest format
-/// that all members support. A member that has never started is assumed to run the oldest release.
-fn format_to_propose(table: &MemberTable, own: u64) -> Option<u64> {
+/// The format that a leader should propose, if any, given that the leader itself supports formats up to `own_format`: the highest
+/// format that all members support. A member that has never started is assumed to run the oldest release.
+fn format_to_propose(table: &MemberTable, own_format: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
     let all = formats.min().unwrap_or(FIRST_FORMAT);
-    let wanted = all.max(FIRST_FORMAT).min(own);
+    let wanted = all.max(FIRST_FORMAT).min(own_format);
     let agreed = table.version.as_ref().map_or(0, |version| version.format);
     (wanted > agreed).then_some(wanted)
 }

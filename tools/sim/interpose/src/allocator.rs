@@ -84,13 +84,13 @@ unsafe fn tag(memory: *mut u8, size: usize) -> *mut u8 {
     memory
 }
 
-struct Counting;
+struct CountingAllocator;
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 // SAFETY: every call is forwarded to mimalloc with the same enlarged layout, and the extra byte is outside the caller's memory.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the layout is not empty, and includes the byte for the owner.
         unsafe { tag(MiMalloc.alloc(tagged(layout)), layout.size()) }

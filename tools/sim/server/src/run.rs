@@ -66,10 +66,10 @@ impl Run {
 
     /// Whether the seed's options have all these traits.
     #[must_use]
-    pub fn has(&self, traits: &[SeedProperty]) -> bool {
+    pub fn has(&self, properties: &[SeedProperty]) -> bool {
         random::seed(self.seed);
         let options = Options::draw(Planted::default());
-        traits.iter().all(|wanted| options.has(*wanted))
+        properties.iter().all(|wanted| options.has(*wanted))
     }
 
     /// The command that repeats this run with logging.
@@ -130,16 +130,16 @@ fn simulate(world: &std::rc::Rc<World>) {
     scheduler::clear();
 }
 
-/// Runs `template` with each of `seeds`, on `threads` threads. `each` gets the outcomes in no particular order, and can end the
-/// search early.
+/// Runs `template` with each of `seeds`, on `threads` threads. `on_result` gets the outcomes in no particular order, and can end
+/// the search early.
 pub fn run_seeds(
     template: &Run,
     seeds: Range<u64>,
     threads: usize,
-    each: impl FnMut(&Run, Result<Summary, Finding>) -> ControlFlow<()> + Send,
+    on_result: impl FnMut(&Run, Result<Summary, Finding>) -> ControlFlow<()> + Send,
 ) {
     let (next, is_stopped) = (AtomicU64::new(seeds.start), AtomicBool::new(false));
-    let each = Mutex::new(each);
+    let on_result = Mutex::new(on_result);
     let work = || {
         while !is_stopped.load(Ordering::Relaxed)
             && let seed = next.fetch_add(1, Ordering::Relaxed)
@@ -150,8 +150,8 @@ pub fn run_seeds(
                 ..template.clone()
             };
             let outcome = run.run();
-            let mut each = each.lock().unwrap_or_else(PoisonError::into_inner);
-            is_stopped.fetch_or(each(&run, outcome).is_break(), Ordering::Relaxed);
+            let mut on_result = on_result.lock().unwrap_or_else(PoisonError::into_inner);
+            is_stopped.fetch_or(on_result(&run, outcome).is_break(), Ordering::Relaxed);
         }
     };
     std::thread::scope(|scope| {

@@ -51,17 +51,17 @@ fn is_thorough() -> bool {
     std::env::var_os("REEVE_THOROUGH").is_some()
 }
 
-/// The first seeds, up to [`SEEDS_PER_BUG`], that have all `traits`.
-fn runs_with(traits: &[SeedProperty]) -> impl Iterator<Item = Run> {
+/// The first seeds, up to [`SEEDS_PER_BUG`], that have all `properties`.
+fn runs_with(properties: &[SeedProperty]) -> impl Iterator<Item = Run> {
     silence_servers().unwrap();
     let runs = (1..=SEEDS_PER_BUG).map(|seed| Run {
         seed,
         ..Run::default()
     });
-    runs.filter(|run| run.has(traits))
+    runs.filter(|run| run.has(properties))
 }
 
-fn passing(run: &Run) -> Summary {
+fn run_expecting_success(run: &Run) -> Summary {
     let outcome = run.run();
     outcome.unwrap_or_else(|finding| panic!("{finding}\nreplay: {}", run.replay_command()))
 }
@@ -107,10 +107,15 @@ fn guarantees_hold_on_the_seeds_of_this_commit() {
 #[test]
 fn a_seed_replays_identically() {
     let mut traces = Vec::new();
-    for traits in [[Auth, Snapshots, Watches], [Locks, Leases, SlowReaders]] {
-        let run = runs_with(&traits).next().unwrap();
-        let summary = passing(&run);
-        assert_eq!(summary.trace, passing(&run).trace, "seed {}", run.seed);
+    for properties in [[Auth, Snapshots, Watches], [Locks, Leases, SlowReaders]] {
+        let run = runs_with(&properties).next().unwrap();
+        let summary = run_expecting_success(&run);
+        assert_eq!(
+            summary.trace,
+            run_expecting_success(&run).trace,
+            "seed {}",
+            run.seed
+        );
         traces.push(summary.trace);
     }
     assert_ne!(traces[0], traces[1]);
@@ -120,7 +125,7 @@ fn a_seed_replays_identically() {
 fn link_resets_cause_no_election_storm() {
     let mut total = Summary::default();
     for run in runs_with(&[OnlyLinkResets]).take(if is_thorough() { 6 } else { 2 }) {
-        total.add(&passing(&run));
+        total.add(&run_expecting_success(&run));
     }
     let (resets, elections) = (total.of("link resets"), total.of("elections"));
     println!("{resets} link resets, {elections} elections");
@@ -128,12 +133,12 @@ fn link_resets_cause_no_election_storm() {
 }
 
 /// Checks that one of the first [`SEEDS_PER_BUG`] seeds fails one of `checks` with a planted bug. To save time, only the seeds with
-/// `traits` are run.
-fn check_planted(bug: &str, checks: &[Check], traits: &[SeedProperty]) {
+/// `properties` are run.
+fn check_planted(bug: &str, checks: &[Check], properties: &[SeedProperty]) {
     if !is_thorough() || !cfg!(debug_assertions) {
         return println!("skipped: {bug} requires REEVE_THOROUGH=1 and debug assertions");
     }
-    for (mut run, attempt) in runs_with(traits).zip(1..) {
+    for (mut run, attempt) in runs_with(properties).zip(1..) {
         run.planted = Some(bug.to_owned());
         if let Err(finding) = run.run() {
             let (seed, line) = (run.seed, finding.to_string());
@@ -149,14 +154,14 @@ fn check_planted(bug: &str, checks: &[Check], traits: &[SeedProperty]) {
 
 /// Declares a test for each planted bug: its name with underscores, the checks that must find it, and the traits that it needs.
 macro_rules! planted {
-    ($($bug:ident: $($check:ident)|+, $traits:expr;)*) => {
+    ($($bug:ident: $($check:ident)|+, $properties:expr;)*) => {
         mod finds {
             use super::*;
             $(
                 #[test]
                 fn $bug() {
                     let name = stringify!($bug).replace('_', "-");
-                    check_planted(&name, &[$(Check::$check),+], &$traits);
+                    check_planted(&name, &[$(Check::$check),+], &$properties);
                 }
             )*
         }

@@ -23,11 +23,11 @@ const MANY_KEYS_LIMIT_TENTHS: u64 = 3;
 const FULL_WAL_DIVISOR: u64 = 16;
 
 /// Under client load, defragmentation moves at most `dirty_bytes` divided by this between two checkpoints.
-const MOVED_DIVISOR: u64 = 4;
+const MOVE_LIMIT_DIVISOR: u64 = 4;
 
 /// Between two checkpoints, a full compaction sweep (one that removes all compacted rows) copies the store's size divided by
 /// this.
-const SWEPT_DIVISOR: u64 = 64;
+const SWEEP_LIMIT_DIVISOR: u64 = 64;
 
 /// A checkpoint is written instead of an early write-back if it is larger than the write-back by at most this many eighths.
 const WRITE_BACK_EXTRA_EIGHTHS: u64 = 3;
@@ -132,7 +132,7 @@ pub(super) fn checkpoint_deadline(options: &CheckpointOptions, store_bytes: u64,
 
 /// Bytes that defragmentation may move under client load before it waits for a checkpoint.
 pub(super) fn move_limit(options: &CheckpointOptions) -> u64 {
-    (options.dirty_bytes / MOVED_DIVISOR).max(1)
+    (options.dirty_bytes / MOVE_LIMIT_DIVISOR).max(1)
 }
 
 /// Bytes that a full sweep may copy before it waits for a checkpoint. The sweep copies a whole leaf to remove one compacted
@@ -144,7 +144,7 @@ pub(super) fn sweep_limit(
 ) -> u64 {
     // Each checkpoint also writes the index pages that puts have dirtied. The sweep may copy at least as many bytes, so that those
     // pages do not dominate the checkpoint.
-    let limit = (store_bytes / SWEPT_DIVISOR).max(unsettled_bytes);
+    let limit = (store_bytes / SWEEP_LIMIT_DIVISOR).max(unsettled_bytes);
     limit.max(options.log_bytes).max(1)
 }
 

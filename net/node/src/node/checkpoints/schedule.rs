@@ -15,14 +15,14 @@ impl<D: Disk> Node<D> {
     /// Tracks whether the member is idle, and seals the WAL if so.
     pub(super) fn update_idle(&mut self, now_ms: u64) {
         let last = self.wal.last_index();
-        let (seen, since) = self.checkpoints.quiet_since;
-        if seen != last || self.wal.is_pending() {
-            self.checkpoints.quiet_since = (last, now_ms);
+        let (previous_last_index, since) = self.checkpoints.last_wal_append;
+        if previous_last_index != last || self.wal.is_pending() {
+            self.checkpoints.last_wal_append = (last, now_ms);
         }
-        let is_quiet =
-            seen == last && now_ms.saturating_sub(since) >= self.options.checkpoints.quiet_ms;
-        self.checkpoints.was_quiet = is_quiet;
-        if is_quiet {
+        let is_member_idle = previous_last_index == last
+            && now_ms.saturating_sub(since) >= self.options.checkpoints.quiet_ms;
+        self.checkpoints.was_member_idle = is_member_idle;
+        if is_member_idle {
             // Once the WAL is sealed, corruption at its end is not mistaken for a torn write.
             self.wal.seal();
         }
@@ -45,7 +45,7 @@ impl<D: Disk> Node<D> {
                 .saturating_sub(self.store.oldest_checkpoint().applied_index),
             moved_bytes: self.throttled_move_bytes(now_ms),
             swept_bytes: self.throttled_sweep_bytes(),
-            is_idle: self.checkpoints.was_quiet,
+            is_idle: self.checkpoints.was_member_idle,
             is_wal_full: self.wal.space() == Space::Full,
             is_disk_full: self.is_disk_full,
             needs_free_pages: self.is_short_of_pages() || self.admission.awaits_checkpoint(),
@@ -59,7 +59,7 @@ impl<D: Disk> Node<D> {
     /// latency.
     fn throttled_move_bytes(&self, now_ms: u64) -> u64 {
         if self.should_throttle(now_ms) {
-            self.defragmentation.unwritten()
+            self.defragmentation.moved_bytes()
         } else {
             0
         }
@@ -89,12 +89,13 @@ impl<D: Disk> Node<D> {
 
     /// Bytes written to the WAL since the last checkpoint started.
     pub(in crate::node) fn written_wal_bytes(&self) -> u64 {
-        (self.wal.statistics().blocks - self.checkpoints.wal_at_last.blocks) * BLOCK_BYTES as u64
+        (self.wal.statistics().blocks - self.checkpoints.wal_at_last_checkpoint.blocks)
+            * BLOCK_BYTES as u64
     }
 
     /// WAL bytes that count towards the next checkpoint. Padding takes disk space but no replay time, so some of it is exempt.
     fn counted_wal_bytes(&self) -> u64 {
-        let before = self.checkpoints.wal_at_last.padding_bytes;
+        let before = self.checkpoints.wal_at_last_checkpoint.padding_bytes;
         let padding = self.wal.statistics().padding_bytes - before;
         self.written_wal_bytes() - padding.min(self.options.checkpoints.padding_bytes)
     }
@@ -102,7 +103,7 @@ impl<D: Disk> Node<D> {
     /// Tracks whether a due checkpoint is blocked by applied entries that this member's WAL has not fsynced yet.
     pub(super) fn track_wal_lag(&mut self, is_due: bool, now_ms: u64, turn: &mut Turn) {
         let applied = self.pipeline.applier().state().applied_index;
-        let since = &mut self.checkpoints.ahead_since_ms;
+        let since = &mut self.checkpoints.wal_lag_since_ms;
         if is_due && applied > self.wal.durable_index() {
             since.get_or_insert(now_ms);
         } else {
@@ -114,7 +115,7 @@ impl<D: Disk> Node<D> {
     /// Whether applying is paused until the WAL catches up with the applied index. Under constant load, a member whose disk is
     /// slower than the quorum's would otherwise never catch up: no checkpoint could start, and the WAL would grow without bound.
     pub(in crate::node) fn awaits_wal(&self, now_ms: u64) -> bool {
-        let since = self.checkpoints.ahead_since_ms;
+        let since = self.checkpoints.wal_lag_since_ms;
         since.is_some_and(|since| now_ms >= since + WAL_LAG_TIMEOUT_MS)
             && self.checkpoints.job.is_none()
             && !self.pipeline.is_inside_entry()

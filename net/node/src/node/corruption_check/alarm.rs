@@ -49,7 +49,7 @@ impl<D: Disk> Node<D> {
         let has_results = !corruption_checks.differing.is_empty()
             || corruption_checks.result != CheckResult::NoResult;
         if !has_results
-            || corruption_checks.tick < corruption_checks.alarms_due
+            || corruption_checks.tick < corruption_checks.alarms_due_tick
             || self.agreed_format() < ALARM_FORMAT
         {
             return;
@@ -58,7 +58,7 @@ impl<D: Disk> Node<D> {
         if changes.is_empty() {
             return;
         }
-        self.corruption_checks.alarms_due = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
+        self.corruption_checks.alarms_due_tick = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
         for change in changes {
             let body = Body::Alarm(change);
             let Ok(command) = self.encoder.encode(&Header::default(), &body) else {

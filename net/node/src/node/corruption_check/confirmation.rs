@@ -5,7 +5,7 @@
 //! no longer available, the next check reports the member again.
 
 use super::wire::{DigestRequest, DigestResponse, KIND_DIGEST_REQUEST, Report};
-use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, differ, majority, node_message};
+use super::{CHECK_TIMEOUT_TICKS, Fence, RETRY_TICKS, digests_differ, majority, node_message};
 use crate::node::{Node, Turn};
 use reeve_engine::disk::Disk;
 use reeve_engine::mvcc::Digest;
@@ -21,7 +21,7 @@ pub(super) struct Confirmation {
     own: Digest,
     start_tick: u64,
     /// The tick at which requests are sent or resent.
-    due: u64,
+    due_tick: u64,
     /// This member's digest, and those received directly from the others.
     digests: BTreeMap<MemberId, Digest>,
 }
@@ -44,13 +44,13 @@ impl<D: Disk> Node<D> {
             return;
         }
         let own = self.own_digest(report.index);
-        if let Some(own) = own.filter(|own| differ(*own, report.digest)) {
+        if let Some(own) = own.filter(|own| digests_differ(*own, report.digest)) {
             self.corruption_checks.confirmation = Some(Confirmation {
                 from,
                 index: report.index,
                 own,
                 start_tick: tick,
-                due: tick,
+                due_tick: tick,
                 digests: BTreeMap::from([(self.options.member_id, own)]),
             });
         }
@@ -64,7 +64,7 @@ impl<D: Disk> Node<D> {
         let tick = self.corruption_checks.tick;
         let voters = self.raft.configuration().voters();
         match majority(&confirmation.digests, voters) {
-            Some(digest) if differ(digest, confirmation.own) => {
+            Some(digest) if digests_differ(digest, confirmation.own) => {
                 let index = confirmation.index;
                 self.corruption_checks.fence = Some(Fence { index, digest });
                 turn.work_left = true;
@@ -83,8 +83,8 @@ impl<D: Disk> Node<D> {
         if tick - confirmation.start_tick >= CHECK_TIMEOUT_TICKS {
             return;
         }
-        if tick >= confirmation.due {
-            confirmation.due = tick + RETRY_TICKS;
+        if tick >= confirmation.due_tick {
+            confirmation.due_tick = tick + RETRY_TICKS;
             let index = confirmation.index;
             let request = DigestRequest { index }.encode();
             let unresponsive = voters

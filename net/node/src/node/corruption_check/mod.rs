@@ -58,7 +58,7 @@ enum CheckResult {
 pub(crate) struct CorruptionChecks {
     tick: u64,
     /// The tick of the next check.
-    due: u64,
+    due_tick: u64,
     /// The check that this leader is running.
     check: Option<Check>,
     /// The result of the last check.
@@ -76,7 +76,7 @@ pub(crate) struct CorruptionChecks {
     /// Set while this member verifies a report that it has diverged.
     confirmation: Option<Confirmation>,
     /// The tick from which missing alarms may be proposed again.
-    alarms_due: u64,
+    alarms_due_tick: u64,
     /// Set once this member must stop.
     fence: Option<Fence>,
     /// Warnings to log.
@@ -96,10 +96,10 @@ struct Check {
     index: u64,
     start_tick: u64,
     /// The tick at which unanswered requests are resent.
-    due: u64,
+    due_tick: u64,
     digests: BTreeMap<MemberId, Digest>,
     /// The members reported so far in this check.
-    listed: BTreeSet<MemberId>,
+    reported_members: BTreeSet<MemberId>,
 }
 
 /// The digest of a majority of voters, if there is one.
@@ -112,7 +112,7 @@ fn majority(digests: &BTreeMap<MemberId, Digest>, voters: &[MemberId]) -> Option
 }
 
 /// Whether two digests are comparable and unequal.
-fn differ(one: Digest, other: Digest) -> bool {
+fn digests_differ(one: Digest, other: Digest) -> bool {
     one.since == other.since && one.value != other.value
 }
 
@@ -127,7 +127,7 @@ impl Check {
         }
         let differs = |(_, one): &&(MemberId, Digest)| {
             let mut others = answered.iter();
-            others.any(|(_, other)| differ(*one, *other))
+            others.any(|(_, other)| digests_differ(*one, *other))
         };
         let differing = answered.iter().filter(differs);
         differing.map(|(voter, _)| *voter).collect()
@@ -142,7 +142,7 @@ impl Check {
         };
         (
             members_where(|one, other| one == other),
-            members_where(differ),
+            members_where(digests_differ),
         )
     }
 }
@@ -153,7 +153,7 @@ impl CorruptionChecks {
     }
 
     /// Discards all digests and reports after a snapshot has replaced this member's state.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn discard_digests(&mut self) {
         self.pending_requests.clear();
         self.recent_replies = RecentReplies::default();
         self.confirmation = None;
@@ -207,9 +207,9 @@ impl<D: Disk> Node<D> {
         if corruption_checks.check.is_some() {
             self.evaluate_check(turn);
         } else if self.options.comparison_ticks > 0
-            && corruption_checks.tick >= corruption_checks.due
+            && corruption_checks.tick >= corruption_checks.due_tick
         {
-            corruption_checks.due = corruption_checks.tick + self.options.comparison_ticks;
+            corruption_checks.due_tick = corruption_checks.tick + self.options.comparison_ticks;
             self.start_check(turn);
         }
         self.propose_alarms(turn);
@@ -265,9 +265,9 @@ impl<D: Disk> Node<D> {
         self.corruption_checks.check = Some(Check {
             index,
             start_tick: self.corruption_checks.tick,
-            due: self.corruption_checks.tick + RETRY_TICKS,
+            due_tick: self.corruption_checks.tick + RETRY_TICKS,
             digests: BTreeMap::from([(own, digest)]),
-            listed: BTreeSet::new(),
+            reported_members: BTreeSet::new(),
         });
     }
 
@@ -302,17 +302,17 @@ impl<D: Disk> Node<D> {
             None => {}
         }
         if is_over {
-            let is_conclusive =
-                self.corruption_checks.result != CheckResult::NoMajority && check.listed.is_empty();
+            let is_conclusive = self.corruption_checks.result != CheckResult::NoMajority
+                && check.reported_members.is_empty();
             if !is_conclusive {
                 // Check again soon: an unresponsive member may come back, and a report may have been lost.
                 let recheck_tick = self.corruption_checks.tick + CHECK_TIMEOUT_TICKS;
-                self.corruption_checks.due = self.corruption_checks.due.min(recheck_tick);
+                self.corruption_checks.due_tick = self.corruption_checks.due_tick.min(recheck_tick);
             }
             return;
         }
-        if self.corruption_checks.tick >= check.due {
-            check.due = self.corruption_checks.tick + RETRY_TICKS;
+        if self.corruption_checks.tick >= check.due_tick {
+            check.due_tick = self.corruption_checks.tick + RETRY_TICKS;
             let index = check.index;
             let request = DigestRequest { index }.encode();
             let unresponsive = self
@@ -348,11 +348,13 @@ impl<D: Disk> Node<D> {
     fn report_differing(&mut self, check: &mut Check, digest: Digest, turn: &mut Turn) {
         let (agreeing, differing) = check.partition_by_digest(digest);
         // Report again in every check, because a report may not reach the diverged member.
-        let is_reported = differing.iter().all(|member| check.listed.contains(member));
+        let is_reported = differing
+            .iter()
+            .all(|member| check.reported_members.contains(member));
         if is_reported {
             return;
         }
-        check.listed.extend(differing.iter().copied());
+        check.reported_members.extend(differing.iter().copied());
         let report = Report {
             index: check.index,
             digest,
@@ -372,12 +374,12 @@ impl<D: Disk> Node<D> {
 
     /// Sends a report to all other members, each in the encoding that it supports.
     fn broadcast_report(&self, report: &Report, turn: &mut Turn) {
-        let (with_names, legacy_report) = (report.encode(), report.encode_legacy());
+        let (encoded_report, legacy_report) = (report.encode(), report.encode_legacy());
         let records = &self.member_records().members;
         let others = self.other_members().map(|member| {
             let format = records.get(&member).map_or(0, |record| record.format);
             if format >= ALARM_FORMAT {
-                node_message(member, KIND_REPORT, &with_names)
+                node_message(member, KIND_REPORT, &encoded_report)
             } else {
                 node_message(member, KIND_LEGACY_REPORT, &legacy_report)
             }
@@ -412,7 +414,7 @@ impl<D: Disk> Node<D> {
     /// Handles a report of diverged members.
     pub(crate) fn handle_report(&mut self, from: MemberId, report: &Report) {
         // Accept reports only from the leader, and only if the agreeing members that they list are a majority.
-        if self.raft.leader() != Some(from) || !self.names_majority(report) {
+        if self.raft.leader() != Some(from) || !self.lists_valid_majority(report) {
             return;
         }
         self.note_differing(from, report);
@@ -423,7 +425,7 @@ impl<D: Disk> Node<D> {
 
     /// Whether a report is consistent and its agreeing members are a majority of the voters that this member knows. A legacy report
     /// does not list the agreeing members and always passes.
-    fn names_majority(&self, report: &Report) -> bool {
+    fn lists_valid_majority(&self, report: &Report) -> bool {
         let Some(agreeing) = &report.agreeing else {
             return true;
         };

@@ -13,10 +13,10 @@ use reeve_engine::lease::Lessor;
 use std::collections::VecDeque;
 
 /// Revokes proposed in one event loop iteration.
-const BATCH: usize = 512;
+const REVOKES_PER_TURN: usize = 512;
 
 /// Revokes that may be proposed and not yet applied.
-const WINDOW: usize = 8 * BATCH;
+const MAX_PENDING_REVOKES: usize = 8 * REVOKES_PER_TURN;
 
 /// Interval between checks for expired leases while there is no backlog (etcd's value).
 const CHECK_INTERVAL_MS: u64 = 500;
@@ -29,13 +29,13 @@ const RETRY_MS: u64 = 10;
 pub(in crate::node) struct Expiry {
     next_check_ms: u64,
     /// Log indexes of the revokes in the window, ascending.
-    proposed: VecDeque<u64>,
+    pending_revokes: VecDeque<u64>,
 }
 
 impl Expiry {
     /// Empties the window after a leadership change, because its revokes may never be applied.
     pub(in crate::node) fn restart(&mut self) {
-        self.proposed.clear();
+        self.pending_revokes.clear();
     }
 }
 
@@ -45,9 +45,10 @@ impl<D: Disk> Node<D> {
         if now_ms < self.expiry.next_check_ms || !self.lessor.is_primary() {
             return false;
         }
-        let (proposed, applied) = (&mut self.expiry.proposed, self.raft.applied_index());
-        proposed.drain(..proposed.partition_point(|index| *index <= applied));
-        proposed.len() + BATCH <= WINDOW
+        let (pending_revokes, applied) =
+            (&mut self.expiry.pending_revokes, self.raft.applied_index());
+        pending_revokes.drain(..pending_revokes.partition_point(|index| *index <= applied));
+        pending_revokes.len() + REVOKES_PER_TURN <= MAX_PENDING_REVOKES
     }
 
     /// Proposes a batch of revokes. Each revoke carries the current term and has no effect if it is committed in another term,
@@ -57,8 +58,8 @@ impl<D: Disk> Node<D> {
             return;
         }
         let mut expired = Vec::new();
-        self.lessor.expired(now_ms, BATCH, &mut expired);
-        let has_backlog = expired.len() == BATCH;
+        self.lessor.expired(now_ms, REVOKES_PER_TURN, &mut expired);
+        let has_backlog = expired.len() == REVOKES_PER_TURN;
         let mut delay_ms = if has_backlog { 0 } else { CHECK_INTERVAL_MS };
         let expired_in_term = self.raft.term();
         for id in expired {
@@ -85,7 +86,7 @@ impl<D: Disk> Node<D> {
             match self.raft.propose(command.clone()) {
                 Ok(point) => {
                     self.admission.reserve(point.index, demand);
-                    self.expiry.proposed.push_back(point.index);
+                    self.expiry.pending_revokes.push_back(point.index);
                 }
                 Err(_) if self.options.planted.lets_old_leaders_expire() => {
                     self.forwarding.add(command);

@@ -66,7 +66,7 @@ pub struct TooManyLeaseRequests;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Requester {
     /// This member, with the request's number.
-    Here(u64),
+    Local(u64),
     /// A peer, with the request's number on that peer.
     Peer(MemberId, u64),
 }
@@ -75,9 +75,9 @@ enum Requester {
 #[derive(Debug)]
 struct PendingRequest {
     /// The host's ID for the request.
-    name: u64,
+    host_request_id: u64,
     request: LeaseRequest,
-    since: u64,
+    submitted_at_tick: u64,
     /// The tick at which the request was last sent to the leader; `None` while it waits to be sent.
     sent_at_tick: Option<u64>,
 }
@@ -95,21 +95,21 @@ struct LeaderRequest {
 pub(crate) struct LeaseRequests {
     outstanding: BTreeMap<u64, PendingRequest>,
     /// Pending requests that wait to be sent to the leader.
-    due: Vec<u64>,
+    unsent: Vec<u64>,
     next_number: u64,
     ticks: u64,
     timeout_ticks: u64,
     /// Requests for the leader to process in the next turn.
-    arrived: Vec<LeaderRequest>,
+    leader_queue: Vec<LeaderRequest>,
     /// Requests that wait for a ReadIndex round, by the round's ID.
     rounds: BTreeMap<ReadId, Vec<LeaderRequest>>,
     next_round: ReadId,
     /// Keepalives for expired leases, which wait for the revoke to be applied.
-    expiring: BTreeMap<Requester, LeaseRequest>,
-    /// Leases were granted or revoked since `expiring` was last checked.
+    awaiting_revoke: BTreeMap<Requester, LeaseRequest>,
+    /// Leases were granted or revoked since `awaiting_revoke` was last checked.
     has_changed: bool,
     /// Responses received from the leader.
-    answered: Vec<(u64, LeaseResponse)>,
+    leader_responses: Vec<(u64, LeaseResponse)>,
 }
 
 impl LeaseRequests {
@@ -119,16 +119,16 @@ impl LeaseRequests {
         let mixed = incarnation.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         LeaseRequests {
             outstanding: BTreeMap::new(),
-            due: Vec::new(),
+            unsent: Vec::new(),
             next_number: mixed & !u64::from(u32::MAX) | 1,
             ticks: 0,
             timeout_ticks: u64::from(election_ticks.saturating_mul(EXPIRY_ELECTION_TIMEOUTS)),
-            arrived: Vec::new(),
+            leader_queue: Vec::new(),
             rounds: BTreeMap::new(),
             next_round: FIRST_ROUND,
-            expiring: BTreeMap::new(),
+            awaiting_revoke: BTreeMap::new(),
             has_changed: false,
-            answered: Vec::new(),
+            leader_responses: Vec::new(),
         }
     }
 
@@ -137,7 +137,7 @@ impl LeaseRequests {
         self.ticks += 1;
         let oldest = self.ticks.saturating_sub(self.timeout_ticks);
         self.outstanding
-            .retain(|_, outstanding| outstanding.since >= oldest);
+            .retain(|_, outstanding| outstanding.submitted_at_tick >= oldest);
         if leads {
             return;
         }
@@ -145,7 +145,7 @@ impl LeaseRequests {
             let is_late = |sent_at| self.ticks.saturating_sub(sent_at) >= RETRY_TICKS;
             if outstanding.sent_at_tick.is_some_and(is_late) {
                 outstanding.sent_at_tick = None;
-                self.due.push(*number);
+                self.unsent.push(*number);
             }
         }
     }
@@ -156,55 +156,55 @@ impl LeaseRequests {
     }
 
     /// Whether requests wait to be sent to the leader.
-    pub(crate) fn are_due(&self) -> bool {
-        !self.due.is_empty()
+    pub(crate) fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
     }
 
     /// Whether a keepalive waits for a revoke.
     pub(crate) fn awaits_revoke(&self) -> bool {
-        !self.expiring.is_empty()
+        !self.awaiting_revoke.is_empty()
     }
 
     /// Schedules all pending requests for the new leader, which may be this member.
     pub(crate) fn restart(&mut self) {
-        self.arrived.clear();
+        self.leader_queue.clear();
         self.rounds.clear();
-        self.expiring.clear();
+        self.awaiting_revoke.clear();
         for outstanding in self.outstanding.values_mut() {
             outstanding.sent_at_tick = None;
         }
-        self.due = self.outstanding.keys().copied().collect();
+        self.unsent = self.outstanding.keys().copied().collect();
     }
 
     /// The number of one peer's requests that this leader holds.
     fn count_of(&self, member: MemberId) -> usize {
-        let pending = self.rounds.values().flatten().chain(&self.arrived);
+        let pending = self.rounds.values().flatten().chain(&self.leader_queue);
         let requesters = pending
             .map(|pending| &pending.requester)
-            .chain(self.expiring.keys());
+            .chain(self.awaiting_revoke.keys());
         requesters
             .filter(|requester| matches!(requester, Requester::Peer(peer, _) if *peer == member))
             .count()
     }
 
     /// Adds a local request.
-    fn add(&mut self, name: u64, request: LeaseRequest) {
+    fn add(&mut self, host_request_id: u64, request: LeaseRequest) {
         let number = self.next_number;
         self.next_number += 1;
         let outstanding = PendingRequest {
-            name,
+            host_request_id,
             request,
-            since: self.ticks,
+            submitted_at_tick: self.ticks,
             sent_at_tick: None,
         };
         self.outstanding.insert(number, outstanding);
-        self.due.push(number);
+        self.unsent.push(number);
     }
 
     /// Takes the requests that are due and marks them as sent.
-    fn take_due(&mut self) -> Vec<(u64, LeaseRequest)> {
+    fn take_unsent(&mut self) -> Vec<(u64, LeaseRequest)> {
         let mut taken = Vec::new();
-        for number in std::mem::take(&mut self.due) {
+        for number in std::mem::take(&mut self.unsent) {
             // The request may have been answered or have expired.
             if let Some(outstanding) = self.outstanding.get_mut(&number) {
                 outstanding.sent_at_tick = Some(self.ticks);
@@ -216,9 +216,9 @@ impl LeaseRequests {
 
     /// Queues the due local requests for this member, which is the leader.
     fn queue_local_requests(&mut self) {
-        for (number, request) in self.take_due() {
-            self.arrived.push(LeaderRequest {
-                requester: Requester::Here(number),
+        for (number, request) in self.take_unsent() {
+            self.leader_queue.push(LeaderRequest {
+                requester: Requester::Local(number),
                 request,
                 renewed: None,
             });
@@ -227,21 +227,21 @@ impl LeaseRequests {
 }
 
 impl<D: Disk> Node<D> {
-    /// Submits a lease request. The response appears in [`Turn::lease_answers`] under the host's ID `name`. There is no response if
+    /// Submits a lease request. The response appears in [`Turn::lease_answers`] under `host_request_id`. There is no response if
     /// no leader is reachable or the revoke of an expired lease cannot be committed, so the host must time the request out.
     ///
     /// # Errors
     /// Too many requests are pending.
     pub fn submit_lease_request(
         &mut self,
-        name: u64,
+        host_request_id: u64,
         request: LeaseRequest,
     ) -> Result<(), TooManyLeaseRequests> {
         let requests = &mut self.lease_requests;
         if requests.outstanding.len() >= MAX_WAITING {
             return Err(TooManyLeaseRequests);
         }
-        requests.add(name, request);
+        requests.add(host_request_id, request);
         Ok(())
     }
 
@@ -260,8 +260,8 @@ impl<D: Disk> Node<D> {
 
     fn forward_lease_requests(&mut self, leader: MemberId, turn: &mut Turn) {
         let term = self.raft.term();
-        let due = self.lease_requests.take_due();
-        for requests in due.chunks(wire::MAX_PER_MESSAGE) {
+        let unsent = self.lease_requests.take_unsent();
+        for requests in unsent.chunks(wire::MAX_PER_MESSAGE) {
             turn.parcels.push(NodeMessage {
                 to: leader,
                 bulk: false,
@@ -275,11 +275,11 @@ impl<D: Disk> Node<D> {
 
     /// Renews leases, and starts one ReadIndex round for all requests that can then be answered.
     fn process_lease_requests(&mut self, now_ms: u64) {
-        let mut pending = std::mem::take(&mut self.lease_requests.arrived);
+        let mut pending = std::mem::take(&mut self.lease_requests.leader_queue);
         if std::mem::take(&mut self.lease_requests.has_changed) {
-            let expiring = std::mem::take(&mut self.lease_requests.expiring);
+            let awaiting_revoke = std::mem::take(&mut self.lease_requests.awaiting_revoke);
             pending.extend(
-                expiring
+                awaiting_revoke
                     .into_iter()
                     .map(|(requester, request)| LeaderRequest {
                         requester,
@@ -304,7 +304,9 @@ impl<D: Disk> Node<D> {
                     let LeaderRequest {
                         requester, request, ..
                     } = request;
-                    self.lease_requests.expiring.insert(requester, request);
+                    self.lease_requests
+                        .awaiting_revoke
+                        .insert(requester, request);
                     continue;
                 }
             };
@@ -318,15 +320,16 @@ impl<D: Disk> Node<D> {
             self.lease_requests.next_round += 1;
             self.lease_requests.rounds.insert(id, group);
         } else {
-            self.lease_requests.arrived = group;
+            self.lease_requests.leader_queue = group;
         }
     }
 
     /// Removes the completed lease rounds from the turn's reads, and responds to their requests.
     pub(crate) fn end_lease_rounds(&mut self, now_ms: u64, turn: &mut Turn) {
-        let ended: Vec<ReadId> = turn.reads.extract_if(.., |id| *id >= FIRST_ROUND).collect();
+        let confirmed_rounds: Vec<ReadId> =
+            turn.reads.extract_if(.., |id| *id >= FIRST_ROUND).collect();
         let mut responses: BTreeMap<MemberId, Vec<(u64, LeaseResponse)>> = BTreeMap::new();
-        for id in ended {
+        for id in confirmed_rounds {
             // Rounds started before a leader change have been discarded.
             let group = self.lease_requests.rounds.remove(&id);
             for pending in group.into_iter().flatten() {
@@ -335,7 +338,7 @@ impl<D: Disk> Node<D> {
                     continue;
                 };
                 match pending.requester {
-                    Requester::Here(number) => self.complete_lease_request(number, response, turn),
+                    Requester::Local(number) => self.complete_lease_request(number, response, turn),
                     Requester::Peer(member, number) => {
                         responses
                             .entry(member)
@@ -370,7 +373,7 @@ impl<D: Disk> Node<D> {
                 Some(ttl) => Some(LeaseResponse::KeptAlive(ttl)),
                 // The lease was granted only after the renewal attempt, so try the renewal again.
                 None => {
-                    self.lease_requests.arrived.push(pending);
+                    self.lease_requests.leader_queue.push(pending);
                     None
                 }
             },
@@ -384,7 +387,8 @@ impl<D: Disk> Node<D> {
 
     fn complete_lease_request(&mut self, number: u64, response: LeaseResponse, turn: &mut Turn) {
         if let Some(outstanding) = self.lease_requests.outstanding.remove(&number) {
-            turn.lease_answers.push((outstanding.name, response));
+            turn.lease_answers
+                .push((outstanding.host_request_id, response));
         }
     }
 
@@ -405,9 +409,9 @@ impl<D: Disk> Node<D> {
         for (number, request) in requests {
             let requester = Requester::Peer(from, number);
             // A resent request may already be waiting for the revoke.
-            if free_slots > 0 && !self.lease_requests.expiring.contains_key(&requester) {
+            if free_slots > 0 && !self.lease_requests.awaiting_revoke.contains_key(&requester) {
                 free_slots -= 1;
-                self.lease_requests.arrived.push(LeaderRequest {
+                self.lease_requests.leader_queue.push(LeaderRequest {
                     requester,
                     request,
                     renewed: None,
@@ -420,13 +424,13 @@ impl<D: Disk> Node<D> {
     /// Queues the leader's responses for the next turn.
     pub(crate) fn handle_lease_responses(&mut self, bytes: &[u8]) -> Result<(), NodeMessageError> {
         let responses = wire::decode_responses(bytes)?;
-        self.lease_requests.answered.extend(responses);
+        self.lease_requests.leader_responses.extend(responses);
         Ok(())
     }
 
     /// Passes the responses received from the leader to the host.
     fn deliver_lease_responses(&mut self, turn: &mut Turn) {
-        for (number, response) in std::mem::take(&mut self.lease_requests.answered) {
+        for (number, response) in std::mem::take(&mut self.lease_requests.leader_responses) {
             self.complete_lease_request(number, response, turn);
         }
     }
@@ -440,19 +444,19 @@ mod tests {
     fn a_request_is_resent_after_a_leader_change_or_a_timeout() {
         let mut requests = LeaseRequests::new(3, 10);
         requests.add(1, LeaseRequest::KeepAlive(5));
-        assert_eq!(requests.take_due().len(), 1);
-        assert_eq!(requests.take_due().len(), 0);
+        assert_eq!(requests.take_unsent().len(), 1);
+        assert_eq!(requests.take_unsent().len(), 0);
         requests.restart();
-        assert_eq!(requests.take_due().len(), 1);
+        assert_eq!(requests.take_unsent().len(), 1);
         for _ in 0..RETRY_TICKS {
-            assert_eq!(requests.take_due().len(), 0);
+            assert_eq!(requests.take_unsent().len(), 0);
             requests.tick(false);
         }
-        assert_eq!(requests.take_due().len(), 1);
+        assert_eq!(requests.take_unsent().len(), 1);
         for _ in 0..RETRY_TICKS {
             requests.tick(true);
         }
-        assert_eq!(requests.take_due().len(), 0, "a leader must not resend");
+        assert_eq!(requests.take_unsent().len(), 0, "a leader must not resend");
         for _ in 0..200 {
             requests.tick(false);
         }
@@ -460,6 +464,6 @@ mod tests {
             requests.outstanding.is_empty(),
             "the request must have expired"
         );
-        assert!(requests.take_due().is_empty());
+        assert!(requests.take_unsent().is_empty());
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Incoming {
     tick: u64,
     pub(super) receiving: Option<IncomingSnapshot>,
     /// The sender, ID and final status of the last finished transfer.
-    last: Option<(MemberId, SnapshotId, AckStatus)>,
+    last_finished: Option<(MemberId, SnapshotId, AckStatus)>,
     /// Acknowledgements to send in the next turn.
     node_messages: Vec<NodeMessage>,
     /// State changes of transfers that were not yet reported to the host.
@@ -50,7 +50,7 @@ pub(super) struct IncomingSnapshot {
     buffered: BTreeMap<u64, Content>,
     buffered_bytes: usize,
     /// The sequence number of the next part to feed.
-    next: u64,
+    next_sequence: u64,
     /// An acknowledgement is due.
     needs_ack: bool,
     last_part_tick: u64,
@@ -95,8 +95,8 @@ impl IncomingSnapshot {
     fn buffer_part(&mut self, sequence: u64, content: Content, window: usize) {
         self.needs_ack = true;
         let bytes = buffered_size(&content);
-        let fits = self.buffered_bytes + bytes <= window || sequence == self.next;
-        if sequence < self.next || !fits || self.buffered.contains_key(&sequence) {
+        let fits = self.buffered_bytes + bytes <= window || sequence == self.next_sequence;
+        if sequence < self.next_sequence || !fits || self.buffered.contains_key(&sequence) {
             return;
         }
         self.buffered_bytes += bytes;
@@ -104,12 +104,12 @@ impl IncomingSnapshot {
     }
 
     /// Feeds the next parts to the builder, in order.
-    fn feed(&mut self) {
+    fn feed_builder(&mut self) {
         while self.builder.needs_input() {
-            let Some(content) = self.buffered.remove(&self.next) else {
+            let Some(content) = self.buffered.remove(&self.next_sequence) else {
                 return;
             };
-            self.next += 1;
+            self.next_sequence += 1;
             self.needs_ack = true;
             self.buffered_bytes -= buffered_size(&content);
             match content {
@@ -166,7 +166,7 @@ impl Incoming {
 
     /// Records the final status of a transfer and sends it to the sender.
     pub(super) fn end(&mut self, from: MemberId, id: SnapshotId, status: AckStatus) {
-        self.last = Some((from, id, status));
+        self.last_finished = Some((from, id, status));
         let accepted_parts = 0;
         let ack = Ack {
             id,
@@ -184,7 +184,7 @@ impl Incoming {
         {
             let ack = Ack {
                 id: receiving.id,
-                accepted_parts: receiving.next,
+                accepted_parts: receiving.next_sequence,
                 status: AckStatus::Receiving,
             };
             let to = receiving.from;
@@ -211,7 +211,7 @@ impl<D: Disk> Node<D> {
             let window = self.options.snapshots.window_bytes;
             return receiving.buffer_part(sequence, content, window.saturating_mul(2));
         }
-        if let Some((last_sender, last, status)) = self.incoming.last
+        if let Some((last_sender, last, status)) = self.incoming.last_finished
             && (last_sender, last) == (from, id)
         {
             return self.incoming.end(from, id, status);
@@ -265,7 +265,7 @@ impl<D: Disk> Node<D> {
         if !self.raft.wants_snapshot(&point) {
             // Pass the snapshot to Raft anyway: Raft does not install it, but responds to the leader with this member's log
             // position.
-            let _ = self.offer(from, term, point);
+            let _ = self.offer_snapshot_to_raft(from, term, point);
             return self.incoming.end(from, id, AckStatus::Unwanted);
         }
         let checkpoints = &self.options.checkpoints;
@@ -287,7 +287,7 @@ impl<D: Disk> Node<D> {
             stage: Stage::Building,
             buffered: BTreeMap::new(),
             buffered_bytes: 0,
-            next: 1,
+            next_sequence: 1,
             needs_ack: true,
             last_part_tick: self.incoming.tick,
         });
@@ -340,17 +340,17 @@ impl<D: Disk> Node<D> {
             return;
         };
         if !receiving.is_aborting() {
-            receiving.feed();
+            receiving.feed_builder();
         }
         let files = &self.page_files;
-        let stepped = receiving
+        let step_result = receiving
             .builder
             .step(&mut self.disk, &mut |path| files.source(path));
-        match stepped {
+        match step_result {
             Ok(BuildStatus::Waiting) => {}
             Ok(BuildStatus::Hungry) => {
                 // The next part may already be buffered.
-                turn.work_left |= receiving.buffered.contains_key(&receiving.next);
+                turn.work_left |= receiving.buffered.contains_key(&receiving.next_sequence);
             }
             Ok(BuildStatus::Busy) => turn.work_left = true,
             Ok(BuildStatus::Durable) => {
@@ -427,13 +427,18 @@ impl<D: Disk> Node<D> {
         let (from, term, point) = (*from, *term, point.clone());
         *stage = Stage::Offered(Box::new(lessor));
         // Raft's next output shows whether it accepted the snapshot.
-        if self.offer(from, term, point).is_err() {
+        if self.offer_snapshot_to_raft(from, term, point).is_err() {
             self.snapshot_refused();
         }
         Ok(())
     }
 
-    fn offer(&mut self, from: MemberId, term: u64, point: SnapshotPoint) -> Result<(), StepError> {
+    fn offer_snapshot_to_raft(
+        &mut self,
+        from: MemberId,
+        term: u64,
+        point: SnapshotPoint,
+    ) -> Result<(), StepError> {
         let to = self.options.member_id;
         let body = Body::Snapshot { point };
         self.raft.step(Message {
@@ -487,7 +492,7 @@ mod tests {
             stage: Stage::Building,
             buffered: BTreeMap::new(),
             buffered_bytes: 0,
-            next: 1,
+            next_sequence: 1,
             needs_ack: false,
             last_part_tick: 0,
         }

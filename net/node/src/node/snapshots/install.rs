@@ -147,7 +147,7 @@ impl<D: Disk> Node<D> {
         let response_limit = self.pipeline.response_limit;
         self.pipeline = Pipeline::new(applier, members, &self.options)?;
         self.pipeline.response_limit = response_limit;
-        self.corruption_checks.forget();
+        self.corruption_checks.discard_digests();
         self.lessor = *lessor;
         self.lease_requests.changed();
         if self.raft.is_leader() {

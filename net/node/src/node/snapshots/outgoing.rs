@@ -1,8 +1,8 @@
 //! The sending side of a snapshot transfer: streams a pinned version (root) of the store to a lagging member.
 //!
 //! The stream is split into numbered parts, which are pipelined within a byte window. Unacknowledged parts stay in memory and are
-//! resent after a few ticks. Later parts wait until the first is acknowledged, so a receiver that reports an unknown transfer has
-//! certainly lost its state.
+//! resent after a few ticks. No other part is sent until part 0 is acknowledged. An "unknown transfer" response therefore means
+//! that the receiver lost its state, not that part 0 is delayed.
 
 use super::SnapshotOptions;
 use super::part::{Ack, AckStatus, Content, KIND_PART, Part, SnapshotId};
@@ -33,10 +33,10 @@ pub(crate) struct Outgoing {
     /// Members that need a snapshot.
     waiting: BTreeSet<MemberId>,
     /// The backoff state of members whose transfer failed.
-    paused: BTreeMap<MemberId, Backoff>,
+    backoffs: BTreeMap<MemberId, Backoff>,
     active: Vec<OutgoingSnapshot>,
     /// Bytes that may still be sent before the next tick.
-    allowance: u64,
+    byte_budget: u64,
     /// Requested pages have not been loaded yet.
     waits_for_pages: bool,
     /// Node messages to send in the next turn.
@@ -63,7 +63,7 @@ struct OutgoingSnapshot {
     /// The whole stream has been read.
     at_eof: bool,
     /// Bytes that were read but not yet sent.
-    rest: Bytes,
+    unsent: Bytes,
     /// The sequence number of the next part.
     next: u64,
     /// The last part was sent.
@@ -81,7 +81,7 @@ struct OutgoingSnapshot {
 #[derive(Clone, Copy, Debug, Default)]
 struct Backoff {
     /// The tick of the next attempt.
-    until: u64,
+    retry_tick: u64,
     /// Consecutive attempts in which the receiver could not store the snapshot.
     storage_failures: u32,
 }
@@ -91,9 +91,9 @@ struct Backoff {
 enum AbortReason {
     NoSpace,
     NotStored,
-    Forgotten,
-    Silent,
-    TooLong,
+    ReceiverLostState,
+    AckTimeout,
+    TransferTimeout,
     Unpinned,
 }
 
@@ -102,11 +102,9 @@ impl AbortReason {
         match self {
             AbortReason::NoSpace => "its disk is full",
             AbortReason::NotStored => "it failed to store the snapshot; see its log",
-            AbortReason::Forgotten => "it lost the transfer state, probably in a restart",
-            AbortReason::Silent => "it does not respond",
-            AbortReason::TooLong => {
-                "the transfer took too long, and its pinned pages could not be reused"
-            }
+            AbortReason::ReceiverLostState => "it lost the transfer state, probably in a restart",
+            AbortReason::AckTimeout => "it does not respond",
+            AbortReason::TransferTimeout => "the transfer exceeded its time limit",
             AbortReason::Unpinned => "its pinned pages were released",
         }
     }
@@ -118,13 +116,13 @@ impl AbortReason {
 }
 
 /// Why a transfer stopped sending in this turn.
-enum PauseReason {
+enum SendStatus {
     /// The transfer waits for an acknowledgement or the next tick.
-    Enough,
+    Throttled,
     /// There is more to send.
-    More,
+    MoreToSend,
     /// These pages must be loaded first.
-    Pages(Vec<reeve_engine::pages::PageFault>),
+    NeedsPages(Vec<reeve_engine::pages::PageFault>),
     /// The pin on the transfer's root was released.
     Unpinned,
 }
@@ -160,44 +158,46 @@ impl OutgoingSnapshot {
     fn send_next(
         &mut self,
         options: &SnapshotOptions,
-        allowance: &mut u64,
+        byte_budget: &mut u64,
         node_messages: &mut Vec<NodeMessage>,
-    ) -> Result<PauseReason, PageAccessError> {
+    ) -> Result<SendStatus, PageAccessError> {
         let is_first_unacknowledged = self
             .unacknowledged
             .front()
             .is_some_and(|(sequence, _)| *sequence == 0);
         for _ in 0..PARTS_PER_TURN {
             let is_full = self.unacknowledged_bytes >= options.window_bytes;
-            if self.is_last_part_sent || is_first_unacknowledged || is_full || *allowance == 0 {
-                return Ok(PauseReason::Enough);
+            if self.is_last_part_sent || is_first_unacknowledged || is_full || *byte_budget == 0 {
+                return Ok(SendStatus::Throttled);
             }
-            if self.rest.is_empty() && !self.at_eof {
+            if self.unsent.is_empty() && !self.at_eof {
                 let mut bytes = Vec::with_capacity(options.part_bytes);
                 let Some(view) = self.reader.view_pinned(&self.pin) else {
-                    return Ok(PauseReason::Unpinned);
+                    return Ok(SendStatus::Unpinned);
                 };
                 match self.stream.step(&view, options.part_bytes, &mut bytes) {
                     Ok(at_eof) => self.at_eof = at_eof,
                     Err(PageAccessError::NeedPages(faults)) if bytes.is_empty() => {
-                        return Ok(PauseReason::Pages(faults));
+                        return Ok(SendStatus::NeedsPages(faults));
                     }
                     // Send the bytes already read before waiting for pages.
                     Err(PageAccessError::NeedPages(_)) => {}
                     Err(error) => return Err(error),
                 }
-                self.rest = bytes.into();
+                self.unsent = bytes.into();
             }
-            let sent = if self.rest.is_empty() {
+            let sent = if self.unsent.is_empty() {
                 self.is_last_part_sent = true;
                 self.send(Content::Last(self.stream.summary()), node_messages)
             } else {
-                let bytes = self.rest.split_to(options.part_bytes.min(self.rest.len()));
+                let bytes = self
+                    .unsent
+                    .split_to(options.part_bytes.min(self.unsent.len()));
                 self.send(Content::Middle(bytes), node_messages)
             };
-            *allowance = allowance.saturating_sub(sent);
+            *byte_budget = byte_budget.saturating_sub(sent);
         }
-        Ok(PauseReason::More)
+        Ok(SendStatus::MoreToSend)
     }
 
     fn resend(&mut self, node_messages: &mut Vec<NodeMessage>) {
@@ -225,38 +225,38 @@ impl OutgoingSnapshot {
 impl Outgoing {
     pub(crate) fn tick(&mut self, options: &SnapshotOptions) {
         self.tick += 1;
-        self.allowance = options.bytes_per_tick;
+        self.byte_budget = options.bytes_per_tick;
     }
 
     /// Delays the next attempt after a failed transfer.
-    fn pause(&mut self, peer: MemberId, reason: AbortReason, options: &SnapshotOptions) {
-        let longest = options.longest_pause_ticks;
-        let pause = self.paused.entry(peer).or_default();
-        if self.tick > pause.until + longest {
+    fn start_backoff(&mut self, peer: MemberId, reason: AbortReason, options: &SnapshotOptions) {
+        let max_ticks = options.longest_pause_ticks;
+        let backoff = self.backoffs.entry(peer).or_default();
+        if self.tick > backoff.retry_tick + max_ticks {
             // The last failure is too old to count.
-            pause.storage_failures = 0;
+            backoff.storage_failures = 0;
         }
         let mut ticks = options.pause_ticks;
         if reason.is_storage_failure() {
-            let doubled = ticks.saturating_mul(1 << pause.storage_failures.min(30));
-            ticks = doubled.min(longest).max(ticks);
-            pause.storage_failures += 1;
+            let doubled = ticks.saturating_mul(1 << backoff.storage_failures.min(30));
+            ticks = doubled.min(max_ticks).max(ticks);
+            backoff.storage_failures += 1;
         }
-        pause.until = self.tick + ticks;
+        backoff.retry_tick = self.tick + ticks;
     }
 
     /// Resets the backoff after a lost connection. The peer may have restarted with more disk space.
     pub(crate) fn link_lost(&mut self, peer: MemberId, options: &SnapshotOptions) {
-        if let Some(pause) = self.paused.get_mut(&peer) {
-            pause.storage_failures = 0;
-            pause.until = pause.until.min(self.tick + options.pause_ticks);
+        if let Some(backoff) = self.backoffs.get_mut(&peer) {
+            backoff.storage_failures = 0;
+            backoff.retry_tick = backoff.retry_tick.min(self.tick + options.pause_ticks);
         }
     }
 
     /// Whether a member is in its backoff period.
-    fn is_paused(&self, peer: MemberId) -> bool {
-        let pause = self.paused.get(&peer);
-        pause.is_some_and(|pause| pause.until > self.tick)
+    fn is_in_backoff(&self, peer: MemberId) -> bool {
+        let backoff = self.backoffs.get(&peer);
+        backoff.is_some_and(|backoff| backoff.retry_tick > self.tick)
     }
 
     /// Queues a member for which Raft has requested a snapshot.
@@ -267,8 +267,8 @@ impl Outgoing {
     /// Aborts all transfers, because this member lost leadership or its store was replaced.
     pub(crate) fn clear(&mut self) {
         self.waiting.clear();
-        while let Some(sending) = self.active.pop() {
-            self.record_transfer(sending.peer, TransferStep::Failed);
+        while let Some(transfer) = self.active.pop() {
+            self.record_transfer(transfer.peer, TransferStep::Failed);
         }
         self.catching_up.clear();
         self.node_messages.clear();
@@ -293,16 +293,16 @@ impl Outgoing {
         self.waiting.is_empty() && self.active.is_empty() && self.catching_up.is_empty()
     }
 
-    /// The lowest index after which members that are receiving a snapshot, or have just installed one, still need the Raft log.
+    /// Snapshot receivers need the Raft entries after this index. This includes members that are catching up after an install.
     fn min_needed_index(&self) -> Option<u64> {
-        let sent = self.active.iter().map(|sending| sending.point.index);
+        let snapshot_indexes = self.active.iter().map(|transfer| transfer.point.index);
         let catch_up_indexes = self.catching_up.values().map(|(matched, _)| *matched);
-        sent.chain(catch_up_indexes).min()
+        snapshot_indexes.chain(catch_up_indexes).min()
     }
 
-    fn sending(&mut self, peer: MemberId, id: SnapshotId) -> Option<usize> {
+    fn transfer_position(&mut self, peer: MemberId, id: SnapshotId) -> Option<usize> {
         let mut all = self.active.iter();
-        all.position(|sending| sending.peer == peer && sending.id == id)
+        all.position(|transfer| transfer.peer == peer && transfer.id == id)
     }
 
     /// Tracks members that have installed a snapshot, until they have caught up or stopped advancing.
@@ -345,21 +345,21 @@ impl<D: Disk> Node<D> {
         let mut unpinned = Vec::new();
         let Outgoing {
             active,
-            allowance,
+            byte_budget,
             waits_for_pages,
             ..
         } = &mut self.outgoing;
         let options = &self.options.snapshots;
-        for sending in active {
-            match sending.send_next(options, allowance, &mut turn.parcels) {
-                Ok(PauseReason::Enough) => {}
-                Ok(PauseReason::More) => turn.work_left = true,
-                Ok(PauseReason::Pages(faults)) => {
+        for transfer in active {
+            match transfer.send_next(options, byte_budget, &mut turn.parcels) {
+                Ok(SendStatus::Throttled) => {}
+                Ok(SendStatus::MoreToSend) => turn.work_left = true,
+                Ok(SendStatus::NeedsPages(faults)) => {
                     turn.background_faults.extend(faults);
                     *waits_for_pages = true;
                     break;
                 }
-                Ok(PauseReason::Unpinned) => unpinned.push((sending.peer, sending.id)),
+                Ok(SendStatus::Unpinned) => unpinned.push((transfer.peer, transfer.id)),
                 Err(error) => return Err(NodeError::from_page_error(error)),
             }
         }
@@ -374,30 +374,30 @@ impl<D: Disk> Node<D> {
         let status: BTreeMap<_, _> = self.raft.peers().map(|peer| (peer.member, peer)).collect();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
         let mut active = std::mem::take(&mut self.outgoing.active);
-        active.retain(|sending| {
-            let phase = status.get(&sending.peer).map(|peer| peer.phase);
-            let index = Some(sending.point.index);
-            if sending.term == term && phase == Some(PeerPhase::Snapshot { index }) {
+        active.retain(|transfer| {
+            let phase = status.get(&transfer.peer).map(|peer| peer.phase);
+            let index = Some(transfer.point.index);
+            if transfer.term == term && phase == Some(PeerPhase::Snapshot { index }) {
                 return true;
             }
-            let has_all = |peer: &&PeerStatus| peer.next > sending.point.index;
+            let has_snapshot = |peer: &&PeerStatus| peer.next > transfer.point.index;
             let mut step = TransferStep::Failed;
-            if sending.term == term
-                && let Some(peer) = status.get(&sending.peer).filter(has_all)
+            if transfer.term == term
+                && let Some(peer) = status.get(&transfer.peer).filter(has_snapshot)
             {
                 step = TransferStep::Done;
-                let index = sending.point.index;
+                let index = transfer.point.index;
                 let matched = peer.matched.max(index);
-                self.outgoing.paused.remove(&sending.peer);
+                self.outgoing.backoffs.remove(&transfer.peer);
                 self.outgoing
                     .catching_up
-                    .insert(sending.peer, (matched, tick));
+                    .insert(transfer.peer, (matched, tick));
                 turn.reports.push(format!(
                     "member {:x} has the snapshot of entry {index}",
-                    sending.peer
+                    transfer.peer
                 ));
             }
-            self.outgoing.record_transfer(sending.peer, step);
+            self.outgoing.record_transfer(transfer.peer, step);
             false
         });
         self.outgoing.active = active;
@@ -412,15 +412,15 @@ impl<D: Disk> Node<D> {
             .outgoing
             .active
             .iter()
-            .filter_map(|sending| {
-                let reason = if tick - sending.last_ack_tick > options.patience_ticks {
-                    AbortReason::Silent
-                } else if tick - sending.start_tick > options.age_ticks {
-                    AbortReason::TooLong
+            .filter_map(|transfer| {
+                let reason = if tick - transfer.last_ack_tick > options.patience_ticks {
+                    AbortReason::AckTimeout
+                } else if tick - transfer.start_tick > options.age_ticks {
+                    AbortReason::TransferTimeout
                 } else {
                     return None;
                 };
-                Some((sending.peer, sending.id, reason))
+                Some((transfer.peer, transfer.id, reason))
             })
             .collect();
         let failed = std::mem::take(&mut self.outgoing.failed);
@@ -431,13 +431,13 @@ impl<D: Disk> Node<D> {
 
     /// Starts a transfer to the next waiting member. Returns whether there was one.
     fn begin_transfer(&mut self, turn: &mut Turn) -> bool {
-        // The published root and the configuration match the applied index only while no entry is partly applied or unpublished.
+        // Wait until the current entry is fully applied and published, so that the root, configuration and applied index agree.
         let is_consistent = !self.pipeline.is_dirty() && !self.pipeline.is_inside_entry();
         if self.outgoing.active.len() >= MAX_CONCURRENT || !is_consistent {
             return false;
         }
         let mut waiting = self.outgoing.waiting.iter().copied();
-        let next = waiting.find(|peer| !self.outgoing.is_paused(*peer));
+        let next = waiting.find(|peer| !self.outgoing.is_in_backoff(*peer));
         let Some(peer) = next else {
             return false;
         };
@@ -458,7 +458,7 @@ impl<D: Disk> Node<D> {
         let reader = self.store.reader();
         let (tick, term) = (self.outgoing.tick, self.raft.term());
         self.outgoing.started_count += 1;
-        let mut sending = OutgoingSnapshot {
+        let mut transfer = OutgoingSnapshot {
             peer,
             id: SnapshotId {
                 incarnation: self.options.incarnation,
@@ -470,7 +470,7 @@ impl<D: Disk> Node<D> {
             reader,
             stream: SnapshotReader::new(),
             at_eof: false,
-            rest: Bytes::new(),
+            unsent: Bytes::new(),
             next: 0,
             is_last_part_sent: false,
             unacknowledged: VecDeque::new(),
@@ -479,8 +479,8 @@ impl<D: Disk> Node<D> {
             last_ack_tick: tick,
             last_progress_tick: tick,
         };
-        sending.send(Content::First(snapshot), &mut turn.parcels);
-        self.outgoing.active.push(sending);
+        transfer.send(Content::First(snapshot), &mut turn.parcels);
+        self.outgoing.active.push(transfer);
         self.outgoing.record_transfer(peer, TransferStep::Begun);
         turn.reports.push(format!(
             "member {peer:x} is behind the retained Raft log: sending a snapshot of entry {}",
@@ -497,16 +497,17 @@ impl<D: Disk> Node<D> {
         reason: AbortReason,
         turn: &mut Turn,
     ) {
-        let Some(sequence) = self.outgoing.sending(peer, id) else {
+        let Some(position) = self.outgoing.transfer_position(peer, id) else {
             return;
         };
-        let sending = self.outgoing.active.swap_remove(sequence);
+        let transfer = self.outgoing.active.swap_remove(position);
         self.outgoing.record_transfer(peer, TransferStep::Failed);
-        self.outgoing.pause(peer, reason, &self.options.snapshots);
+        self.outgoing
+            .start_backoff(peer, reason, &self.options.snapshots);
         self.raft.snapshot_failed(peer);
         turn.reports.push(format!(
             "the snapshot of entry {} for member {peer:x} was aborted: {}",
-            sending.point.index,
+            transfer.point.index,
             reason.text()
         ));
     }
@@ -525,14 +526,14 @@ impl<D: Disk> Node<D> {
             node_messages,
             ..
         } = &mut self.outgoing;
-        for sending in active {
-            if tick - sending.last_progress_tick >= options.resend_ticks {
-                sending.last_progress_tick = tick;
-                sending.resend(node_messages);
+        for transfer in active {
+            if tick - transfer.last_progress_tick >= options.resend_ticks {
+                transfer.last_progress_tick = tick;
+                transfer.resend(node_messages);
             }
-            let pin = pins.iter().find(|pin| pin.id == sending.pin.id());
+            let pin = pins.iter().find(|pin| pin.id == transfer.pin.id());
             if pin.is_some_and(|pin| pin.held_bytes > options.pinned_bytes) {
-                self.store.abort_pin(sending.pin.id());
+                self.store.abort_pin(transfer.pin.id());
             }
         }
     }
@@ -540,18 +541,18 @@ impl<D: Disk> Node<D> {
     /// Handles a receiver's acknowledgement.
     pub(crate) fn handle_snapshot_ack(&mut self, from: MemberId, ack: Ack) {
         let tick = self.outgoing.tick;
-        let Some(sequence) = self.outgoing.sending(from, ack.id) else {
+        let Some(position) = self.outgoing.transfer_position(from, ack.id) else {
             return;
         };
-        let sending = &mut self.outgoing.active[sequence];
-        sending.last_ack_tick = tick;
+        let transfer = &mut self.outgoing.active[position];
+        transfer.last_ack_tick = tick;
         let reason = match ack.status {
-            AckStatus::Receiving => return sending.acknowledge(ack.accepted_parts, tick),
+            AckStatus::Receiving => return transfer.acknowledge(ack.accepted_parts, tick),
             // In both cases the receiver has everything up to the snapshot's index.
             AckStatus::Installed | AckStatus::Unwanted => return self.raft.snapshot_finished(from),
             AckStatus::NoSpace => AbortReason::NoSpace,
             AckStatus::Failed => AbortReason::NotStored,
-            AckStatus::Unknown => AbortReason::Forgotten,
+            AckStatus::Unknown => AbortReason::ReceiverLostState,
         };
         self.outgoing.failed.push((from, ack.id, reason));
     }

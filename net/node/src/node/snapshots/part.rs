@@ -135,9 +135,9 @@ impl Part {
         if is_first != (sequence == 0) {
             return Err(NodeMessageError::Malformed("snapshot chunk out of order"));
         }
-        let plausible = |number: u64| number <= MAX_PLAUSIBLE;
+        let is_in_range = |number: u64| number <= MAX_PLAUSIBLE;
         if let Content::First(SnapshotPoint { point, .. }) = &content
-            && !(plausible(point.index) && plausible(point.term) && plausible(term))
+            && !(is_in_range(point.index) && is_in_range(point.term) && is_in_range(term))
         {
             return Err(NodeMessageError::Malformed("an index or term out of range"));
         }

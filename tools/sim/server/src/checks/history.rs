@@ -241,11 +241,11 @@ fn ended_lease(ledger: &Ledger, revision: i64, events: &[Event]) -> Option<i64> 
         let previous = event.prev_kv.as_ref();
         event.r#type() == EventType::Delete && previous.is_some_and(|pair| pair.lease == lease)
     };
-    let leaves_none = || {
+    let deletes_all_attached_keys = || {
         ledger
             .leased(revision)
             .iter()
             .all(|pair| pair.lease != lease)
     };
-    (lease != 0 && events.iter().all(is_attached) && leaves_none()).then_some(lease)
+    (lease != 0 && events.iter().all(is_attached) && deletes_all_attached_keys()).then_some(lease)
 }

@@ -16,7 +16,7 @@ use reeve_api::authpb::{Permission, permission::Type};
 use reeve_api::etcdserverpb::{self as pb, auth_methods, cluster_methods};
 use std::rc::Rc;
 
-const ALL: u8 = u8::MAX;
+const ALL_PERMISSIONS: u8 = u8::MAX;
 
 impl Client {
     /// Sends an auth change, whose response has only a header. Returns `None` if the change has taken effect.
@@ -80,8 +80,13 @@ impl Client {
         let (grant, name, role) = (Grant::RootRole(user), user.name(), User::Root.name());
         if has_role {
             let request = pb::AuthUserGrantRoleRequest { user: name, role };
-            self.set(grant, ALL, auth_methods::USER_GRANT_ROLE, &request)
-                .await
+            self.set(
+                grant,
+                ALL_PERMISSIONS,
+                auth_methods::USER_GRANT_ROLE,
+                &request,
+            )
+            .await
         } else {
             let request = pb::AuthUserRevokeRoleRequest { name, role };
             self.set(grant, 0, auth_methods::USER_REVOKE_ROLE, &request)
@@ -201,12 +206,12 @@ async fn revoke_zone(admin: &Client, user: User, zone: u8) {
         0 => _ = client.execute(put(world, zone)).await,
         1 => _ = client.execute(get((key(zone, 0), Bytes::new()))).await,
         _ => {
-            let mut watching = WatchClient::new(client);
-            if let Ok(call) = watching.open().await {
-                watching.create(&call, create_request(zone_range(zone)));
+            let mut watch_client = WatchClient::new(client);
+            if let Ok(call) = watch_client.open().await {
+                watch_client.create(&call, create_request(zone_range(zone)));
                 admin.execute(put(world, zone)).await;
                 // The stream is expected to fail.
-                let _ = watching.receive_for(&call, 200 * MILLISECOND).await;
+                let _ = watch_client.receive_for(&call, 200 * MILLISECOND).await;
             }
         }
     }
@@ -218,7 +223,7 @@ struct IdleToken {
     machine: Rc<Machine>,
     expires_at: u64,
     /// The machine's start count when it last rejected the token.
-    rejected_in_start: u64,
+    starts_at_last_rejection: u64,
 }
 
 /// Checks that `machine` does not accept `token`, which is invalid because of `reason`. Returns whether the machine responded.
@@ -276,7 +281,7 @@ async fn let_tokens_expire(world: Rc<World>) {
                     token,
                     machine,
                     expires_at,
-                    rejected_in_start: 0,
+                    starts_at_last_rejection: 0,
                 });
             } else if admin
                 .change(auth_methods::USER_CHANGE_PASSWORD, &request)
@@ -290,10 +295,10 @@ async fn let_tokens_expire(world: Rc<World>) {
         }
         for idle in idle.iter_mut().filter(|idle| idle.expires_at < now()) {
             let starts = idle.machine.starts.get();
-            if idle.rejected_in_start != starts
+            if idle.starts_at_last_rejection != starts
                 && check_invalid(&world, &idle.machine, &idle.token, "has expired").await
             {
-                idle.rejected_in_start = starts;
+                idle.starts_at_last_rejection = starts;
                 if std::mem::take(&mut may_restart) {
                     restart(&world, &idle.machine);
                 }

@@ -31,7 +31,7 @@ pub(crate) struct Client {
     pub(super) user: User,
     /// The only machine that the client uses, if there is one.
     pinned_machine: Option<Rc<Machine>>,
-    reading: ReadPacing,
+    read_pacing: ReadPacing,
     timeout: u64,
     connection: RefCell<Option<(Rc<Machine>, Rc<Connection>)>>,
     pub(super) token: RefCell<Option<String>>,
@@ -44,7 +44,7 @@ impl Client {
             world: Rc::clone(world),
             user,
             pinned_machine: None,
-            reading: ReadPacing {
+            read_pacing: ReadPacing {
                 window: 4 << 20,
                 delay: 0,
             },
@@ -67,7 +67,7 @@ impl Client {
     /// Makes the client read `window` bytes of a stream per `delay`.
     pub(super) fn slow(self, window: u32, delay: u64) -> Self {
         Client {
-            reading: ReadPacing { window, delay },
+            read_pacing: ReadPacing { window, delay },
             ..self.with_timeout(20 * SECOND)
         }
     }
@@ -100,7 +100,7 @@ impl Client {
             sleep(RECONNECT_DELAY).await;
             return Err(Failure::new(Code::Unavailable, "cannot connect"));
         };
-        let connection = Connection::new(network, socket, self.reading);
+        let connection = Connection::new(network, socket, self.read_pacing);
         self.connection
             .replace(Some((machine, Rc::clone(&connection))));
         Ok(connection)

@@ -282,11 +282,15 @@ pub(crate) struct ReadPacing {
 /// A connection. It closes when it and all its calls are dropped.
 pub(crate) struct Connection {
     state: Rc<RefCell<State>>,
-    reading: Cell<ReadPacing>,
+    read_pacing: Cell<ReadPacing>,
 }
 
 impl Connection {
-    pub(crate) fn new(network: &Rc<Network>, socket: SocketId, reading: ReadPacing) -> Rc<Self> {
+    pub(crate) fn new(
+        network: &Rc<Network>,
+        socket: SocketId,
+        read_pacing: ReadPacing,
+    ) -> Rc<Self> {
         let mut state = State {
             next_stream: 1,
             send_window: DEFAULT_WINDOW,
@@ -296,17 +300,19 @@ impl Connection {
         };
         let setting = [
             &INITIAL_WINDOW_SIZE.to_be_bytes()[..],
-            &reading.window.to_be_bytes(),
+            &read_pacing.window.to_be_bytes(),
         ];
         state.frame(SETTINGS, 0, 0, &setting.concat());
         state.frame(WINDOW_UPDATE, 0, 0, &CONNECTION_WINDOW.to_be_bytes());
         let state = Rc::new(RefCell::new(state));
-        let (driven, network) = (Rc::clone(&state), Rc::clone(network));
+        let (driver_state, network) = (Rc::clone(&state), Rc::clone(network));
         scheduler::background(poll_fn(move |context| {
-            driven.borrow_mut().poll_socket(&network, socket, context)
+            driver_state
+                .borrow_mut()
+                .poll_socket(&network, socket, context)
         }));
-        let reading = Cell::new(reading);
-        Rc::new(Connection { state, reading })
+        let read_pacing = Cell::new(read_pacing);
+        Rc::new(Connection { state, read_pacing })
     }
 
     /// Whether the connection accepts new calls.
@@ -319,8 +325,8 @@ impl Connection {
     pub(crate) fn open(self: &Rc<Self>, path: &str, metadata: &[(&str, &str)]) -> Call {
         // The static table's entries for ":method: POST" and ":scheme: http".
         let mut block = vec![0x83, 0x86];
-        let fixed = [(":path", path), ("content-type", "application/grpc")];
-        for (name, value) in fixed.iter().chain(metadata) {
+        let fixed_headers = [(":path", path), ("content-type", "application/grpc")];
+        for (name, value) in fixed_headers.iter().chain(metadata) {
             block.push(0);
             write_string(&mut block, name.as_bytes());
             write_string(&mut block, value.as_bytes());
@@ -374,10 +380,10 @@ impl Call {
 
     /// Makes a slow client read this call's connection without delays from now on.
     pub(crate) fn disable_read_delay(&self) {
-        let reading = &self.connection.reading;
-        reading.set(ReadPacing {
+        let read_pacing = &self.connection.read_pacing;
+        read_pacing.set(ReadPacing {
             delay: 0,
-            ..reading.get()
+            ..read_pacing.get()
         });
     }
 
@@ -388,7 +394,7 @@ impl Call {
                 let malformed = |_| Failure::new(Code::Internal, "malformed response");
                 return next?.map(M::decode).transpose().map_err(malformed);
             }
-            sleep(self.connection.reading.get().delay).await;
+            sleep(self.connection.read_pacing.get().delay).await;
             let state = &mut *self.connection.state.borrow_mut();
             let stream = state.streams.get_mut(&self.id);
             if let Some(stream) = stream.filter(|stream| stream.end.is_none()) {
@@ -408,7 +414,7 @@ impl Call {
         if let Some(end) = stream.end.clone() {
             return Poll::Ready(Some(end.map(|()| None)));
         }
-        if stream.consumed >= self.connection.reading.get().window / 2 {
+        if stream.consumed >= self.connection.read_pacing.get().window / 2 {
             return Poll::Ready(None);
         }
         stream.waker = Some(context.waker().clone());

@@ -39,14 +39,14 @@ pub(crate) async fn read_slowly(world: Rc<World>) {
             // Some deadlines pass in the middle of the response.
             reader = reader.with_timeout(pick(&[100, 3000, 3000]) * MILLISECOND);
         }
-        let reading = scheduler::spawn(async move { reader.execute(get_all()).await });
+        let read_task = scheduler::spawn(async move { reader.execute(get_all()).await });
         sleep(between(0, 100 * MILLISECOND)).await;
         if let Some(revision) = other.execute(put(&world, ZONES[0])).await
             && world.options.workload.has_compactions
         {
             other.compact(revision).await;
         }
-        if reading.await.is_some() {
+        if read_task.await.is_some() {
             report::count("slow reads");
         }
     }
@@ -55,13 +55,13 @@ pub(crate) async fn read_slowly(world: Rc<World>) {
 /// Opens many watches and ranges on a hot key without reading them, while the key gets the largest values of the run.
 pub(crate) async fn leave_unread(world: Rc<World>) {
     sleep(between(0, world.options.duration / 2)).await;
-    let (client, hot) = (slow_client(&world), key(ZONES[0], 0));
+    let (client, hot_key) = (slow_client(&world), key(ZONES[0], 0));
     let mut calls = Vec::new();
     for _ in 0..UNREAD_STREAMS {
         let Ok(call) = client.open(watch_methods::WATCH).await else {
             return;
         };
-        let request = create_request((hot.clone(), Bytes::new()));
+        let request = create_request((hot_key.clone(), Bytes::new()));
         watches::send(&call, RequestUnion::CreateRequest(request));
         calls.push(call);
     }

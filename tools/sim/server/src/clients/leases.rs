@@ -63,7 +63,7 @@ impl Client {
 /// A client that renews all its leases through one stream, as etcd's client does.
 struct Holder {
     client: Client,
-    kept: RefCell<BTreeSet<i64>>,
+    held_leases: RefCell<BTreeSet<i64>>,
 }
 
 impl Holder {
@@ -71,8 +71,8 @@ impl Holder {
         let Some(lease) = self.client.grant().await else {
             return;
         };
-        self.kept.borrow_mut().insert(lease);
-        if self.kept.borrow().len() <= MAX_LEASES_WITH_KEYS {
+        self.held_leases.borrow_mut().insert(lease);
+        if self.held_leases.borrow().len() <= MAX_LEASES_WITH_KEYS {
             // Keys from number 5000 on are not overwritten by the other clients.
             let key = key(
                 pick(&ZONES),
@@ -88,15 +88,15 @@ impl Holder {
     async fn churn(self: Rc<Self>) {
         let world = Rc::clone(&self.client.world);
         while world.is_active() {
-            let missing = world.options.workload.leases - self.kept.borrow().len();
+            let missing = world.options.workload.leases - self.held_leases.borrow().len();
             let grants = (0..missing).map(|_| scheduler::spawn(Rc::clone(&self).acquire()));
             scheduler::join(grants.collect()).await;
             sleep(between(0, 1000 * MILLISECOND)).await;
-            let kept: Vec<i64> = self.kept.borrow().iter().copied().collect();
-            if kept.len() > 1 {
+            let held_leases: Vec<i64> = self.held_leases.borrow().iter().copied().collect();
+            if held_leases.len() > 1 {
                 // The oldest lease is kept for the whole run.
-                let lease = kept[1 + random::index(kept.len() - 1)];
-                self.kept.borrow_mut().remove(&lease);
+                let lease = held_leases[1 + random::index(held_leases.len() - 1)];
+                self.held_leases.borrow_mut().remove(&lease);
                 if chance(40) {
                     self.client.revoke(lease).await;
                 }
@@ -109,7 +109,7 @@ impl Holder {
         let call = client.open(lease_methods::LEASE_KEEP_ALIVE).await?;
         let mut sent = VecDeque::new();
         while client.world.is_active() {
-            for &id in self.kept.borrow().iter() {
+            for &id in self.held_leases.borrow().iter() {
                 call.send(&pb::LeaseKeepAliveRequest { id }, false);
                 sent.push_back((id, now()));
             }
@@ -146,7 +146,7 @@ impl Holder {
                 continue;
             }
             leases.ended(id, now());
-            if self.kept.borrow_mut().remove(&id) && world.options.is_fault_free() {
+            if self.held_leases.borrow_mut().remove(&id) && world.options.is_fault_free() {
                 fail!(Lease, "lease {id} expired although it was renewed in time");
             }
         }
@@ -158,7 +158,7 @@ impl Holder {
 pub(crate) async fn hold(world: Rc<World>) {
     let holder = Rc::new(Holder {
         client: Client::new(&world, User::Root),
-        kept: RefCell::default(),
+        held_leases: RefCell::default(),
     });
     let churn = scheduler::spawn(Rc::clone(&holder).churn());
     let client = Client::new(&world, User::Root);

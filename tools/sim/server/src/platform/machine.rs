@@ -353,11 +353,11 @@ impl Machine {
 
     /// Records the revisions that this member is the first to apply.
     fn update_ledger(&self) {
-        let followed = match self.reader.borrow().as_ref() {
+        let update_result = match self.reader.borrow().as_ref() {
             Some(reader) => self.environment.ledger.borrow_mut().follow(reader),
             None => return,
         };
-        match followed {
+        match update_result {
             Ok(revision) => self.revision.set(revision),
             // Stop the member before it sends a response that the ledger could not verify.
             Err(_) if self.drive.faults.is_corrupt.get() => self.retire(),
