@@ -52,14 +52,14 @@ async fn send_range(client: &Client) -> Result<Bytes, Status> {
 fn unresponsive_server() -> (String, Arc<AtomicU32>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, clients) = (address(&listener), Arc::new(AtomicU32::new(0)));
-    let counted = Arc::clone(&clients);
+    let counter = Arc::clone(&clients);
     std::thread::spawn(move || {
-        let mut kept = Vec::new();
+        let mut open_sockets = Vec::new();
         while let Ok((mut socket, _)) = listener.accept() {
-            counted.fetch_add(1, Ordering::Relaxed);
+            counter.fetch_add(1, Ordering::Relaxed);
             // An empty SETTINGS frame.
             socket.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).unwrap();
-            kept.push(socket);
+            open_sockets.push(socket);
         }
     });
     (address, clients)
@@ -136,13 +136,13 @@ async fn authenticates_again_when_the_token_expires() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints = [address(&listener)];
     let logins = Arc::new(AtomicU32::new(0));
-    let counted = Arc::clone(&logins);
+    let counter = Arc::clone(&logins);
     std::thread::spawn(move || {
         let (socket, _) = listener.accept().unwrap();
         let mut requests = 0;
         serve(socket, |head| {
             if head.path().ends_with(b"/Authenticate") {
-                let token = counted.fetch_add(1, Ordering::Relaxed).to_string();
+                let token = counter.fetch_add(1, Ordering::Relaxed).to_string();
                 let header = None;
                 return Ok(AuthenticateResponse { header, token }.encode_to_vec());
             }
@@ -171,10 +171,10 @@ async fn authenticates_again_when_the_token_expires() {
 fn rejecting_server(count: u32, status: (u32, &'static str)) -> (String, Arc<AtomicU32>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, requests) = (address(&listener), Arc::new(AtomicU32::new(0)));
-    let counted = Arc::clone(&requests);
+    let counter = Arc::clone(&requests);
     std::thread::spawn(move || {
         let respond = |_: &RequestHead| -> Reply {
-            if counted.fetch_add(1, Ordering::Relaxed) < count {
+            if counter.fetch_add(1, Ordering::Relaxed) < count {
                 return Err(status);
             }
             Ok(Vec::new())

@@ -16,11 +16,11 @@ use tonic::codegen::http::Uri;
 use tonic::transport::{self, Channel};
 
 /// The HTTP/2 stream window. A smaller window would stall large responses on window updates.
-const WINDOW: u32 = 4 << 20;
+const STREAM_WINDOW: u32 = 4 << 20;
 
 /// The h2 library charges each small unread DATA frame as up to 256 bytes, and closes the connection when the total exceeds half of
 /// the connection window. This window is large enough for a stream window full of watch events, each in its own frame.
-const CONNECTION_WINDOW: u32 = 16 * WINDOW;
+const CONNECTION_WINDOW: u32 = 16 * STREAM_WINDOW;
 
 /// The minimum keepalive interval, as in etcd's client. Servers close connections that ping too often.
 const MIN_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ impl Endpoint {
         let mut settings =
             transport::Endpoint::from_shared(format!("http://{}", address.authority))
                 .map_err(transport_error)?
-                .initial_stream_window_size(WINDOW)
+                .initial_stream_window_size(STREAM_WINDOW)
                 .initial_connection_window_size(CONNECTION_WINDOW)
                 .http2_keep_alive_interval(connection.keepalive_time.max(MIN_KEEPALIVE_INTERVAL))
                 .keep_alive_timeout(connection.keepalive_timeout);

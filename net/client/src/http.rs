@@ -56,12 +56,12 @@ pub async fn http_request(
     request: Request<Bytes>,
     max_body_bytes: usize,
 ) -> Result<Response<Bytes>, HttpError> {
-    let failed = |error| HttpError::of(&error);
+    let to_http_error = |error| HttpError::of(&error);
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
-    let (mut sender, connection) = handshake.await.map_err(failed)?;
+    let (mut sender, connection) = handshake.await.map_err(to_http_error)?;
     let response = async {
         let response = sender.send_request(request.map(Full::new)).await;
-        let (head, body) = response.map_err(failed)?.into_parts();
+        let (head, body) = response.map_err(to_http_error)?.into_parts();
         let body = Limited::new(body, max_body_bytes).collect().await;
         let body = body.map_err(|error| {
             let cause = error.downcast_ref::<hyper::Error>();
@@ -76,7 +76,7 @@ pub async fn http_request(
             // The data that arrived before the close is still buffered.
             Ok(()) => response.await,
             // Closing the connection can fail after a complete response has arrived.
-            Err(error) => response.await.map_err(|_| failed(error)),
+            Err(error) => response.await.map_err(|_| to_http_error(error)),
         }
     }
 }

@@ -53,7 +53,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 pub const UNLIMITED: Duration = Duration::from_secs(1 << 30);
 
 /// etcd's error for an Authenticate request while authentication is disabled.
-const NO_LOGIN_NEEDED: &str = "authentication is not enabled";
+const AUTH_NOT_ENABLED: &str = "authentication is not enabled";
 
 /// etcd's error for a request that only voters serve.
 const NOT_FOR_LEARNER: &str = "etcdserver: rpc not supported for learner";
@@ -147,7 +147,7 @@ impl Client {
                 let response = AuthenticateResponse::decode(response).map_err(decode_error)?;
                 self.token.replace(Some(response.token));
             }
-            Err(status) if status.message().contains(NO_LOGIN_NEEDED) => {}
+            Err(status) if status.message().contains(AUTH_NOT_ENABLED) => {}
             Err(status) => return Err(status),
         }
         self.is_logged_in.set(true);
@@ -334,24 +334,24 @@ impl Client {
 
     /// Waits until an endpoint is reachable and returns its index. Permanent failures, such as TLS errors, are not retried.
     async fn ready(&self) -> Result<(usize, Grpc<Channel>), Status> {
-        let last = RefCell::new(String::new());
-        let last = &last;
+        let last_error = RefCell::new(String::new());
+        let last_error = &last_error;
         let attempt = |index: usize| async move {
             match self.endpoints[index].grpc().await {
                 Ok(grpc) => Ok((index, grpc)),
                 Err(failure) => {
                     self.endpoints[index].disconnect();
-                    last.replace(failure.text);
+                    last_error.replace(failure.text);
                     Err(failure.is_retryable)
                 }
             }
         };
-        let reached = async {
+        let connect_to_any = async {
             loop {
                 let (current, count) = (self.current.get(), self.endpoints.len());
                 let all = (current..current + count).map(|index| attempt(index % count));
                 match race::first(all).await {
-                    Ok(reached) => return Some(reached),
+                    Ok(connection) => return Some(connection),
                     Err(is_retryable) if self.waits_for_server && is_retryable.contains(&true) => {
                         sleep(RETRY_DELAY).await;
                     }
@@ -359,7 +359,7 @@ impl Client {
                 }
             }
         };
-        match timeout(self.connect_timeout, reached).await {
+        match timeout(self.connect_timeout, connect_to_any).await {
             Ok(Some((index, grpc))) => {
                 self.current.set(index);
                 let grpc = grpc
@@ -367,9 +367,9 @@ impl Client {
                     .max_encoding_message_size(usize::MAX);
                 Ok((index, grpc))
             }
-            Ok(None) => Err(Status::unavailable(last.take())),
+            Ok(None) => Err(Status::unavailable(last_error.take())),
             Err(_) => {
-                let mut reason = last.take();
+                let mut reason = last_error.take();
                 if reason.is_empty() {
                     reason = format!("{}: i/o timeout", self.endpoints[self.current.get()].name);
                 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Delay before the next attempt starts alongside a pending one, as recommended by RFC 8305.
-const HEAD_START: Duration = Duration::from_millis(250);
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns the first success and drops the remaining attempts. Each attempt starts when an earlier one fails or after
-/// [`HEAD_START`]. If all attempts fail, returns their errors in order of completion.
+/// [`ATTEMPT_DELAY`]. If all attempts fail, returns their errors in order of completion.
 pub(crate) async fn first<A, T, E>(mut attempts: impl Iterator<Item = A>) -> Result<T, Vec<E>>
 where
     A: Future<Output = Result<T, E>>,
@@ -21,7 +21,7 @@ where
         if started.is_empty() {
             return Err(failures);
         }
-        match timeout(HEAD_START, next(&mut started)).await {
+        match timeout(ATTEMPT_DELAY, next(&mut started)).await {
             Ok(Ok(success)) => return Ok(success),
             Ok(Err(failure)) => failures.push(failure),
             Err(_) => {}
@@ -68,7 +68,7 @@ mod tests {
                 }
             })
         };
-        // The next attempt starts immediately after a failure, or `HEAD_START` after a slow attempt began. None starts after a
+        // The next attempt starts immediately after a failure, or `ATTEMPT_DELAY` after a slow attempt began. None starts after a
         // success.
         let won = first(attempts(&[
             (1, false),

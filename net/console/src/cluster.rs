@@ -5,7 +5,7 @@ use reeve_doctor::certificates::Certificate;
 use reeve_doctor::{ClusterState, Finding, Member, Severity, findings, metrics};
 use serde_json::{Value, json};
 
-const STARTED: &str = "grpc_server_started_total";
+const REQUESTS_STARTED: &str = "grpc_server_started_total";
 const LATENCY: &str = "etcd_server_request_duration_seconds";
 /// The only request latency histogram in older etcd releases, which export it only with `--metrics=extensive`.
 const GRPC_LATENCY: &str = "grpc_server_handling_seconds";
@@ -17,7 +17,7 @@ const REEVE_VERSION: &str = "reeve_version";
 #[must_use]
 pub fn needed_metrics(text: &str) -> String {
     const NAMES: [&str; 7] = [
-        STARTED,
+        REQUESTS_STARTED,
         LATENCY,
         FSYNC,
         KEYS,
@@ -71,7 +71,7 @@ fn member(cluster: &ClusterState, member: &Member) -> Value {
 
 fn counters(text: &str) -> Value {
     let started = |methods: &[&str]| -> f64 {
-        let lines = metrics::lines(text, STARTED).filter(|(labels, _)| {
+        let lines = metrics::lines(text, REQUESTS_STARTED).filter(|(labels, _)| {
             metrics::label(labels, "grpc_method").is_some_and(|name| methods.contains(&name))
         });
         lines.map(|(_, count)| count).sum()
@@ -100,7 +100,7 @@ fn histogram(text: &str, name: &str) -> Value {
         let Some(bound) = bound.filter(|bound| bound.is_finite() && is_unary(labels)) else {
             continue;
         };
-        match buckets.binary_search_by(|(known, _)| known.total_cmp(&bound)) {
+        match buckets.binary_search_by(|(existing_bound, _)| existing_bound.total_cmp(&bound)) {
             Ok(index) => buckets[index].1 += count,
             Err(index) => buckets.insert(index, (bound, count)),
         }

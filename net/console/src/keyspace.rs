@@ -52,7 +52,7 @@ async fn read(backend: &impl Backend, request: RangeRequest) -> Result<RangeResp
     RangeResponse::decode(response.await?).map_err(|_| ApiError::BadResponse)
 }
 
-fn interval(key: &Bytes, range_end: &Bytes) -> RangeRequest {
+fn range_request(key: &Bytes, range_end: &Bytes) -> RangeRequest {
     RangeRequest {
         key: key.clone(),
         range_end: range_end.clone(),
@@ -80,11 +80,11 @@ pub(crate) async fn children(
         let request = RangeRequest {
             limit: page_keys,
             keys_only: true,
-            ..interval(&from, end)
+            ..range_request(&from, end)
         };
         let page = read(backend, request).await?;
         total.get_or_insert(page.count);
-        let (mut rest, mut cursor, mut skipped) = (page.kvs.as_slice(), from, 0);
+        let (mut rest, mut cursor, mut skipped_keys) = (page.kvs.as_slice(), from, 0);
         while entries.len() < limit
             && let Some(first) = rest.first()
         {
@@ -94,9 +94,9 @@ pub(crate) async fn children(
                 (rest, cursor) = (&rest[1..], after_key(&first.key));
                 continue;
             };
-            let seen = rest.partition_point(|kv| kv.key.starts_with(&folder));
-            (rest, cursor) = (&rest[seen..], after_folder(&folder));
-            let mut count = seen as i64;
+            let keys_in_page = rest.partition_point(|kv| kv.key.starts_with(&folder));
+            (rest, cursor) = (&rest[keys_in_page..], after_folder(&folder));
+            let mut count = keys_in_page as i64;
             if rest.is_empty() && page.more {
                 let folder_end = if is_before(&cursor, end) {
                     &cursor
@@ -105,18 +105,18 @@ pub(crate) async fn children(
                 };
                 let request = RangeRequest {
                     count_only: true,
-                    ..interval(&first.key, folder_end)
+                    ..range_request(&first.key, folder_end)
                 };
                 count = read(backend, request).await?.count;
-                skipped = count - seen as i64;
+                skipped_keys = count - keys_in_page as i64;
             }
             entries.push(json!({ "key": STANDARD.encode(&folder), "count": count }));
         }
-        let has_more = !rest.is_empty() || page.count > page.kvs.len() as i64 + skipped;
+        let has_more = !rest.is_empty() || page.count > page.kvs.len() as i64 + skipped_keys;
         next = (has_more && is_before(&cursor, end)).then_some(cursor);
         // Fetch more keys per request, unless the last page ended in a large folder: most keys of a larger page would then be
         // skipped.
-        page_keys = if skipped > page_keys {
+        page_keys = if skipped_keys > page_keys {
             16
         } else {
             (page_keys * 4).min(MAX_KEYS)
@@ -142,7 +142,7 @@ pub(crate) async fn usage(
         };
         let request = RangeRequest {
             limit,
-            ..interval(from, &range.range_end)
+            ..range_request(from, &range.range_end)
         };
         let page = match read(backend, request).await {
             Err(ApiError::ResponseTooLarge) if limit > 1 => {

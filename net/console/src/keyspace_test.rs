@@ -64,7 +64,7 @@ fn list_top_level(store: &Store, end: &'static [u8], limit: i64) -> Vec<(Bytes, 
     while let Some(from) = next {
         let range = RangeRequest {
             limit,
-            ..interval(&from, &Bytes::from_static(end))
+            ..range_request(&from, &Bytes::from_static(end))
         };
         let page = block_on(children(store, range, 0)).unwrap();
         for entry in page["entries"].as_array().unwrap() {
@@ -126,7 +126,12 @@ fn usage_is_correct_when_large_values_follow_small_ones() {
     });
     let (mut sums, mut next) = (BTreeMap::new(), Some(Bytes::from_static(&[0])));
     while let Some(from) = next {
-        let page = block_on(usage(&store, interval(&from, &Bytes::from_static(&[0])), 0)).unwrap();
+        let page = block_on(usage(
+            &store,
+            range_request(&from, &Bytes::from_static(&[0])),
+            0,
+        ))
+        .unwrap();
         for group in page["groups"].as_array().unwrap() {
             *sums.entry(decoded(&group["key"]).unwrap()).or_insert(0) +=
                 group["bytes"].as_u64().unwrap();

@@ -36,10 +36,10 @@ const MAX_LAG_ENTRIES: u64 = 5_000;
 /// The clock skew, in seconds, that triggers a warning. Measurements are accurate to half a second.
 const MAX_CLOCK_SKEW: f64 = 2.0;
 
-/// A p99 WAL fsync latency (in seconds) above `HEALTHY_FSYNC` produces a note, and one above `SLOW_FSYNC` a warning. The check
-/// needs at least `MIN_FSYNC_SAMPLES` samples.
-const HEALTHY_FSYNC: f64 = 0.032;
-const SLOW_FSYNC: f64 = 0.256;
+/// A p99 WAL fsync latency above `HEALTHY_FSYNC_SECONDS` produces a note, and one above `SLOW_FSYNC_SECONDS` a warning. The
+/// check needs at least `MIN_FSYNC_SAMPLES` samples.
+const HEALTHY_FSYNC_SECONDS: f64 = 0.032;
+const SLOW_FSYNC_SECONDS: f64 = 0.256;
 const MIN_FSYNC_SAMPLES: f64 = 100.0;
 
 const DAY: i64 = 86_400;
@@ -179,8 +179,8 @@ impl Findings {
                 return self.add(Severity::Problem, text, advice);
             }
         };
-        if let Some(behind @ MAX_LAG_ENTRIES..) = cluster.apply_lag(status) {
-            let text = format!("{name} is {behind} entries behind");
+        if let Some(lag @ MAX_LAG_ENTRIES..) = cluster.apply_lag(status) {
+            let text = format!("{name} is {lag} entries behind");
             let advice =
                 "It may have started just now. If the lag grows, its disk or network is too slow.";
             self.add(Severity::Warning, text, advice);
@@ -243,7 +243,7 @@ impl Findings {
         let Some(latency) = member.wal_fsync_latency() else {
             return;
         };
-        if latency.count < MIN_FSYNC_SAMPLES || latency.p99 <= HEALTHY_FSYNC {
+        if latency.count < MIN_FSYNC_SAMPLES || latency.p99 <= HEALTHY_FSYNC_SECONDS {
             return;
         }
         let text = if latency.p99.is_finite() {
@@ -255,7 +255,7 @@ impl Findings {
             "the p99 WAL fsync latency of {} is {text}",
             member.display_name()
         );
-        let severity = if latency.p99 > SLOW_FSYNC {
+        let severity = if latency.p99 > SLOW_FSYNC_SECONDS {
             Severity::Warning
         } else {
             Severity::Note
@@ -313,8 +313,10 @@ impl Findings {
         let mut versions = BTreeMap::new();
         for member in &cluster.members {
             if let Ok(status) = &member.status {
-                let known = versions.entry((&status.version, member.is_reeve()));
-                known.or_insert_with(Vec::new).push(member.display_name());
+                let member_names = versions.entry((&status.version, member.is_reeve()));
+                member_names
+                    .or_insert_with(Vec::new)
+                    .push(member.display_name());
             }
         }
         if versions.len() > 1 {
@@ -402,9 +404,9 @@ mod tests {
 
     #[test]
     fn each_fault_has_a_finding() {
-        let behind = with_status(|status| status.raft_applied_index = 1000);
+        let lag = with_status(|status| status.raft_applied_index = 1000);
         assert_eq!(
-            behind,
+            lag,
             (Severity::Warning, "m2 is 9000 entries behind".to_owned())
         );
         assert!(

@@ -44,7 +44,8 @@ pub fn value(text: &str, name: &str) -> Option<f64> {
 pub(crate) fn latency(text: &str, name: &str) -> Option<Latency> {
     let count = value(text, &format!("{name}_count"))?;
     let buckets = format!("{name}_bucket");
-    let found = lines(text, &buckets).find(|(_, passed)| *passed >= count * 0.99)?;
+    let found =
+        lines(text, &buckets).find(|(_, cumulative_count)| *cumulative_count >= count * 0.99)?;
     let bound = label(found.0, "le")?;
     let p99 = bound.parse().ok()?;
     (count > 0.0).then_some(Latency { count, p99 })

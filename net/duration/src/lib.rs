@@ -33,27 +33,27 @@ const UNITS: [(&str, u64); 8] = [
 /// # Errors
 /// `parse error`, the text of Go's `flag` package.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let failed = || "parse error".to_owned();
+    let parse_error = || "parse error".to_owned();
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
         return Ok(Duration::ZERO);
     }
     if rest.is_empty() {
-        return Err(failed());
+        return Err(parse_error());
     }
     let mut total = 0_u64;
     while !rest.is_empty() {
         let end = rest.find(|character: char| character != '.' && !character.is_ascii_digit());
-        let (number, after) = rest.split_at(end.ok_or_else(failed)?);
+        let (number, after) = rest.split_at(end.ok_or_else(parse_error)?);
         let found = UNITS
             .iter()
             .find_map(|(unit, size)| after.strip_prefix(unit).map(|remaining| (*size, remaining)));
-        let (size, remaining) = found.ok_or_else(failed)?;
-        let part = scale(number, size).ok_or_else(failed)?;
+        let (size, remaining) = found.ok_or_else(parse_error)?;
+        let part = scale(number, size).ok_or_else(parse_error)?;
         total = total
             .checked_add(part)
             .filter(|sum| *sum <= i64::MAX as u64)
-            .ok_or_else(failed)?;
+            .ok_or_else(parse_error)?;
         rest = remaining;
     }
     Ok(Duration::from_nanos(total))

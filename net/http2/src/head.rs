@@ -176,7 +176,7 @@ struct Parts {
     content_type: Option<Rc<Field>>,
     content_length: Option<u64>,
     te_trailers: bool,
-    regular_seen: bool,
+    has_regular_field: bool,
     metadata: Vec<Rc<Field>>,
 }
 
@@ -190,7 +190,7 @@ impl Parts {
             FieldKind::Authority => &mut self.authority,
             _ => return self.add_regular_field(field),
         };
-        if self.regular_seen || pseudo.is_some() {
+        if self.has_regular_field || pseudo.is_some() {
             return Err(Malformed);
         }
         *pseudo = Some(Rc::clone(field));
@@ -198,7 +198,7 @@ impl Parts {
     }
 
     fn add_regular_field(&mut self, field: &Rc<Field>) -> Result<(), Malformed> {
-        self.regular_seen = true;
+        self.has_regular_field = true;
         match field.kind() {
             FieldKind::Te => self.te_trailers = true,
             FieldKind::ContentType if self.content_type.is_none() => {
@@ -313,7 +313,7 @@ pub(crate) struct HeadReader {
     /// The most recent head, and the fields that it was built from.
     last: Option<(Rc<RequestHead>, Vec<Rc<Field>>)>,
     cache: Vec<CachedHead>,
-    replace_next: usize,
+    next_eviction_slot: usize,
 }
 
 impl HeadReader {
@@ -323,7 +323,7 @@ impl HeadReader {
             list: FieldList::default(),
             last: None,
             cache: Vec::new(),
-            replace_next: 0,
+            next_eviction_slot: 0,
         }
     }
 
@@ -331,12 +331,12 @@ impl HeadReader {
     #[inline]
     pub(crate) fn request(&mut self, block: &[u8]) -> Result<Block, HpackError> {
         let generation = self.decoder.generation();
-        for known in &self.cache {
-            if known.generation == generation && known.block == block {
-                let head = Rc::clone(&known.head);
+        for cached_head in &self.cache {
+            if cached_head.generation == generation && cached_head.block == block {
+                let head = Rc::clone(&cached_head.head);
                 return Ok(Block::Request {
                     head,
-                    timeout: known.timeout.clone(),
+                    timeout: cached_head.timeout.clone(),
                     own_bytes: 0,
                 });
             }
@@ -356,10 +356,10 @@ impl HeadReader {
     pub(crate) fn trailers(&mut self, block: &[u8]) -> Result<bool, HpackError> {
         self.list.clear();
         self.decoder.decode(block, &mut self.list)?;
-        let forbidden = |field: &Rc<Field>| {
+        let is_forbidden = |field: &Rc<Field>| {
             field.kind() == FieldKind::Malformed || field.name().starts_with(b":")
         };
-        let valid = !self.list.too_large && !self.list.fields.iter().any(forbidden);
+        let valid = !self.list.too_large && !self.list.fields.iter().any(is_forbidden);
         self.clear_list();
         Ok(valid)
     }
@@ -383,7 +383,7 @@ impl HeadReader {
             },
         };
         let timeout = self.list.timeout.take();
-        self.remember(generation, block, &head, timeout.as_ref());
+        self.cache_head(generation, block, &head, timeout.as_ref());
         Ok(Block::Request {
             head,
             timeout,
@@ -391,7 +391,7 @@ impl HeadReader {
         })
     }
 
-    fn remember(
+    fn cache_head(
         &mut self,
         generation: u64,
         block: &[u8],
@@ -425,9 +425,9 @@ impl HeadReader {
     fn cache_entry(&mut self, entry: CachedHead) {
         if self.cache.len() < CACHED_HEADS {
             self.cache.push(entry);
-        } else if let Some(slot) = self.cache.get_mut(self.replace_next) {
+        } else if let Some(slot) = self.cache.get_mut(self.next_eviction_slot) {
             *slot = entry;
-            self.replace_next = (self.replace_next + 1) % CACHED_HEADS;
+            self.next_eviction_slot = (self.next_eviction_slot + 1) % CACHED_HEADS;
         }
     }
 

@@ -114,7 +114,7 @@ pub const PROVOKED_RESETS: Rate = Rate {
 pub(crate) struct Bucket {
     rate: Rate,
     tokens: u32,
-    refilled: Duration,
+    refilled_at: Duration,
 }
 
 impl Bucket {
@@ -122,7 +122,7 @@ impl Bucket {
         Bucket {
             rate,
             tokens: rate.burst,
-            refilled: now,
+            refilled_at: now,
         }
     }
 
@@ -154,13 +154,13 @@ impl Bucket {
 
     #[cold]
     fn refill(&mut self, now: Duration) {
-        let elapsed = now.saturating_sub(self.refilled).as_millis();
+        let elapsed = now.saturating_sub(self.refilled_at).as_millis();
         let earned = elapsed.saturating_mul(u128::from(self.rate.per_second)) / 1_000;
         if earned > 0 {
             self.tokens = u32::try_from(earned)
                 .unwrap_or(u32::MAX)
                 .min(self.rate.burst);
-            self.refilled = now;
+            self.refilled_at = now;
         }
     }
 }

@@ -6,7 +6,7 @@ use bytes::{Buf as _, Bytes};
 use std::{collections::VecDeque, io::IoSlice};
 
 /// A buffer up to this capacity is kept when it becomes empty; a larger one is freed.
-const KEPT_BYTES: usize = 16 * 1024;
+const MAX_IDLE_CAPACITY: usize = 16 * 1024;
 
 /// The copy buffer is compacted once more than this many bytes at its front have been written.
 const COMPACT_BYTES: usize = 64 * 1024;
@@ -158,7 +158,7 @@ impl Output {
     fn compact(&mut self) {
         if self.consumed == self.copied.len() && self.shared.is_empty() {
             self.consumed = 0;
-            if self.copied.capacity() > KEPT_BYTES {
+            if self.copied.capacity() > MAX_IDLE_CAPACITY {
                 self.copied = Vec::new();
             } else {
                 self.copied.clear();

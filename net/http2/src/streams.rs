@@ -90,14 +90,14 @@ const REMOVED: u32 = u32::MAX;
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     slots: Vec<Stream>,
-    vacant: Vec<u32>,
+    vacant_slots: Vec<u32>,
     index: Vec<IndexEntry>,
-    removed: usize,
+    tombstones: usize,
 }
 
 impl Streams {
     pub(crate) fn len(&self) -> usize {
-        self.index.len() - self.removed
+        self.index.len() - self.tombstones
     }
 
     #[inline]
@@ -138,7 +138,7 @@ impl Streams {
             self.index.last().is_none_or(|last| last.id < id),
             "stream IDs must increase"
         );
-        let slot = match self.vacant.pop() {
+        let slot = match self.vacant_slots.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = stream;
                 slot
@@ -159,25 +159,25 @@ impl Streams {
             .get_mut(handle.slot())
             .filter(|stream| stream.id == handle.id)?;
         let stream = std::mem::replace(stream, VACANT);
-        self.vacant.push(handle.slot);
+        self.vacant_slots.push(handle.slot);
         let position = match self.index.last() {
             Some(last) if last.id == handle.id => self.index.len() - 1,
             _ => self.position(handle.id)?,
         };
         self.index[position].slot = REMOVED;
-        self.removed += 1;
+        self.tombstones += 1;
         while self.index.last().is_some_and(|entry| entry.slot == REMOVED) {
             self.index.pop();
-            self.removed -= 1;
+            self.tombstones -= 1;
         }
-        self.sweep();
+        self.purge_tombstones();
         Some(stream)
     }
 
-    fn sweep(&mut self) {
-        if self.removed > 32 && self.removed > self.len() {
+    fn purge_tombstones(&mut self) {
+        if self.tombstones > 32 && self.tombstones > self.len() {
             self.index.retain(|entry| entry.slot != REMOVED);
-            self.removed = 0;
+            self.tombstones = 0;
         }
         if self.index.is_empty() && self.slots.len() > 1_024 {
             *self = Streams::default();

@@ -47,8 +47,8 @@ impl Application {
                 Ok(())
             }
             9 => {
-                let begun = connection.send_headers_grpc(stream);
-                begun.and_then(|()| {
+                let headers_result = connection.send_headers_grpc(stream);
+                headers_result.and_then(|()| {
                     connection
                         .send_data(stream, &mut data, choice > 128)
                         .map(|_| ())
@@ -92,9 +92,9 @@ impl Application {
     }
 
     /// Takes the output and checks that it is a sequence of frames.
-    fn write(&mut self, most: usize) {
+    fn write(&mut self, max_bytes: usize) {
         let output = self.connection.output();
-        let mut left = output.len().min(most);
+        let mut left = output.len().min(max_bytes);
         while left > 0 {
             let slice = output.first_slice();
             let count = slice.len().min(left);
@@ -139,8 +139,8 @@ fn drive(input: &[u8], seed: u64) -> usize {
     let mut at = 0;
     let mut alive = true;
     while at < input.len() && alive {
-        let most = random.pick(&[3, 100, 20_000]);
-        let size = (1 + random.below(most)).min(input.len() - at);
+        let max_bytes = random.pick(&[3, 100, 20_000]);
+        let size = (1 + random.below(max_bytes)).min(input.len() - at);
         let piece = &input[at..at + size];
         at += size;
         now += Duration::from_millis(random.below(50) as u64);
@@ -189,8 +189,8 @@ fn frames(random: &mut Random) -> Vec<Vec<u8>> {
             0 => (1 + 2 * random.below(40)) as u32,
             _ => next,
         };
-        let most = random.pick(&[10, 300, 17_000]);
-        let mut payload = vec![0; random.below(most)];
+        let max_bytes = random.pick(&[10, 300, 17_000]);
+        let mut payload = vec![0; random.below(max_bytes)];
         random.fill(&mut payload);
         frames.push(match random.below(14) {
             0..5 => {
@@ -271,8 +271,10 @@ fn mutate(random: &mut Random, frames: &mut [Vec<u8>]) {
             }
             4 => {
                 let header = frames[from].first_chunk::<9>().copied();
-                if let (Some(header), Some(place)) = (header, frames[to].first_chunk_mut::<9>()) {
-                    *place = header;
+                if let (Some(header), Some(target_header)) =
+                    (header, frames[to].first_chunk_mut::<9>())
+                {
+                    *target_header = header;
                 }
             }
             5 => {
@@ -290,14 +292,14 @@ fn mutate(random: &mut Random, frames: &mut [Vec<u8>]) {
     }
 }
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
+fn env_number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 #[test]
 fn arbitrary_bytes() {
-    let seconds = Duration::from_secs(number("REEVE_FUZZ_SECONDS", 1));
-    let first = number("REEVE_FUZZ_SEED", 1);
+    let seconds = Duration::from_secs(env_number("REEVE_FUZZ_SECONDS", 1));
+    let first = env_number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut fully_consumed, mut total) = (0, 0, 0);
     let begin = Instant::now();
     while begin.elapsed() < seconds {

@@ -20,7 +20,7 @@ use support::*;
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
 /// The memory that one connection may use for headers. It covers the HPACK table, the current header list and the cached requests.
-const HELD_BYTES: usize = 4 * limits::MAX_HEADER_LIST_BYTES;
+const MAX_HEADER_MEMORY_BYTES: usize = 4 * limits::MAX_HEADER_LIST_BYTES;
 
 /// A valid block with both repeated and unique fields.
 fn valid_block(encoder: &mut Encoder<'_>, random: &mut Random) -> Vec<u8> {
@@ -134,18 +134,18 @@ fn drive(seed: u64) -> u64 {
         client.output();
     }
     let held = ALLOCATOR.peak_usage() - before;
-    assert!(held <= HELD_BYTES, "{held} bytes held");
+    assert!(held <= MAX_HEADER_MEMORY_BYTES, "{held} bytes held");
     accepted
 }
 
-fn number(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
+fn env_number(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
 #[test]
 fn corrupt_header_blocks() {
-    let seconds = Duration::from_secs(number("REEVE_FUZZ_SECONDS", 1));
-    let first = number("REEVE_FUZZ_SEED", 1);
+    let seconds = Duration::from_secs(env_number("REEVE_FUZZ_SECONDS", 1));
+    let first = env_number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut accepted) = (0, 0);
     let begin = Instant::now();
     while begin.elapsed() < seconds {

@@ -43,8 +43,8 @@ pub fn import_database(
     each_change(file, |revision, value, pair| {
         summary.revision = summary.revision.max(revision.main);
         if value.is_empty() {
-            let bumped = Revision::new(revision.main, revision.sub);
-            return store.change(|store| save_bump(store, bumped));
+            let bump_revision = Revision::new(revision.main, revision.sub);
+            return store.change(|store| save_bump(store, bump_revision));
         }
         progress(value.len() as u64);
         summary.changes += 1;
@@ -59,9 +59,9 @@ pub fn import_database(
     import_auth(file, store)?;
     let mut compacted = compactions.scheduled;
     if bump > 0 {
-        let raised = summary.revision.checked_add(bump);
-        let raised = raised.filter(|revision| *revision <= schema::HIGHEST_REVISION);
-        summary.revision = raised.ok_or_else(|| {
+        let new_revision = summary.revision.checked_add(bump);
+        let new_revision = new_revision.filter(|revision| *revision <= schema::HIGHEST_REVISION);
+        summary.revision = new_revision.ok_or_else(|| {
             Failure::Arguments("--bump-revision leaves no revision for later writes".to_owned())
         })?;
         compacted = summary.revision;

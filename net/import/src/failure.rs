@@ -52,10 +52,10 @@ impl Failure {
     pub fn at(path: &Path, what: impl Display) -> Self {
         let what = what.to_string();
         // The engine's errors may already start with the path; do not repeat it.
-        let named = format!("{}: ", path.display());
+        let path_prefix = format!("{}: ", path.display());
         Failure::At {
             path: path.to_path_buf(),
-            what: what.strip_prefix(&named).unwrap_or(&what).to_owned(),
+            what: what.strip_prefix(&path_prefix).unwrap_or(&what).to_owned(),
         }
     }
 

@@ -99,8 +99,8 @@ impl Layout {
             return Kind::Fenced;
         }
         // Copying the directory may have replaced the symbolic link with a copy of the page file.
-        let is_own = is_fenced || is_own_link(&database) || is_page_file(&database);
-        let has_etcd = (exists(&database) && !is_own) || self.has_etcd_wal();
+        let is_reeve_file = is_fenced || is_own_link(&database) || is_page_file(&database);
+        let has_etcd = (exists(&database) && !is_reeve_file) || self.has_etcd_wal();
         match (has_etcd, exists(&self.member.join(PAGES))) {
             (false, _) => Kind::Reeve,
             (true, false) => Kind::Etcd,

@@ -10,7 +10,7 @@ use std::fs::{File, OpenOptions};
 use std::path::{Path, PathBuf};
 
 /// The virtual address space reserved for mapping the page file, the same as in the server.
-const RANGE_BYTES: u64 = 1 << 40;
+const MAPPING_BYTES: u64 = 1 << 40;
 
 /// The size of the page cache.
 const CACHE_BYTES: u64 = 256 << 20;
@@ -45,7 +45,7 @@ pub fn disk() -> Result<FileDisk, Failure> {
 
 /// Memory-maps a page file.
 pub fn source(path: &Path) -> Result<Box<MappedSource>, Failure> {
-    let source = MappedSource::open_up_to(path, RANGE_BYTES);
+    let source = MappedSource::open_up_to(path, MAPPING_BYTES);
     Ok(Box::new(source.map_err(|error| Failure::at(path, error))?))
 }
 
@@ -83,11 +83,11 @@ impl MemberFiles {
 
     /// Opens the WAL as the server does at startup, reading and verifying all of it.
     pub fn open_log(&self, disk: &mut FileDisk) -> Result<Recovered, Failure> {
-        let named = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
-        let identity = Wal::peek(disk, &self.log).map_err(|error| named(&error))?;
-        let identity: Identity = identity.ok_or_else(|| named(&"no WAL found"))?;
+        let with_path = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
+        let identity = Wal::peek(disk, &self.log).map_err(|error| with_path(&error))?;
+        let identity: Identity = identity.ok_or_else(|| with_path(&"no WAL found"))?;
         let options = WalOptions::new(identity);
-        Wal::open(disk, &self.log, options).map_err(|error| named(&error))
+        Wal::open(disk, &self.log, options).map_err(|error| with_path(&error))
     }
 
     /// Opens the page file at the newest checkpoint from which the WAL can be replayed without a gap.
@@ -123,18 +123,19 @@ pub fn create_wal(
     identity: Identity,
     append: impl FnOnce(&mut Wal) -> Result<(), AppendError>,
 ) -> Result<(), Failure> {
-    let named = |error: &dyn std::fmt::Display| Failure::at(path, error);
-    let log = Wal::open(disk, path, WalOptions::new(identity)).map_err(|error| named(&error))?;
+    let with_path = |error: &dyn std::fmt::Display| Failure::at(path, error);
+    let log =
+        Wal::open(disk, path, WalOptions::new(identity)).map_err(|error| with_path(&error))?;
     let mut wal = log.wal;
-    append(&mut wal).map_err(|error| named(&error))?;
+    append(&mut wal).map_err(|error| with_path(&error))?;
     wal.seal();
     let mut completions = Vec::new();
     while !wal.is_sealed() {
-        wal.pump(disk).map_err(|error| named(&error))?;
+        wal.pump(disk).map_err(|error| with_path(&error))?;
         disk.wait(&mut completions);
         for completion in completions.drain(..) {
-            let ended = wal.on_completion(disk, completion);
-            ended.map_err(|error| named(&error))?;
+            let result = wal.on_completion(disk, completion);
+            result.map_err(|error| with_path(&error))?;
         }
     }
     wal.close(disk);

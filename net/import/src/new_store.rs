@@ -25,7 +25,7 @@ const COMPACTION_BATCH: u32 = 100_000;
 
 /// The applied index and term recorded in the checkpoints of an unfinished import. A server never starts from such a checkpoint,
 /// because its WAL does not reach back to index 0.
-const INCOMPLETE: (u64, u64) = (0, 0);
+const INCOMPLETE_POSITION: (u64, u64) = (0, 0);
 
 /// What to do when the dirty pages reach their limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,9 +53,9 @@ impl<'a> NewStore<'a> {
         path: &Path,
         identity: Identity,
     ) -> Result<Self, Failure> {
-        let named = |error: &dyn std::fmt::Display| Failure::at(path, error);
+        let with_path = |error: &dyn std::fmt::Display| Failure::at(path, error);
         let identity = [identity.cluster_id, identity.member_id];
-        create_page_file(disk, path, identity).map_err(|error| named(&error))?;
+        create_page_file(disk, path, identity).map_err(|error| with_path(&error))?;
         NewStore::open(disk, path)
     }
 
@@ -106,7 +106,7 @@ impl<'a> NewStore<'a> {
         };
         if self.store.dirty_bytes() >= DIRTY_BYTES {
             match self.on_dirty_limit {
-                OnDirtyLimit::Checkpoint => self.write_out(Some(INCOMPLETE))?,
+                OnDirtyLimit::Checkpoint => self.write_out(Some(INCOMPLETE_POSITION))?,
                 OnDirtyLimit::Spill => self.write_out(None)?,
             }
         }
@@ -180,7 +180,7 @@ impl<'a> NewStore<'a> {
 
     /// Makes the current state durable.
     pub fn checkpoint(&mut self) -> Result<(), Failure> {
-        self.write_out(Some(INCOMPLETE))
+        self.write_out(Some(INCOMPLETE_POSITION))
     }
 
     fn resolve(&mut self, error: PageAccessError) -> Result<(), Failure> {
@@ -203,8 +203,8 @@ impl<'a> NewStore<'a> {
                 offset: request.offset,
                 length: request.length,
             };
-            let made = blocking::perform(self.disk, operation);
-            made.map_err(|error| self.failed(&error))?;
+            let result = blocking::perform(self.disk, operation);
+            result.map_err(|error| self.failed(&error))?;
             self.store.space_granted(request);
         }
         Ok(())

@@ -10,7 +10,7 @@ use crate::export::write_database;
 use crate::failure::Failure;
 use crate::files::{self, at, exists};
 use crate::layout::{FIRST_ETCD_SEGMENT, IMPORT, Kind, Layout, ROLLBACK, is_reeve_segment};
-use crate::member_files::{FENCED, LOG, MEMBER_LOCK, MemberFiles, disk};
+use crate::member_files::{FENCED as CORRUPTION_MARKER, LOG, MEMBER_LOCK, MemberFiles, disk};
 use crate::new_store::NewStore;
 use crate::switch::Switch;
 use crate::version::Version;
@@ -28,13 +28,13 @@ pub fn roll_back(
 ) -> Result<String, Failure> {
     let layout = Layout::new(data_dir, wal_dir);
     let _lock = layout.lock()?;
-    let unchanged = format!(
+    let unchanged_message = format!(
         "{} has etcd's original files: start etcd\n",
         data_dir.display()
     );
     match layout.kind() {
-        Kind::Etcd => files::remove(&layout.member.join(IMPORT)).map(|()| unchanged),
-        Kind::Fenced => Switch::open(layout)?.unfence().map(|()| unchanged),
+        Kind::Etcd => files::remove(&layout.member.join(IMPORT)).map(|()| unchanged_message),
+        Kind::Fenced => Switch::open(layout)?.unfence().map(|()| unchanged_message),
         Kind::RollingBack => install(&layout),
         Kind::Both => Err(Failure::at(
             data_dir,
@@ -63,7 +63,7 @@ pub fn roll_back(
 
 /// Writes etcd's database, snapshot file and WAL segment to a new directory. Returns the revision.
 fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, Failure> {
-    if exists(&member.pages.with_file_name(FENCED)) {
+    if exists(&member.pages.with_file_name(CORRUPTION_MARKER)) {
         return Err(Failure::at(
             &member.pages,
             "this member failed a corruption check: restore a snapshot instead",
@@ -72,10 +72,10 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
     let mut disk = disk()?;
     let mut wal = member.open_log(&mut disk)?.wal;
     let opened = member.open_pages(&mut disk, &wal)?;
-    let [cluster, own] = opened.checkpoint.identity;
+    let [cluster, own_id] = opened.checkpoint.identity;
     let mut replay = Replay::new(opened.checkpoint.applied_index + 1);
-    let mut reading = crate::member_files::disk()?;
-    let mut store = NewStore::of(&mut reading, &member.pages, opened);
+    let mut store_disk = crate::member_files::disk()?;
+    let mut store = NewStore::of(&mut store_disk, &member.pages, opened);
     store.keep_checkpoints();
     let mut applier = store.read(Applier::open)?;
     // With a single voter, every entry in the WAL counts as committed, so apply all entries after the checkpoint. The checkpoint on
@@ -102,19 +102,21 @@ fn export(member: &MemberFiles, draft: &Path, version: Version) -> Result<i64, F
     }
     store.change(|store| applier.save(store))?;
     let members = store.read(MemberTable::load)?.members;
-    let Some(record) = members.get(&own).filter(|_| members.len() == 1) else {
-        let what = "this is one member of several, whose data may differ. Stop the clients, run `etcdctl snapshot save`, and restore \
-                    that snapshot on every member with etcdutl. Nothing was changed";
+    let Some(record) = members.get(&own_id).filter(|_| members.len() == 1) else {
+        let what = "cannot roll back one member of several in place, because their data may differ. Stop the clients, run \
+                    `etcdctl snapshot save`, and restore that snapshot on every member with etcdutl. Nothing was changed";
         return Err(Failure::at(&member.pages, what));
     };
     let state = applier.state();
     let snapshot = WalSnapshot {
         index: state.applied_index,
         term: state.applied_term,
-        configuration: Some(ConfState { voters: vec![own] }),
+        configuration: Some(ConfState {
+            voters: vec![own_id],
+        }),
     };
     let metadata = Metadata {
-        member: own,
+        member: own_id,
         cluster,
     };
     files::create_directory(draft)?;
@@ -145,10 +147,10 @@ fn install(layout: &Layout) -> Result<String, Failure> {
         files::move_entries(&layout.member, &staging, is_data)?;
         files::remove(&layout.member.join("wal").join(FIRST_ETCD_SEGMENT))?;
         if let Some(wal_dir) = &layout.wal_dir {
-            let outside = wal_dir.join("reeve-original.new");
-            files::move_entries(wal_dir, &outside, is_reeve_segment)?;
-            if exists(&outside) {
-                files::keep_as(&outside, "reeve-original-wal")?;
+            let wal_staging = wal_dir.join("reeve-original.new");
+            files::move_entries(wal_dir, &wal_staging, is_reeve_segment)?;
+            if exists(&wal_staging) {
+                files::keep_as(&wal_staging, "reeve-original-wal")?;
             }
         }
         let segment = staging.join(FIRST_ETCD_SEGMENT);
@@ -159,9 +161,9 @@ fn install(layout: &Layout) -> Result<String, Failure> {
         files::rename(&database, &layout.database())?;
     }
     files::remove(&staging.join(FIRST_ETCD_SEGMENT))?;
-    let kept = files::keep_as(&staging, "reeve-original")?;
+    let originals = files::keep_as(&staging, "reeve-original")?;
     Ok(format!(
         "start etcd with the same flags. Reeve's files are kept in {}\n",
-        kept.display()
+        originals.display()
     ))
 }

@@ -78,12 +78,12 @@ impl SnapshotFile {
         name: &str,
         mut record: impl FnMut(&[u8], &[u8]) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let named = |error| self.named(error);
-        let Some(bucket) = self.database.bucket(name.as_bytes()).map_err(named)? else {
+        let with_path = |error| self.named(error);
+        let Some(bucket) = self.database.bucket(name.as_bytes()).map_err(with_path)? else {
             return Ok(());
         };
         let mut records = self.database.records(bucket);
-        while let Some(found) = records.next().map_err(named)? {
+        while let Some(found) = records.next().map_err(with_path)? {
             record(found.key, found.value)?;
         }
         Ok(())

@@ -8,7 +8,7 @@ pub(super) struct Output {
     /// The encoding without the length prefixes of nested messages.
     bytes: Vec<u8>,
     /// The length prefixes of the nested messages, in the order in which the messages start.
-    lengths: Vec<Length>,
+    lengths: Vec<LengthPrefix>,
     /// The indexes in `lengths` of the messages that are still open.
     open: Vec<usize>,
     /// The total size of the length prefixes that are known so far.
@@ -16,7 +16,7 @@ pub(super) struct Output {
 }
 
 #[derive(Debug)]
-struct Length {
+struct LengthPrefix {
     /// Its position in `bytes`.
     at: usize,
     /// The message's length. While the message is open, this temporarily holds the value that `length_bytes` had when the message
@@ -42,7 +42,7 @@ impl Output {
     pub(super) fn begin_message(&mut self, field: u32) {
         encode_key(field, WireType::LengthDelimited, &mut self.bytes);
         self.open.push(self.lengths.len());
-        self.lengths.push(Length {
+        self.lengths.push(LengthPrefix {
             at: self.bytes.len(),
             value: self.length_bytes,
         });
@@ -64,14 +64,14 @@ impl Output {
         if self.lengths.is_empty() {
             return self.bytes;
         }
-        let mut whole = Vec::with_capacity(self.bytes.len() + self.length_bytes);
-        let mut done = 0;
+        let mut message = Vec::with_capacity(self.bytes.len() + self.length_bytes);
+        let mut copied_bytes = 0;
         for length in &self.lengths {
-            whole.extend_from_slice(self.bytes.get(done..length.at).unwrap_or_default());
-            encode_varint(length.value as u64, &mut whole);
-            done = length.at;
+            message.extend_from_slice(self.bytes.get(copied_bytes..length.at).unwrap_or_default());
+            encode_varint(length.value as u64, &mut message);
+            copied_bytes = length.at;
         }
-        whole.extend_from_slice(self.bytes.get(done..).unwrap_or_default());
-        whole
+        message.extend_from_slice(self.bytes.get(copied_bytes..).unwrap_or_default());
+        message
     }
 }

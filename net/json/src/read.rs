@@ -39,7 +39,7 @@ impl Reader<'_> {
         if first != Token::ObjectOpen {
             return Err(self.tokens.unexpected());
         }
-        let mut seen: Vec<u32> = Vec::new();
+        let mut seen_fields: Vec<u32> = Vec::new();
         let mut seen_oneofs: Vec<&str> = Vec::new();
         loop {
             let name = match self.tokens.next()? {
@@ -51,12 +51,12 @@ impl Reader<'_> {
                 self.tokens.skip_value()?;
                 continue;
             };
-            if seen.contains(&field.number) {
+            if seen_fields.contains(&field.number) {
                 let raw = self.tokens.raw();
                 return Err(self.tokens.error_at(&format!("duplicate field {raw}")));
             }
-            seen.push(field.number);
-            let at_name = self.tokens.clone();
+            seen_fields.push(field.number);
+            let tokens_at_name = self.tokens.clone();
             if self.tokens.clone().next() == Ok(Token::Null) {
                 self.tokens.next()?;
                 continue;
@@ -67,13 +67,13 @@ impl Reader<'_> {
             }
             if let Some(oneof) = field.oneof {
                 if seen_oneofs.contains(&oneof) {
-                    let raw = at_name.raw();
+                    let raw = tokens_at_name.raw();
                     let text = format!("error parsing {raw}, oneof {oneof} is already set");
-                    return Err(at_name.error_at(&text));
+                    return Err(tokens_at_name.error_at(&text));
                 }
                 seen_oneofs.push(oneof);
             }
-            self.single(field, depth)?;
+            self.single_value(field, depth)?;
         }
     }
 
@@ -87,11 +87,11 @@ impl Reader<'_> {
                 self.tokens = lookahead;
                 return Ok(());
             }
-            self.single(field, depth)?;
+            self.single_value(field, depth)?;
         }
     }
 
-    fn single(&mut self, field: &'static Field, depth: usize) -> Result<(), String> {
+    fn single_value(&mut self, field: &'static Field, depth: usize) -> Result<(), String> {
         if let Kind::Message(descriptor) = field.kind {
             self.output.begin_message(field.number);
             self.message(descriptor, depth)?;

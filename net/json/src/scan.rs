@@ -105,7 +105,7 @@ impl Scanner {
 
     /// Whether the input so far is a complete top-level number.
     pub fn is_complete_number(&self) -> bool {
-        self.stack.is_empty() && self.begun && self.state.is_whole_number()
+        self.stack.is_empty() && self.begun && self.state.can_end_number()
     }
 
     fn advance(&mut self, byte: u8) -> Result<Progress, String> {
@@ -123,7 +123,7 @@ impl Scanner {
                 }
             },
             State::Text => match byte {
-                b'"' => return self.ended(),
+                b'"' => return self.end_value(),
                 b'\\' => State::Escape,
                 0..0x20 => return Err(invalid_character(byte, "in string literal")),
                 _ => State::Text,
@@ -149,7 +149,7 @@ impl Scanner {
                     return Err(invalid_character(byte, &context));
                 }
                 if usize::from(seen) + 1 == word.len() {
-                    return self.ended();
+                    return self.end_value();
                 }
                 State::Word(word, seen + 1)
             }
@@ -198,11 +198,11 @@ impl Scanner {
 
     fn close(&mut self) -> Result<Progress, String> {
         self.stack.pop();
-        self.ended()
+        self.end_value()
     }
 
     /// Handles the last byte of a value.
-    fn ended(&mut self) -> Result<Progress, String> {
+    fn end_value(&mut self) -> Result<Progress, String> {
         self.state = State::Ended;
         if self.stack.is_empty() {
             Ok(Progress::Last)
@@ -242,7 +242,7 @@ impl Scanner {
 }
 
 impl State {
-    fn is_whole_number(self) -> bool {
+    fn can_end_number(self) -> bool {
         matches!(
             self,
             State::Zero | State::Digits | State::Fraction | State::ExponentDigits

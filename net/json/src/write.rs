@@ -14,7 +14,7 @@ use reeve_api::schema::{Field, Kind, Message};
 pub struct BadMessage;
 
 /// A nested message or a byte string of at least this size is converted while it arrives.
-const STREAMED_BYTES: usize = 16 * 1024;
+const MIN_STREAMED_BYTES: usize = 16 * 1024;
 
 /// Converts one message incrementally.
 #[derive(Debug)]
@@ -198,13 +198,13 @@ fn is_in_order(message: &[u8]) -> Result<bool, BadMessage> {
 }
 
 /// The value of a field on the wire.
-enum Wire<'a> {
+enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
 /// A field's number and value, and the bytes that follow it.
-type SplitField<'a> = (u32, Wire<'a>, &'a [u8]);
+type SplitField<'a> = (u32, WireValue<'a>, &'a [u8]);
 
 /// Splits off the first field; `None` if it is incomplete.
 fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
@@ -218,11 +218,11 @@ fn split_field(bytes: &[u8]) -> Result<Option<SplitField<'_>>, BadMessage> {
         return Ok(None);
     };
     match wire_type {
-        WireType::Varint => Ok(Some((number, Wire::Number(value), rest))),
+        WireType::Varint => Ok(Some((number, WireValue::Number(value), rest))),
         WireType::LengthDelimited => {
             let length = usize::try_from(value).map_err(|_| BadMessage)?;
             let parts = rest.split_at_checked(length);
-            Ok(parts.map(|(value, rest)| (number, Wire::Bytes(value), rest)))
+            Ok(parts.map(|(value, rest)| (number, WireValue::Bytes(value), rest)))
         }
         _ => Err(BadMessage),
     }
@@ -241,7 +241,7 @@ fn large_field(
         return Ok(None);
     };
     let length = usize::try_from(length).map_err(|_| BadMessage)?;
-    let is_large = key & 7 == WireType::LengthDelimited as u64 && length >= STREAMED_BYTES;
+    let is_large = key & 7 == WireType::LengthDelimited as u64 && length >= MIN_STREAMED_BYTES;
     let field = u32::try_from(key >> 3)
         .ok()
         .and_then(|number| descriptor.field(number));
@@ -288,23 +288,23 @@ impl Object {
     fn field(
         &mut self,
         field: &'static Field,
-        value: &Wire<'_>,
+        value: &WireValue<'_>,
         into: &mut Vec<u8>,
     ) -> Result<(), BadMessage> {
-        if let (true, Wire::Bytes(packed)) = (field.is_list, value)
+        if let (true, WireValue::Bytes(packed)) = (field.is_list, value)
             && !matches!(field.kind, Kind::Text | Kind::Bytes | Kind::Message(_))
         {
             let mut rest = *packed;
             while !rest.is_empty() {
                 let number = varint(&mut rest)?.ok_or(BadMessage)?;
                 self.begin(field, into);
-                write_value(field.kind, &Wire::Number(number), into)?;
+                write_value(field.kind, &WireValue::Number(number), into)?;
             }
             return Ok(());
         }
         let is_zero = match value {
-            Wire::Number(number) => *number == 0,
-            Wire::Bytes(bytes) => bytes.is_empty() && !matches!(field.kind, Kind::Message(_)),
+            WireValue::Number(number) => *number == 0,
+            WireValue::Bytes(bytes) => bytes.is_empty() && !matches!(field.kind, Kind::Message(_)),
         };
         if is_zero && !field.is_list && field.oneof.is_none() {
             return Ok(());
@@ -345,33 +345,33 @@ impl Object {
     }
 }
 
-fn write_value(kind: Kind, value: &Wire<'_>, into: &mut Vec<u8>) -> Result<(), BadMessage> {
+fn write_value(kind: Kind, value: &WireValue<'_>, into: &mut Vec<u8>) -> Result<(), BadMessage> {
     match (kind, value) {
-        (Kind::Message(descriptor), Wire::Bytes(message)) => {
+        (Kind::Message(descriptor), WireValue::Bytes(message)) => {
             write_message(message, descriptor, into)?
         }
-        (Kind::Text, Wire::Bytes(text)) => write_text(&String::from_utf8_lossy(text), into),
-        (Kind::Bytes, Wire::Bytes(bytes)) => {
+        (Kind::Text, WireValue::Bytes(text)) => write_text(&String::from_utf8_lossy(text), into),
+        (Kind::Bytes, WireValue::Bytes(bytes)) => {
             into.push(b'"');
             write_base64(bytes, into)?;
             into.push(b'"');
         }
-        (Kind::Bool, Wire::Number(number)) => {
+        (Kind::Bool, WireValue::Number(number)) => {
             into.extend_from_slice(if *number == 0 { b"false" } else { b"true" });
         }
-        (Kind::Int32, Wire::Number(number)) => {
+        (Kind::Int32, WireValue::Number(number)) => {
             into.extend_from_slice((*number as i32).to_string().as_bytes());
         }
-        (Kind::Uint32, Wire::Number(number)) => {
+        (Kind::Uint32, WireValue::Number(number)) => {
             into.extend_from_slice((*number as u32).to_string().as_bytes());
         }
-        (Kind::Int64, Wire::Number(number)) => {
+        (Kind::Int64, WireValue::Number(number)) => {
             into.extend_from_slice(format!("\"{}\"", *number as i64).as_bytes());
         }
-        (Kind::Uint64, Wire::Number(number)) => {
+        (Kind::Uint64, WireValue::Number(number)) => {
             into.extend_from_slice(format!("\"{number}\"").as_bytes());
         }
-        (Kind::Enum(names), Wire::Number(number)) => {
+        (Kind::Enum(names), WireValue::Number(number)) => {
             let number = *number as i32;
             match names.values.iter().find(|(_, value)| *value == number) {
                 Some((name, _)) => write_text(name, into),

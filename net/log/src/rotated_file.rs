@@ -26,7 +26,7 @@ pub struct Rotation {
 
 const MEGABYTE: u64 = 1024 * 1024;
 const DAY: Duration = Duration::from_secs(86_400);
-const COMPRESSED: &str = ".gz";
+const GZIP_SUFFIX: &str = ".gz";
 
 pub(super) struct RotatedFile {
     log_path: LogPath,
@@ -146,7 +146,7 @@ impl LogPath {
 
     /// The timestamp in the name of a rotated file; `None` for other files.
     fn time_in_name<'a>(&self, name: &'a str) -> Option<&'a str> {
-        let name = name.strip_suffix(COMPRESSED).unwrap_or(name);
+        let name = name.strip_suffix(GZIP_SUFFIX).unwrap_or(name);
         let time_in_name = name.strip_prefix(&self.stem)?.strip_prefix('-')?;
         let time_in_name = time_in_name.strip_suffix(&self.extension)?;
         let shape = |character: char| {
@@ -190,7 +190,7 @@ impl LogPath {
             let path = self.directory.join(name);
             if index >= count || *time_in_name < oldest {
                 std::fs::remove_file(path)?;
-            } else if rules.is_compressed && !name.ends_with(COMPRESSED) {
+            } else if rules.is_compressed && !name.ends_with(GZIP_SUFFIX) {
                 compress(&path)?;
             }
         }
@@ -214,7 +214,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut encoder = GzEncoder::new(options, Compression::default());
     io::copy(&mut File::open(path)?, &mut encoder)?;
     encoder.finish()?.sync_all()?;
-    std::fs::rename(&unfinished, with_suffix(COMPRESSED))?;
+    std::fs::rename(&unfinished, with_suffix(GZIP_SUFFIX))?;
     std::fs::remove_file(path)
 }
 

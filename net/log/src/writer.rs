@@ -52,7 +52,7 @@ struct Logger {
 }
 
 static LOGGER: OnceLock<Logger> = OnceLock::new();
-static DROPPED: AtomicU64 = AtomicU64::new(0);
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 static SYNCHRONOUS_DEBUG: AtomicBool = AtomicBool::new(false);
 
 /// Enables or disables debug lines in a process that does not call [`init`].
@@ -78,7 +78,7 @@ pub fn init(options: Options) -> std::io::Result<()> {
     let _ = LOGGER.set(Logger {
         options,
         queue,
-        dropped: &DROPPED,
+        dropped: &DROPPED_LINES,
     });
     Ok(())
 }
@@ -125,14 +125,14 @@ pub fn flush() {
 fn write_lines(lines: &Receiver<Item>, format: Format, mut outputs: Vec<Output>) {
     let mut batch = Batch::default();
     while let Ok(first) = lines.recv() {
-        let mut flushed = Vec::new();
+        let mut flush_waiters = Vec::new();
         for item in std::iter::once(first).chain(lines.try_iter().take(256)) {
             match item {
                 Item::Line(level, line) => batch.push(level, &line),
-                Item::Flush(done) => flushed.push(done),
+                Item::Flush(done) => flush_waiters.push(done),
             }
         }
-        let dropped = DROPPED.swap(0, Ordering::Relaxed);
+        let dropped = DROPPED_LINES.swap(0, Ordering::Relaxed);
         if dropped > 0 {
             let caller = concat!(file!(), ":", line!());
             let message = "log lines were dropped because the output is too slow";
@@ -145,7 +145,7 @@ fn write_lines(lines: &Receiver<Item>, format: Format, mut outputs: Vec<Output>)
             output.write(&batch);
         }
         batch.clear();
-        for done in flushed {
+        for done in flush_waiters {
             // The caller may have timed out.
             let _ = done.send(());
         }

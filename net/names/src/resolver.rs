@@ -171,7 +171,7 @@ impl Resolver {
     }
 
     /// The host names in the PTR records of an absolute name.
-    pub(super) fn pointers(&self, name: &str) -> Result<Vec<String>, LookupError> {
+    pub(super) fn ptr_names(&self, name: &str) -> Result<Vec<String>, LookupError> {
         let records = self.query_all::<PtrRecord>(name)?;
         Ok(records.into_iter().map(|pointer| pointer.0).collect())
     }
@@ -202,7 +202,7 @@ impl Resolver {
             cause: cause.to_string(),
         };
         let query_name = Name::new(name).map_err(invalid_name)?;
-        let mut last = None;
+        let mut last_error = None;
         for _ in 0..self.attempts {
             for &server in &self.servers {
                 let cause = match self.query(server, &query_name) {
@@ -211,17 +211,17 @@ impl Resolver {
                 };
                 let is_final = cause == Failure::NoSuchHost;
                 let name = name.to_owned();
-                last = Some(LookupError::Server {
+                last_error = Some(LookupError::Server {
                     name,
                     server,
                     cause,
                 });
                 if is_final {
-                    return Err(last.unwrap_or_else(|| unreachable!("the error must be set")));
+                    return Err(last_error.unwrap_or_else(|| unreachable!("the error must be set")));
                 }
             }
         }
-        Err(last.unwrap_or_else(|| LookupError::Name {
+        Err(last_error.unwrap_or_else(|| LookupError::Name {
             name: name.to_owned(),
             cause: "no name server is configured".to_owned(),
         }))
@@ -307,11 +307,14 @@ fn server_address(server: ScopedIp) -> SocketAddr {
 
 /// The index of a zone that is given as a number or an interface name; 0 if there is no such interface.
 fn zone_index(zone: &str) -> u32 {
-    let named = || {
+    let interface_index = || {
         let any = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).ok()?;
         name_to_index(&any, zone).ok()
     };
-    zone.parse().ok().or_else(named).unwrap_or_default()
+    zone.parse()
+        .ok()
+        .or_else(interface_index)
+        .unwrap_or_default()
 }
 
 fn read_with_deadline(

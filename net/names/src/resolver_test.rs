@@ -177,7 +177,7 @@ fn hosts(found: Result<Vec<Service>, LookupError>) -> Vec<String> {
     found.iter().map(host).collect()
 }
 
-const ORDERED: [&str; 3] = [
+const SORTED_HOSTS: [&str; 3] = [
     "a.example.org:2381",
     "b.example.org:2380",
     "c.example.org:2380",
@@ -186,9 +186,9 @@ const ORDERED: [&str; 3] = [
 #[test]
 fn records_are_sorted_by_priority_and_weight() {
     let server = NameServer::start(&RECORDS, Behavior::default());
-    assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
+    assert_eq!(hosts(server.resolver().services(NAME)), SORTED_HOSTS);
     let absolute = format!("{NAME}.");
-    assert_eq!(hosts(server.resolver().services(&absolute)), ORDERED);
+    assert_eq!(hosts(server.resolver().services(&absolute)), SORTED_HOSTS);
 }
 
 #[test]
@@ -198,12 +198,12 @@ fn a_truncated_response_is_retried_over_tcp() {
         ..Behavior::default()
     };
     let server = NameServer::start(&RECORDS, truncates);
-    assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
+    assert_eq!(hosts(server.resolver().services(NAME)), SORTED_HOSTS);
     let tcp_only = Resolver {
         use_tcp: true,
         ..server.resolver()
     };
-    assert_eq!(hosts(tcp_only.services(NAME)), ORDERED);
+    assert_eq!(hosts(tcp_only.services(NAME)), SORTED_HOSTS);
     assert_eq!(server.queries.load(Ordering::Relaxed), 1);
 }
 
@@ -214,7 +214,7 @@ fn responses_to_other_queries_are_ignored() {
         ..Behavior::default()
     };
     let server = NameServer::start(&RECORDS, sends_decoys);
-    assert_eq!(hosts(server.resolver().services(NAME)), ORDERED);
+    assert_eq!(hosts(server.resolver().services(NAME)), SORTED_HOSTS);
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn error_messages_match_go() {
         servers: vec![broken.address, address],
         ..resolver
     };
-    assert_eq!(hosts(both.services(NAME)), ORDERED);
+    assert_eq!(hosts(both.services(NAME)), SORTED_HOSTS);
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let short_timeout = Resolver {
         servers: vec![silent.local_addr().unwrap()],

@@ -16,7 +16,7 @@ pub fn host_names(address: IpAddr) -> Result<Vec<String>, String> {
     if !listed.is_empty() {
         return Ok(listed);
     }
-    let found = Resolver::of_system().pointers(&arpa_name(address));
+    let found = Resolver::of_system().ptr_names(&arpa_name(address));
     found.map_err(|error| error.to_string())
 }
 

@@ -34,7 +34,7 @@ impl Namespace {
         end.into()
     }
 
-    fn with(&self, key: &Bytes) -> Bytes {
+    fn with_prefix(&self, key: &Bytes) -> Bytes {
         [&*self.0, &**key].concat().into()
     }
 
@@ -43,11 +43,11 @@ impl Namespace {
         if self.is_empty() {
             return;
         }
-        *key = self.with(key);
+        *key = self.with_prefix(key);
         *end = match &**end {
             b"" => Bytes::new(),
             b"\0" => self.end(),
-            _ => self.with(end),
+            _ => self.with_prefix(end),
         };
     }
 

@@ -119,15 +119,16 @@ fn describe_incompatibility(cause: &PeerIncompatible) -> String {
 }
 
 fn describe_alert(alert: AlertDescription) -> String {
-    const REJECTED: &str = "; the other side rejected our certificate, and its log has the cause";
+    const REJECTION_HINT: &str =
+        "; the other side rejected our certificate, and its log has the cause";
     let (text, hint) = match alert {
-        AlertDescription::BadCertificate => ("bad certificate", REJECTED),
-        AlertDescription::UnsupportedCertificate => ("unsupported certificate", REJECTED),
-        AlertDescription::CertificateRevoked => ("revoked certificate", REJECTED),
-        AlertDescription::CertificateExpired => ("expired certificate", REJECTED),
-        AlertDescription::CertificateUnknown => ("unknown certificate", REJECTED),
-        AlertDescription::UnknownCA => ("unknown certificate authority", REJECTED),
-        AlertDescription::AccessDenied => ("access denied", REJECTED),
+        AlertDescription::BadCertificate => ("bad certificate", REJECTION_HINT),
+        AlertDescription::UnsupportedCertificate => ("unsupported certificate", REJECTION_HINT),
+        AlertDescription::CertificateRevoked => ("revoked certificate", REJECTION_HINT),
+        AlertDescription::CertificateExpired => ("expired certificate", REJECTION_HINT),
+        AlertDescription::CertificateUnknown => ("unknown certificate", REJECTION_HINT),
+        AlertDescription::UnknownCA => ("unknown certificate authority", REJECTION_HINT),
+        AlertDescription::AccessDenied => ("access denied", REJECTION_HINT),
         AlertDescription::CertificateRequired => (
             "certificate required",
             "; the other side requires a client certificate",

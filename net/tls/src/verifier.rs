@@ -149,8 +149,8 @@ fn verify_handshake(
 }
 
 /// Converts a rejection to a rustls error. rustls chooses the TLS alert by the error's variant, and only the `Other` variant can
-/// carry a cause. If there is a `reason`, the cause is stored in it instead, so that the variant can be the one that produces the
-/// same alert as Go.
+/// carry a cause. If the caller passes a `reason` slot, the rejection is stored there instead. The returned variant then selects
+/// the alert that Go would send.
 fn to_error(rejection: Rejection, reason: Option<&Reason>) -> Error {
     let Some(reason) = reason else {
         return CertificateError::Other(OtherError(Arc::new(rejection))).into();

@@ -59,12 +59,12 @@ impl Logins {
         }
         session.credentials = Credentials::Anonymous;
         let token = authenticate(&session, &basic).await?;
-        self.remember(auth_revision, id, &token);
+        self.cache_token(auth_revision, id, &token);
         session.credentials = Credentials::Token(token);
         request(&session).await
     }
 
-    fn remember(&self, auth_revision: u64, id: Vec<u8>, token: &str) {
+    fn cache_token(&self, auth_revision: u64, id: Vec<u8>, token: &str) {
         let mut cache = self.cache(auth_revision);
         if cache.tokens.len() >= MAX_CACHED_LOGINS {
             cache.tokens.clear();

@@ -72,7 +72,7 @@ impl KeyPath {
     }
 
     /// The path's ancestors other than the root, outermost first, followed by the path itself.
-    pub(crate) fn lineage(&self) -> Vec<Self> {
+    pub(crate) fn ancestors_and_self(&self) -> Vec<Self> {
         let ends = self.0.match_indices('/').skip(1).map(|(end, _)| end);
         let ancestors = ends.map(|end| KeyPath(self.0[..end].to_owned()));
         ancestors.chain([self.clone()]).collect()

@@ -38,14 +38,14 @@ impl Operation {
         expected: Expected,
         recursive: bool,
     ) -> Option<Self> {
-        let compares = expected.index != 0 || !expected.value.is_empty();
+        let has_condition = expected.index != 0 || !expected.value.is_empty();
         Some(match (method, must_exist) {
             ("POST", _) => Operation::CreateInOrder,
             ("PUT", Some(false)) => Operation::Create,
-            ("PUT", _) if compares => Operation::CompareAndSwap(expected),
+            ("PUT", _) if has_condition => Operation::CompareAndSwap(expected),
             ("PUT", Some(true)) => Operation::Update,
             ("PUT", None) => Operation::Set,
-            ("DELETE", _) if compares => Operation::CompareAndDelete(expected),
+            ("DELETE", _) if has_condition => Operation::CompareAndDelete(expected),
             ("DELETE", _) => Operation::Delete { recursive },
             _ => return None,
         })
@@ -141,12 +141,12 @@ impl Write {
                 let child = self.path.in_order_child(state.index + 1)?;
                 Ok(self.create(Action::Create, child, missing))
             }
-            _ => self.decide_on(state.existing()?, state),
+            _ => self.decide_for_existing(state.existing()?, state),
         }
     }
 
     /// Computes the change for an operation on the existing node `old`.
-    fn decide_on(&self, old: &Record, state: &State) -> Result<Change, Error> {
+    fn decide_for_existing(&self, old: &Record, state: &State) -> Result<Change, Error> {
         let refuse = |code| Err(state.error(code, &self.path));
         let is_directory = old.is_directory();
         match &self.operation {
@@ -205,7 +205,7 @@ impl Write {
     }
 
     fn create(&self, action: Action, path: KeyPath, missing: &KeyPath) -> Change {
-        let mut directories = path.lineage();
+        let mut directories = path.ancestors_and_self();
         directories.pop();
         directories.retain(|directory| missing.contains(directory));
         let mut record = self.new_record(self.value.clone());

@@ -80,9 +80,9 @@ impl Counters {
     }
 
     pub(crate) fn admit_waiter(&self) -> Result<WaiterPermit, RpcError> {
-        let others = self.waiters.fetch_add(1, Ordering::Relaxed);
+        let other_waiters = self.waiters.fetch_add(1, Ordering::Relaxed);
         let permit = WaiterPermit(Arc::clone(&self.waiters));
-        if others >= MAX_WAITERS {
+        if other_waiters >= MAX_WAITERS {
             let message = format!("too many waiters: the limit is {MAX_WAITERS} per member");
             return Err(RpcError::Other(message));
         }
@@ -124,12 +124,12 @@ pub(crate) async fn respond(
 /// as 0 because monitoring tools expect them.
 fn self_stats(status: &MemberStatus, members: &[Member], start_time: i64) -> Value {
     let id = format!("{:x}", status.member);
-    let own = members.iter().find(|member| member.id == id);
+    let this_member = members.iter().find(|member| member.id == id);
     let since = status.leader_since;
     let uptime = since.map(|since| since.elapsed()).unwrap_or_default();
     let uptime_nanoseconds = i64::try_from(uptime.as_nanos()).unwrap_or(0);
     json!({
-        "name": own.map_or("", |member| &member.name),
+        "name": this_member.map_or("", |member| &member.name),
         "id": id,
         "state": if status.leader == status.member { "StateLeader" } else { "StateFollower" },
         "startTime": clock::format(start_time),
@@ -145,12 +145,12 @@ fn self_stats(status: &MemberStatus, members: &[Member], start_time: i64) -> Val
 
 fn leader_stats(status: &MemberStatus, members: &[Member]) -> Value {
     let leader = format!("{:x}", status.leader);
-    let unmeasured = json!({
+    let zero_stats = json!({
         "latency": {"current": 0, "average": 0, "standardDeviation": 0, "minimum": 0, "maximum": 0},
         "counts": {"fail": 0, "success": 0},
     });
     let followers = members.iter().filter(|member| member.id != leader);
-    let followers = followers.map(|member| (member.id.clone(), unmeasured.clone()));
+    let followers = followers.map(|member| (member.id.clone(), zero_stats.clone()));
     let followers: Map<String, Value> = followers.collect();
     json!({"leader": leader, "followers": followers})
 }

@@ -19,7 +19,7 @@ impl Connection {
         }
         if frame.has(flag::ACK) && payload.is_empty() && self.unacknowledged_settings > 0 {
             self.unacknowledged_settings -= 1;
-            self.is_shrinking &= self.unacknowledged_settings > 0;
+            self.awaits_smaller_window_ack &= self.unacknowledged_settings > 0;
             return Ok(());
         }
         self.rate_limits
@@ -83,7 +83,7 @@ impl Connection {
                 "WINDOW_UPDATE has an invalid length",
             ));
         };
-        self.spend_control()?;
+        self.charge_control_frame()?;
         let increment = i64::from(u32::from_be_bytes([a & 0x7f, b, c, d]));
         if frame.stream == 0 {
             self.send_window += increment;
@@ -95,7 +95,7 @@ impl Connection {
                 _ => Ok(()),
             };
         }
-        let Some(handle) = self.open_or_ended(frame.stream)? else {
+        let Some(handle) = self.find_open_stream(frame.stream)? else {
             return Ok(());
         };
         let Some(stream) = self.streams.get_mut(handle) else {
@@ -113,7 +113,7 @@ impl Connection {
     }
 
     /// The open stream with this ID, or `None` if it has closed. A frame on an idle (never opened) stream is a connection error.
-    fn open_or_ended(&self, id: u32) -> Result<Option<StreamHandle>, ConnectionError> {
+    fn find_open_stream(&self, id: u32) -> Result<Option<StreamHandle>, ConnectionError> {
         if id > self.last_stream || id.is_multiple_of(2) {
             return Err(ConnectionError::protocol("a frame on an idle stream"));
         }
@@ -131,8 +131,8 @@ impl Connection {
                 "RST_STREAM has an invalid length",
             ));
         };
-        let Some(stream) = self.open_or_ended(frame.stream)? else {
-            return self.spend_control();
+        let Some(stream) = self.find_open_stream(frame.stream)? else {
+            return self.charge_control_frame();
         };
         // The reset counts towards the Rapid Reset limit only if the response has not started.
         if !self.has_response(stream) {
@@ -141,7 +141,7 @@ impl Connection {
                 .take(self.now)
                 .map_err(ConnectionError::enhance_your_calm)?;
         }
-        self.retire(stream, CloseReason::PeerReset);
+        self.remove_stream(stream, CloseReason::PeerReset);
         let code = ErrorCode(u32::from_be_bytes([a, b, c, d]));
         events.push(Event::Reset { stream, code });
         Ok(())
@@ -161,7 +161,7 @@ impl Connection {
         if frame.stream == 0 {
             return Err(ConnectionError::protocol("PRIORITY on stream 0"));
         }
-        self.spend_control()?;
+        self.charge_control_frame()?;
         let open = self.streams.find(frame.stream);
         let error_code = match payload {
             &[a, b, c, d, _weight] => {
@@ -196,7 +196,7 @@ impl Connection {
         let Some(([_, _, _, _, a, b, c, d], _debug)) = payload.split_first_chunk::<8>() else {
             return Err(ConnectionError::frame_size("GOAWAY has an invalid length"));
         };
-        self.spend_control()?;
+        self.charge_control_frame()?;
         events.push(Event::PeerGoAway {
             code: ErrorCode(u32::from_be_bytes([*a, *b, *c, *d])),
         });
@@ -215,7 +215,7 @@ impl Connection {
         let Ok(payload) = <[u8; 8]>::try_from(payload) else {
             return Err(ConnectionError::frame_size("PING has an invalid length"));
         };
-        self.spend_control()?;
+        self.charge_control_frame()?;
         if frame.has(flag::ACK) {
             self.pong(payload, events);
             return Ok(());

@@ -76,7 +76,7 @@ impl Connection {
         {
             return Ok(());
         }
-        self.spend_control()
+        self.charge_control_frame()
     }
 
     /// The stream that receives the payload of a DATA frame, if any.
@@ -96,7 +96,7 @@ impl Connection {
         stream.receive_window -= frame.length as i64;
         let error_code = if stream.remote_ended {
             ErrorCode::STREAM_CLOSED
-        } else if stream.receive_window < 0 && frame.length > 0 && !self.is_shrinking {
+        } else if stream.receive_window < 0 && frame.length > 0 && !self.awaits_smaller_window_ack {
             ErrorCode::FLOW_CONTROL_ERROR
         } else {
             return Ok(Some(handle));
@@ -125,7 +125,7 @@ impl Connection {
                 self.write_rst(id, ErrorCode::STREAM_CLOSED);
                 Ok(())
             }
-            Some(CloseReason::OwnReset) | None => self.spend_control(),
+            Some(CloseReason::OwnReset) | None => self.charge_control_frame(),
         }
     }
 
@@ -158,19 +158,19 @@ impl Connection {
             self.finish_data();
             return Ok(at + skipped);
         }
-        let taken = incoming.left.min(input.len() - at);
-        incoming.left -= taken;
+        let payload_bytes = incoming.left.min(input.len() - at);
+        incoming.left -= payload_bytes;
         let (stream, last) = (incoming.stream, incoming.left == 0);
         let end_stream = last && incoming.end_stream;
         let piece = Piece {
             start: at as u32,
-            end: (at + taken) as u32,
+            end: (at + payload_bytes) as u32,
         };
         self.finish_data();
         if let Some(stream) = stream {
             self.deliver(stream, piece, end_stream, events)?;
         }
-        Ok(at + taken)
+        Ok(at + payload_bytes)
     }
 
     /// Returns the flow-control credit for padding to the client, because the application never sees padding.
@@ -188,7 +188,7 @@ impl Connection {
         self.finish_data();
         let Some(stream) = stream else { return Ok(()) };
         if left < MIN_DATA_BYTES && !end_stream {
-            self.spend_control()?;
+            self.charge_control_frame()?;
         }
         // A closed stream needs no window.
         let _ = self.consumed(stream, padding + 1);
@@ -262,8 +262,8 @@ impl Connection {
     #[inline]
     pub(super) fn credit_connection(&mut self) {
         // Until the client acknowledges smaller stream windows, only the connection window limits what it sends.
-        let is_held = self.receive_held || self.is_shrinking;
-        if self.pending_window_update >= self.config.connection_window / 2 && !is_held {
+        let is_paused = self.window_updates_paused || self.awaits_smaller_window_ack;
+        if self.pending_window_update >= self.config.connection_window / 2 && !is_paused {
             self.receive_window += i64::from(self.pending_window_update);
             self.write_window_update(0, self.pending_window_update);
             self.pending_window_update = 0;
@@ -272,8 +272,8 @@ impl Connection {
 
     /// Stops or resumes replenishing the connection window. The application stops it when its memory for requests is exhausted.
     /// Data in flight, at most [`Config::connection_window`](super::Config::connection_window), still arrives.
-    pub fn pause_window_updates(&mut self, hold: bool) {
-        self.receive_held = hold;
+    pub fn pause_window_updates(&mut self, paused: bool) {
+        self.window_updates_paused = paused;
         if self.error.is_none() {
             self.credit_connection();
         }
@@ -294,7 +294,7 @@ impl Connection {
             stream.receive_window += difference;
         }
         self.unacknowledged_settings = self.unacknowledged_settings.saturating_add(1);
-        self.is_shrinking |= difference < 0;
+        self.awaits_smaller_window_ack |= difference < 0;
         settings::announce_window(bytes, self.output.buffer());
     }
 
@@ -306,8 +306,8 @@ impl Connection {
         let entry = self.streams.get_mut(stream).ok_or(StreamClosed)?;
         // Leave headroom for a later increase of all stream windows.
         let ceiling = MAX_WINDOW - i64::from(self.config.stream_window - self.stream_window);
-        let wanted = i64::try_from(bytes).unwrap_or(ceiling).min(ceiling);
-        let credit = (wanted - entry.receive_window).clamp(0, MAX_WINDOW);
+        let target_window = i64::try_from(bytes).unwrap_or(ceiling).min(ceiling);
+        let credit = (target_window - entry.receive_window).clamp(0, MAX_WINDOW);
         entry.pending_window_update = 0;
         self.grant(stream, credit as u32)
     }

@@ -37,7 +37,7 @@ impl PendingBlock {
     }
 }
 
-fn compression(error: HpackError) -> ConnectionError {
+fn compression_error(error: HpackError) -> ConnectionError {
     ConnectionError::new(ErrorCode::COMPRESSION_ERROR, error.reason())
 }
 
@@ -60,7 +60,7 @@ impl Connection {
         };
         let mut block = payload;
         if frame.has(flag::PADDED | flag::PRIORITY) {
-            block = strip(frame, payload, &mut headers_frame)?;
+            block = strip_padding_and_priority(frame, payload, &mut headers_frame)?;
         }
         if frame.has(flag::END_HEADERS) {
             return self.header_block(headers_frame, block, events);
@@ -118,8 +118,8 @@ impl Connection {
         }
         match self.ended.find(headers_frame.id) {
             Some(CloseReason::OwnReset) => {
-                self.heads.skip(block).map_err(compression)?;
-                self.spend_control()
+                self.heads.skip(block).map_err(compression_error)?;
+                self.charge_control_frame()
             }
             Some(CloseReason::Complete | CloseReason::PeerReset) => Err(ConnectionError::new(
                 ErrorCode::STREAM_CLOSED,
@@ -144,7 +144,7 @@ impl Connection {
             ));
         }
         self.last_stream = id;
-        let block = self.heads.request(block).map_err(compression)?;
+        let block = self.heads.request(block).map_err(compression_error)?;
         if self.shutdown.is_final() {
             self.ended.push(id, CloseReason::OwnReset);
             return Ok(());
@@ -167,7 +167,7 @@ impl Connection {
         if self.streams.len() >= self.config.max_concurrent_streams as usize
             || self.held_head_bytes + own_bytes > self.config.held_head_bytes
         {
-            self.spend_control()?;
+            self.charge_control_frame()?;
             self.write_rst(id, ErrorCode::REFUSED_STREAM);
             self.ended.push(id, CloseReason::OwnReset);
             return Ok(());
@@ -227,7 +227,7 @@ impl Connection {
         block: &[u8],
         events: &mut Vec<Event>,
     ) -> Result<(), ConnectionError> {
-        let valid = self.heads.trailers(block).map_err(compression)?;
+        let valid = self.heads.trailers(block).map_err(compression_error)?;
         let ended = self
             .streams
             .get(stream)
@@ -254,7 +254,7 @@ impl Connection {
             .take(self.now)
             .map_err(ConnectionError::enhance_your_calm)?;
         self.write_rst(stream.id(), code);
-        self.retire(stream, CloseReason::OwnReset);
+        self.remove_stream(stream, CloseReason::OwnReset);
         events.push(Event::Reset { stream, code });
         Ok(())
     }
@@ -267,7 +267,7 @@ impl Connection {
 }
 
 /// Removes the padding and priority fields from a HEADERS payload.
-fn strip<'a>(
+fn strip_padding_and_priority<'a>(
     frame: &FrameHeader,
     payload: &'a [u8],
     headers_frame: &mut HeadersFrame,

@@ -15,15 +15,15 @@ const SHUTDOWN_PING: [u8; 8] = *b"reeve-go";
 /// The payload of keepalive pings.
 const KEEPALIVE_PING: [u8; 8] = *b"reeve-ka";
 /// The last-stream-ID field of the first GOAWAY. It is the maximum, so no stream is refused yet.
-const ANY_STREAM: u32 = (1 << 31) - 1;
+const MAX_STREAM_ID: u32 = (1 << 31) - 1;
 
 /// The ping state of both sides.
 #[derive(Debug)]
 pub(super) struct Keepalive {
-    accepted: Duration,
+    accepted_at: Duration,
     last_received: Duration,
     /// When the server sent its unacknowledged keepalive ping.
-    own_ping: Option<Duration>,
+    ping_sent_at: Option<Duration>,
     last_peer_ping: Option<Duration>,
     strikes: u32,
     /// Whether the server has sent HEADERS or DATA since the client's last ping. Clients legitimately ping in response to those
@@ -36,9 +36,9 @@ pub(super) struct Keepalive {
 impl Keepalive {
     pub(super) fn new(now: Duration) -> Self {
         Keepalive {
-            accepted: now,
+            accepted_at: now,
             last_received: now,
-            own_ping: None,
+            ping_sent_at: None,
             last_peer_ping: None,
             strikes: 0,
             sent_data_since_ping: false,
@@ -49,7 +49,7 @@ impl Keepalive {
     #[inline]
     pub(super) fn received(&mut self, now: Duration) {
         self.last_received = now;
-        self.own_ping = None;
+        self.ping_sent_at = None;
     }
 
     /// Applies grpc-go's ping policy: one ping per `min_ping_interval` while streams are open, and one per two hours otherwise.
@@ -110,7 +110,7 @@ impl Connection {
 
     /// Removes a stream and releases everything that is accounted to it.
     #[inline]
-    pub(super) fn retire(&mut self, handle: StreamHandle, close_reason: CloseReason) {
+    pub(super) fn remove_stream(&mut self, handle: StreamHandle, close_reason: CloseReason) {
         let Some(stream) = self.streams.remove(handle) else {
             return;
         };
@@ -131,17 +131,17 @@ impl Connection {
             return Err(error.clone());
         }
         self.now = now;
-        if let Err(error) = self.check_times(now) {
+        if let Err(error) = self.check_timeouts(now) {
             return Err(self.end(error));
         }
         self.track_stall(now);
         Ok(())
     }
 
-    fn check_times(&mut self, now: Duration) -> Result<(), ConnectionError> {
+    fn check_timeouts(&mut self, now: Duration) -> Result<(), ConnectionError> {
         let since = |before: Duration| now.saturating_sub(before);
         if self.phase != Phase::Open
-            && since(self.keepalive.accepted) >= self.config.handshake_timeout
+            && since(self.keepalive.accepted_at) >= self.config.handshake_timeout
         {
             return Err(ConnectionError::new(
                 ErrorCode::SETTINGS_TIMEOUT,
@@ -154,14 +154,14 @@ impl Connection {
                 "timed out waiting for the header block",
             ));
         }
-        match self.keepalive.own_ping {
+        match self.keepalive.ping_sent_at {
             Some(sent) if since(sent) >= self.config.keepalive_timeout => Err(
                 ConnectionError::new(ErrorCode::NO_ERROR, "keepalive ping not answered"),
             ),
             Some(_) => Ok(()),
             None => {
                 if since(self.keepalive.last_received) >= self.config.keepalive_time {
-                    self.keepalive.own_ping = Some(now);
+                    self.keepalive.ping_sent_at = Some(now);
                     self.write_ping(0, KEEPALIVE_PING);
                 }
                 Ok(())
@@ -224,7 +224,7 @@ impl Connection {
     pub fn shut_down(&mut self) {
         if self.error.is_none() && self.shutdown == Shutdown::None {
             self.shutdown = Shutdown::Announced;
-            self.write_go_away(ANY_STREAM, ErrorCode::NO_ERROR, "");
+            self.write_go_away(MAX_STREAM_ID, ErrorCode::NO_ERROR, "");
             self.write_ping(0, SHUTDOWN_PING);
         }
     }

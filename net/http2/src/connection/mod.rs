@@ -176,13 +176,13 @@ pub struct Connection {
 
     receive_window: i64,
     pending_window_update: u32,
-    receive_held: bool,
+    window_updates_paused: bool,
     /// The receive window of a new stream, as last announced.
     stream_window: u32,
     /// SETTINGS that the client has not acknowledged.
     unacknowledged_settings: u32,
     /// The client may not yet know that the stream windows were reduced.
-    is_shrinking: bool,
+    awaits_smaller_window_ack: bool,
 
     peer: PeerSettings,
     encoder: ResponseEncoder,
@@ -223,10 +223,10 @@ impl Connection {
             last_stream: 0,
             receive_window: 65_535,
             pending_window_update: config.connection_window - 65_535,
-            receive_held: false,
+            window_updates_paused: false,
             stream_window: config.stream_window,
             unacknowledged_settings: 1,
-            is_shrinking: false,
+            awaits_smaller_window_ack: false,
             peer: PeerSettings::default(),
             encoder: ResponseEncoder::new(),
             send_window: 65_535,

@@ -212,13 +212,13 @@ impl Connection {
             kind::GOAWAY => self.go_away_frame(frame, payload, events),
             kind::PRIORITY => self.priority(frame, payload, events),
             kind::PUSH_PROMISE => Err(ConnectionError::protocol("a client cannot push")),
-            _ => self.spend_control(),
+            _ => self.charge_control_frame(),
         }
     }
 
     /// Charges a frame without useful payload to the rate limit for control frames.
     #[inline]
-    pub(super) fn spend_control(&mut self) -> Result<(), ConnectionError> {
+    pub(super) fn charge_control_frame(&mut self) -> Result<(), ConnectionError> {
         self.rate_limits
             .control
             .take(self.now)

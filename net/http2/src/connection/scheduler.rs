@@ -17,9 +17,9 @@ use std::collections::VecDeque;
 pub(super) struct Scheduler {
     queue: VecDeque<StreamHandle>,
     /// The number of queue entries whose streams have closed.
-    vacated: usize,
-    granted: Vec<StreamHandle>,
-    reserved: usize,
+    closed_entries: usize,
+    granted_streams: Vec<StreamHandle>,
+    reserved_bytes: usize,
     starved: usize,
     progress: u64,
 }
@@ -56,26 +56,26 @@ impl Scheduler {
     /// entries are the majority.
     #[inline]
     pub(super) fn leave(&mut self, stream: &Stream, streams: &Streams) {
-        self.reserved -= stream.grant;
+        self.reserved_bytes -= stream.grant;
         self.starved -= usize::from(stream.starved);
-        self.vacated += usize::from(stream.queued);
-        if self.vacated * 2 > self.queue.len() {
+        self.closed_entries += usize::from(stream.queued);
+        if self.closed_entries * 2 > self.queue.len() {
             self.queue.retain(|handle| streams.get(*handle).is_some());
-            self.vacated = 0;
+            self.closed_entries = 0;
         }
     }
 
     /// Releases a stream's grant after the stream has sent.
     #[inline]
     pub(super) fn release(&mut self, stream: &mut Stream) {
-        self.reserved -= stream.grant;
+        self.reserved_bytes -= stream.grant;
         stream.grant = 0;
     }
 
     /// Whether no open stream is queued.
     #[inline]
     pub(super) fn is_idle(&self) -> bool {
-        self.queue.len() == self.vacated
+        self.queue.len() == self.closed_entries
     }
 
     pub(super) fn has_waiters(&self) -> bool {
@@ -84,7 +84,7 @@ impl Scheduler {
 
     /// Records that output was sent.
     #[inline]
-    pub(super) fn note_progress(&mut self) {
+    pub(super) fn record_progress(&mut self) {
         self.progress += 1;
     }
 
@@ -99,7 +99,7 @@ impl Connection {
     /// Call it after writing output. After handling the events, call it again, until it appends no more events.
     #[inline]
     pub fn resume(&mut self, events: &mut Vec<Event>) {
-        if !self.scheduler.granted.is_empty() {
+        if !self.scheduler.granted_streams.is_empty() {
             self.reclaim_grants();
         }
         if !self.scheduler.queue.is_empty() {
@@ -109,14 +109,14 @@ impl Connection {
 
     /// Reclaims the grants that were not used.
     fn reclaim_grants(&mut self) {
-        for handle in self.scheduler.granted.drain(..) {
+        for handle in self.scheduler.granted_streams.drain(..) {
             if let Some(stream) = self.streams.get_mut(handle) {
-                self.scheduler.reserved -= stream.grant;
+                self.scheduler.reserved_bytes -= stream.grant;
                 stream.grant = 0;
             }
         }
         assert_eq!(
-            self.scheduler.reserved, 0,
+            self.scheduler.reserved_bytes, 0,
             "all grants must have been reclaimed"
         );
     }
@@ -128,7 +128,7 @@ impl Connection {
         let output_space = OUTPUT_HIGH_WATER_BYTES.saturating_sub(self.output.len());
         window
             .min(output_space)
-            .saturating_sub(self.scheduler.reserved)
+            .saturating_sub(self.scheduler.reserved_bytes)
     }
 
     fn distribute(&mut self, events: &mut Vec<Event>) {
@@ -139,7 +139,7 @@ impl Connection {
                 break;
             };
             let Some(stream) = self.streams.get_mut(handle) else {
-                self.scheduler.vacated -= 1;
+                self.scheduler.closed_entries -= 1;
                 continue;
             };
             stream.queued = false;
@@ -152,8 +152,8 @@ impl Connection {
             }
             stream.grant = grant;
             free -= grant;
-            self.scheduler.reserved += grant;
-            self.scheduler.granted.push(handle);
+            self.scheduler.reserved_bytes += grant;
+            self.scheduler.granted_streams.push(handle);
             events.push(Event::WindowOpened { stream: handle });
         }
     }

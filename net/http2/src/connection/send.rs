@@ -92,7 +92,7 @@ impl Connection {
         let entry = self.streams.get(stream).ok_or(StreamClosed)?;
         if entry.send_window < total as i64
             || total > self.peer.max_frame_bytes
-            || self.share(entry) < total
+            || self.available_bytes(entry) < total
         {
             return Ok(false);
         }
@@ -108,7 +108,7 @@ impl Connection {
     pub fn request_capacity(&mut self, stream: StreamHandle) -> Result<usize, StreamClosed> {
         let entry = self.streams.get(stream).ok_or(StreamClosed)?;
         let window = usize::try_from(entry.send_window).unwrap_or_default();
-        let capacity = window.min(self.share(entry));
+        let capacity = window.min(self.available_bytes(entry));
         if capacity == 0
             && let Some(entry) = self.streams.get_mut(stream)
         {
@@ -119,7 +119,7 @@ impl Connection {
 
     /// The bytes of connection window and output space that this stream may use now.
     #[inline]
-    fn share(&self, entry: &Stream) -> usize {
+    fn available_bytes(&self, entry: &Stream) -> usize {
         if entry.grant == 0 && !self.scheduler.is_idle() {
             return 0;
         }
@@ -141,7 +141,7 @@ impl Connection {
     #[inline]
     fn sent(&mut self, frames: u32) {
         self.keepalive.sent_data_since_ping = true;
-        self.scheduler.note_progress();
+        self.scheduler.record_progress();
         self.rate_limits.control.earn(CONTROL_CREDIT * frames);
     }
 
@@ -154,7 +154,7 @@ impl Connection {
             .get(stream)
             .is_some_and(|entry| entry.remote_ended)
         {
-            self.retire(stream, CloseReason::Complete);
+            self.remove_stream(stream, CloseReason::Complete);
         } else {
             let streams = self.config.max_concurrent_streams;
             let ceiling = CONTROL_FRAMES
@@ -164,7 +164,7 @@ impl Connection {
                 .control
                 .earn_up_to(LATE_FRAME_CREDIT, ceiling);
             self.write_rst(stream.id(), ErrorCode::NO_ERROR);
-            self.retire(stream, CloseReason::OwnReset);
+            self.remove_stream(stream, CloseReason::OwnReset);
         }
     }
 
@@ -274,7 +274,7 @@ impl Connection {
         let entry = self.streams.get(stream).ok_or(StreamClosed)?;
         assert!(entry.headers_sent, "response headers must be sent first");
         let window = usize::try_from(entry.send_window).unwrap_or_default();
-        let accepted = length.min(window).min(self.share(entry));
+        let accepted = length.min(window).min(self.available_bytes(entry));
         self.consume_windows(stream, accepted);
         self.write_data(
             stream.id(),
@@ -359,7 +359,7 @@ impl Connection {
     pub fn reset(&mut self, stream: StreamHandle, code: ErrorCode) -> Result<(), StreamClosed> {
         self.streams.get(stream).ok_or(StreamClosed)?;
         self.write_rst(stream.id(), code);
-        self.retire(stream, CloseReason::OwnReset);
+        self.remove_stream(stream, CloseReason::OwnReset);
         Ok(())
     }
 

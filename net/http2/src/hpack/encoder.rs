@@ -10,9 +10,9 @@ const STATUS_200: u8 = 0x88;
 /// `content-type` in the static table.
 const CONTENT_TYPE: usize = 31;
 /// First index of the dynamic table.
-const DYNAMIC: usize = static_table::ENTRIES.len() + 1;
+const FIRST_DYNAMIC_INDEX: usize = static_table::ENTRIES.len() + 1;
 /// The dynamic table size that is needed to hold both fields (RFC 7541, section 4.1).
-const NEEDED_BYTES: u32 = (12 + 16 + 32) + (11 + 1 + 32);
+const MIN_TABLE_BYTES: u32 = (12 + 16 + 32) + (11 + 1 + 32);
 /// The largest table size that the encoder uses, which is also the default before any SETTINGS.
 const MAX_TABLE_BYTES: u32 = 4_096;
 
@@ -58,14 +58,14 @@ impl ResponseEncoder {
     pub(crate) fn grpc_headers(&mut self, into: &mut Vec<u8>) {
         self.begin_block(into);
         into.push(STATUS_200);
-        self.indexed(IndexedField::ContentType, into);
+        self.write_indexed_field(IndexedField::ContentType, into);
     }
 
     /// `grpc-status: 0`.
     #[inline]
     pub(crate) fn grpc_ok(&mut self, into: &mut Vec<u8>) {
         self.begin_block(into);
-        self.indexed(IndexedField::StatusOk, into);
+        self.write_indexed_field(IndexedField::StatusOk, into);
     }
 
     /// `grpc-status` and, if it is not empty, `grpc-message` (already percent-encoded). If `headers` is set, the response headers
@@ -83,7 +83,7 @@ impl ResponseEncoder {
             self.begin_block(into);
         }
         if status == 0 {
-            self.indexed(IndexedField::StatusOk, into);
+            self.write_indexed_field(IndexedField::StatusOk, into);
         } else {
             literal(b"grpc-status", &decimal(status), into);
         }
@@ -101,7 +101,7 @@ impl ResponseEncoder {
             .position(|(name, value)| *name == ":status" && value.as_bytes() == text);
         match known {
             Some(position) => into.push(0x80 | (position as u8 + 1)),
-            None => indexed_name(8, &text, into),
+            None => literal_with_indexed_name(8, &text, into),
         }
         for (name, value) in fields {
             literal(name.as_bytes(), value, into);
@@ -126,16 +126,16 @@ impl ResponseEncoder {
             integer::encode(lowest as usize, 5, 0x20, into);
         }
         integer::encode(last as usize, 5, 0x20, into);
-        if lowest < NEEDED_BYTES {
+        if lowest < MIN_TABLE_BYTES {
             self.table = [None; 2];
         }
         self.capacity = last;
     }
 
     #[inline]
-    fn indexed(&mut self, field: IndexedField, into: &mut Vec<u8>) {
+    fn write_indexed_field(&mut self, field: IndexedField, into: &mut Vec<u8>) {
         match self.table.iter().position(|known| *known == Some(field)) {
-            Some(position) => into.push(0x80 | (DYNAMIC + position) as u8),
+            Some(position) => into.push(0x80 | (FIRST_DYNAMIC_INDEX + position) as u8),
             None => self.write_new_field(field, into),
         }
     }
@@ -143,7 +143,7 @@ impl ResponseEncoder {
     /// Writes the field as a literal, with incremental indexing if the client's table can hold both fields.
     #[cold]
     fn write_new_field(&mut self, field: IndexedField, into: &mut Vec<u8>) {
-        let add_to_table = self.capacity >= NEEDED_BYTES;
+        let add_to_table = self.capacity >= MIN_TABLE_BYTES;
         let (prefix_bits, pattern) = if add_to_table { (6, 0x40) } else { (4, 0) };
         match field {
             IndexedField::ContentType => {
@@ -170,7 +170,7 @@ fn literal(name: &[u8], value: &[u8], into: &mut Vec<u8>) {
 }
 
 /// A literal without indexing, whose name is in the static table.
-fn indexed_name(index: usize, value: &[u8], into: &mut Vec<u8>) {
+fn literal_with_indexed_name(index: usize, value: &[u8], into: &mut Vec<u8>) {
     integer::encode(index, 4, 0, into);
     string(value, into);
 }

@@ -36,19 +36,19 @@ struct Code {
 
 /// The codes of one length, for lengths above [`DIRECT_BITS`]. Codes are left-aligned in 32 bits.
 #[derive(Clone, Copy)]
-struct Length {
+struct CodeRange {
     /// The exclusive upper bound of the codes of this length and all shorter lengths.
     end: u64,
     /// The first code of this length.
     first: u32,
-    /// Where its symbols begin in [`BY_LENGTH`].
+    /// Where its symbols begin in [`SYMBOLS_BY_LENGTH`].
     offset: u16,
 }
 
 /// Symbols ordered by code length, then by value.
-static BY_LENGTH: [u16; 257] = order_symbols();
-static LONG: [Length; 31] = build_lengths();
-static DIRECT: [Code; 1 << DIRECT_BITS] = build_direct();
+static SYMBOLS_BY_LENGTH: [u16; 257] = order_symbols();
+static LONG_CODES: [CodeRange; 31] = build_lengths();
+static DIRECT_TABLE: [Code; 1 << DIRECT_BITS] = build_direct();
 
 const fn order_symbols() -> [u16; 257] {
     let mut ordered = [0; 257];
@@ -67,8 +67,8 @@ const fn order_symbols() -> [u16; 257] {
     ordered
 }
 
-const fn build_lengths() -> [Length; 31] {
-    let mut lengths = [Length {
+const fn build_lengths() -> [CodeRange; 31] {
+    let mut lengths = [CodeRange {
         end: 0,
         first: 0,
         offset: 0,
@@ -162,7 +162,7 @@ pub(crate) fn decode(input: &[u8], into: &mut Vec<u8>) -> Result<(), HpackError>
     };
     loop {
         bits.refill();
-        let Code { symbol, length } = DIRECT[(bits.value >> (64 - DIRECT_BITS)) as usize];
+        let Code { symbol, length } = DIRECT_TABLE[(bits.value >> (64 - DIRECT_BITS)) as usize];
         let (symbol, length) = match length {
             0 => find_long((bits.value >> 32) as u32),
             _ => (u16::from(symbol), u32::from(length)),
@@ -186,17 +186,17 @@ pub(crate) fn decode(input: &[u8], into: &mut Vec<u8>) -> Result<(), HpackError>
 /// The symbol and length of the code at the start of `bits`. That code must be longer than [`DIRECT_BITS`].
 fn find_long(bits: u32) -> (u16, u32) {
     for length in DIRECT_BITS + 1..30 {
-        let row = &LONG[length as usize];
+        let row = &LONG_CODES[length as usize];
         if u64::from(bits) < row.end {
             return symbol_at(row, bits, length);
         }
     }
-    symbol_at(&LONG[30], bits, 30)
+    symbol_at(&LONG_CODES[30], bits, 30)
 }
 
-fn symbol_at(row: &Length, bits: u32, length: u32) -> (u16, u32) {
+fn symbol_at(row: &CodeRange, bits: u32, length: u32) -> (u16, u32) {
     let position = usize::from(row.offset) + ((bits - row.first) >> (32 - length)) as usize;
-    (BY_LENGTH[position], length)
+    (SYMBOLS_BY_LENGTH[position], length)
 }
 
 #[cfg(test)]

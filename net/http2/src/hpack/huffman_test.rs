@@ -4,7 +4,7 @@ use super::*;
 fn code_of(symbol: u16) -> (u32, u32) {
     let mut code = 0_u32;
     let mut length = 0;
-    for at in BY_LENGTH {
+    for at in SYMBOLS_BY_LENGTH {
         let next = u32::from(LENGTHS[usize::from(at)]);
         code <<= next - length;
         length = next;

@@ -214,13 +214,13 @@ impl Client {
         parse(&bytes)
     }
 
-    /// Takes up to `most` bytes of the output.
-    pub fn output_bytes(&mut self, most: usize) -> Vec<u8> {
+    /// Takes up to `max_bytes` bytes of the output.
+    pub fn output_bytes(&mut self, max_bytes: usize) -> Vec<u8> {
         let output = self.connection.output();
         let mut bytes = Vec::new();
-        while bytes.len() < most && !output.is_empty() {
+        while bytes.len() < max_bytes && !output.is_empty() {
             let slice = output.first_slice();
-            let count = slice.len().min(most - bytes.len());
+            let count = slice.len().min(max_bytes - bytes.len());
             bytes.extend(&slice[..count]);
             output.written(count);
         }

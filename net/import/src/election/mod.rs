@@ -204,8 +204,8 @@ impl Report {
         let undecided = select(&|report| report.stage == Stage::Fenced);
         // Following a candidate cannot be undone, so follow only a candidate that can win.
         let can_win = |report: &&Report| {
-            let not_ahead = select(&|other| other.position <= report.position);
-            report.is_candidate() && report.has_quorum(&not_ahead)
+            let members_not_ahead = select(&|other| other.position <= report.position);
+            report.is_candidate() && report.has_quorum(&members_not_ahead)
         };
         if let Some(candidate) = best(undecided.iter().copied().filter(can_win)) {
             let follow = Step::Enter(Stage::Follows(candidate.member));

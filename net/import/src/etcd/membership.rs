@@ -20,7 +20,7 @@ const ADD_LEARNER: i32 = 3;
 /// The membership as of the last entry of a Raft log.
 #[derive(Clone, Debug, Default)]
 pub struct Membership {
-    /// The members by ID. Client URLs are left empty, because Reeve takes a member with client URLs to have a Reeve WAL already.
+    /// The members by ID. Client URLs are left empty, because Reeve assumes that a member with client URLs has a Reeve WAL.
     pub members: BTreeMap<u64, MemberRecord>,
     /// The IDs of removed members.
     pub removed: BTreeSet<u64>,
@@ -70,13 +70,13 @@ impl Membership {
         let in_v2 = in_v2.map(|node| {
             Self::in_v2_store(node).ok_or_else(|| file.unreadable("a member in the v2 store"))
         });
-        let (mut membership, since) = match in_v2.transpose()? {
+        let (mut membership, base_index) = match in_v2.transpose()? {
             Some(membership) if !membership.members.is_empty() => (membership, wal.snapshot.index),
             _ if !is_current && wal.snapshot.index == 0 => (Self::default(), 0),
             _ => (stored.clone(), applied),
         };
         let changes = wal.entries.iter();
-        for entry in changes.filter(|entry| entry.index > since && entry.kind != NORMAL) {
+        for entry in changes.filter(|entry| entry.index > base_index && entry.kind != NORMAL) {
             if entry.index > commit {
                 membership.voter_sets.push(membership.voters());
             }
@@ -94,12 +94,10 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Whether the database of the member `own` is the source of the membership.
-    pub(super) fn is_in_database(file: &SnapshotFile, own: u64) -> Result<bool, Failure> {
-        Ok(
-            file.storage_version()?.is_some()
-                && Self::in_database(file)?.members.contains_key(&own),
-        )
+    /// Whether the database of the member `own_id` is the source of the membership.
+    pub(super) fn is_in_database(file: &SnapshotFile, own_id: u64) -> Result<bool, Failure> {
+        Ok(file.storage_version()?.is_some()
+            && Self::in_database(file)?.members.contains_key(&own_id))
     }
 
     fn voters(&self) -> Vec<u64> {

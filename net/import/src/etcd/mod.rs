@@ -84,12 +84,12 @@ impl EtcdMember {
         file.bucket(schema::KEY)?;
         let mut applied = file.meta_number(schema::CONSISTENT_INDEX)?;
         let mut wal = read_wal(layout, &file, applied, extent)?;
-        let received = layout
+        let received_snapshot = layout
             .snap()
             .join(format!("{:016x}.snap.db", wal.snapshot.index));
-        if wal.snapshot.index > applied && received.exists() {
+        if wal.snapshot.index > applied && received_snapshot.exists() {
             // etcd was killed while it installed a snapshot from the leader.
-            file = SnapshotFile::open(&received)?;
+            file = SnapshotFile::open(&received_snapshot)?;
             applied = file.meta_number(schema::CONSISTENT_INDEX)?;
         }
         let storage_version = file.storage_version()?;
@@ -130,12 +130,12 @@ impl EtcdMember {
     /// Whether the log has requests beyond its commit index. Only the other voters can determine whether those were committed.
     #[must_use]
     pub fn has_undecided_requests(&self) -> bool {
-        let alone = [self.identity.member_id];
+        let only_this_member = [self.identity.member_id];
         let has_peers = self
             .membership
             .voter_sets
             .iter()
-            .any(|voters| *voters != alone);
+            .any(|voters| *voters != only_this_member);
         let v2_writes = self
             .v2
             .requests
@@ -241,15 +241,15 @@ fn reconcile_log(wal: &mut WalContents, applied: u64, applied_term: u64) -> Opti
         0
     };
     // Terms never decrease along a log, so an uncommitted entry with a lower term than a committed entry has been superseded.
-    let floor = wal.snapshot.term.max(applied_term);
+    let min_term = wal.snapshot.term.max(applied_term);
     let commit = wal.state.commit.max(applied);
     wal.entries
-        .retain(|entry| entry.index <= commit || entry.term >= floor);
+        .retain(|entry| entry.index <= commit || entry.term >= min_term);
     let mut end = Position {
         term: if wal.last.1 <= applied {
-            floor.max(wal.last.0)
+            min_term.max(wal.last.0)
         } else {
-            floor
+            min_term
         },
         index: applied,
     };

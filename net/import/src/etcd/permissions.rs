@@ -19,8 +19,8 @@ pub(super) fn older_etcd_may_write(
     if !has_writes(txn) {
         return Ok(false);
     }
-    let mut checked = txn.clone();
-    for branch in [&mut checked.success, &mut checked.failure] {
+    let mut reduced_txn = txn.clone();
+    for branch in [&mut reduced_txn.success, &mut reduced_txn.failure] {
         branch.retain(|operation| !matches!(operation.request, Some(Request::RequestTxn(_))));
         for operation in branch {
             if let Some(Request::RequestPut(put)) = &mut operation.request {
@@ -28,8 +28,8 @@ pub(super) fn older_etcd_may_write(
             }
         }
     }
-    let checked = reeve_requests::txn(&checked);
-    let needs = Need::of_txn(&checked);
+    let reduced_txn = reeve_requests::txn(&reduced_txn);
+    let needs = Need::of_txn(&reduced_txn);
     let (mut check, mut cache) = (PermissionCheck::default(), PermissionCache::default());
     let budget = &mut Budget::unlimited();
     let step = store.read(|store| check.step(store, &mut cache, auth, caller, &needs, budget))?;

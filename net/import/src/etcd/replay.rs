@@ -44,7 +44,7 @@ pub struct Commands<'a, 'b> {
     store: &'a mut NewStore<'b>,
     applier: Applier,
     encoder: Encoder,
-    before: State,
+    initial_state: State,
     outcome: Replayed,
 }
 
@@ -52,7 +52,7 @@ impl<'a, 'b> Commands<'a, 'b> {
     pub(super) fn begin(store: &'a mut NewStore<'b>, alarms: Alarms) -> Result<Self, Failure> {
         let applier = store.read(Applier::open)?;
         Ok(Commands {
-            before: applier.state(),
+            initial_state: applier.state(),
             store,
             applier,
             encoder: Encoder::new(),
@@ -82,7 +82,7 @@ impl<'a, 'b> Commands<'a, 'b> {
         let command = command.map_err(|error| self.store.failed(&error))?;
         let entry = (
             self.applier.state().applied_index + 1,
-            self.before.applied_term,
+            self.initial_state.applied_term,
         );
         self.store.apply(&mut self.applier, entry, &command)
     }
@@ -124,8 +124,8 @@ impl<'a, 'b> Commands<'a, 'b> {
 
     pub(super) fn finish(self) -> Result<Replayed, Failure> {
         let state = State {
-            applied_index: self.before.applied_index,
-            applied_term: self.before.applied_term,
+            applied_index: self.initial_state.applied_index,
+            applied_term: self.initial_state.applied_term,
             ..self.applier.state()
         };
         self.store.change(|store| state.save(store))?;
@@ -152,7 +152,9 @@ impl Alarms {
     }
 
     fn has(&self, kind: pb::AlarmType) -> bool {
-        self.0.iter().any(|(raised, _)| *raised == kind as i32)
+        self.0
+            .iter()
+            .any(|(active_kind, _)| *active_kind == kind as i32)
     }
 
     fn change(&mut self, request: &pb::AlarmRequest) {
@@ -164,16 +166,16 @@ impl Alarms {
         }
     }
 
-    fn reject(&self, request: &Request) -> bool {
+    fn would_reject(&self, request: &Request) -> bool {
         let is_put =
             |op: &pb::RequestOp| matches!(op.request, Some(request_op::Request::RequestPut(_)));
-        let grows = match request {
+        let needs_space = match request {
             Request::Put(_) | Request::LeaseGrant(_) => true,
             Request::Txn(txn) => txn.success.iter().chain(&txn.failure).any(is_put),
             Request::DeleteRange(_) | Request::Compact(_) | Request::LeaseRevoke(_) => false,
             _ => return false,
         };
-        self.has(pb::AlarmType::Corrupt) || (grows && self.has(pb::AlarmType::Nospace))
+        self.has(pb::AlarmType::Corrupt) || (needs_space && self.has(pb::AlarmType::Nospace))
     }
 }
 
@@ -184,20 +186,20 @@ pub(super) fn apply_requests(
     entries: &[Entry],
     commands: &mut Commands<'_, '_>,
 ) -> Result<(), Failure> {
-    let mut denied = 0;
+    let mut denied_writes = 0;
     for entry in entries {
         let unreadable = || file.unreadable(&format!("the request in WAL entry {}", entry.index));
-        let logged = InternalRequest::decode(&entry.data[..]).map_err(|_| unreadable())?;
-        let request = logged.request.ok_or_else(unreadable)?;
+        let raft_request = InternalRequest::decode(&entry.data[..]).map_err(|_| unreadable())?;
+        let request = raft_request.request.ok_or_else(unreadable)?;
         if let Request::Alarm(change) = &request {
             commands.outcome.alarms.change(change);
         }
         let password = password_hash(&request, entry);
         let body = body(&request, password.as_deref());
-        let Some(body) = body.filter(|_| !commands.outcome.alarms.reject(&request)) else {
+        let Some(body) = body.filter(|_| !commands.outcome.alarms.would_reject(&request)) else {
             continue;
         };
-        let caller = logged.header.unwrap_or_default();
+        let caller = raft_request.header.unwrap_or_default();
         let header = Header {
             user: &caller.user,
             auth_revision: caller.auth_revision,
@@ -205,7 +207,7 @@ pub(super) fn apply_requests(
         };
         let refusal = commands.apply_as(&header, &body)?;
         let is_denied = matches!(refusal, Some(Refusal::Auth(_)));
-        denied += usize::from(is_denied && !matches!(body, Body::Auth(_)));
+        denied_writes += usize::from(is_denied && !matches!(body, Body::Auth(_)));
         if is_denied
             && version < Version::WITH_FULL_TXN_CHECKS
             && let Request::Txn(txn) = &request
@@ -213,9 +215,9 @@ pub(super) fn apply_requests(
             commands.check_denial(&header, txn, entry.index)?;
         }
     }
-    if denied > 0 {
+    if denied_writes > 0 {
         commands.warn(format!(
-            "{denied} writes at the end of etcd's WAL fail the permission checks of etcd 3.7 and were not applied"
+            "{denied_writes} writes at the end of etcd's WAL fail the permission checks of etcd 3.7 and were not applied"
         ));
     }
     commands.outcome.requests = entries.len();

@@ -62,7 +62,7 @@ pub(super) struct WalContents {
 
 /// The state of a segment's tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+enum TailState {
     Intact,
     /// The last record is torn.
     Torn,
@@ -74,7 +74,7 @@ struct Reader {
     contents: WalContents,
     kept_bytes: usize,
     /// The running CRC, which continues from one segment to the next.
-    sum: Option<u32>,
+    running_crc: Option<u32>,
 }
 
 impl Reader {
@@ -121,7 +121,7 @@ pub(super) fn read(directory: &Path, selection: &Selection<'_>) -> Result<WalCon
         read_bytes(path, &mut bytes)?;
         let end = read_file(&bytes, &mut reader, selection.is_wanted);
         // Only the last record of the WAL can be torn.
-        if end == End::Corrupt || (end == End::Torn && index + 1 < files.len()) {
+        if end == TailState::Corrupt || (end == TailState::Torn && index + 1 < files.len()) {
             return Err(Failure::at(path, CORRUPT));
         }
         if reader.kept_bytes > MAX_KEPT_BYTES {
@@ -143,13 +143,13 @@ pub(super) fn read(directory: &Path, selection: &Selection<'_>) -> Result<WalCon
 fn segments(directory: &Path) -> Result<Vec<(u64, PathBuf)>, Failure> {
     let missing = "no etcd WAL here. If etcd ran with --wal-dir, pass that directory (to the server: --wal-dir; to reeveutl migrate: \
                    --from-wal-dir)";
-    let named = |error: std::io::Error| match error.kind() {
+    let with_path = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::NotFound => Failure::at(directory, missing),
         _ => Failure::at(directory, error),
     };
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(directory).map_err(named)? {
-        let entry = entry.map_err(named)?;
+    for entry in std::fs::read_dir(directory).map_err(with_path)? {
+        let entry = entry.map_err(with_path)?;
         if let Some((sequence, index)) = etcd_segment_name(&entry.file_name().to_string_lossy()) {
             files.push((sequence, (index, entry.path())));
         }
@@ -204,16 +204,21 @@ pub(super) fn encode(records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Vec<u
 
 /// Replaces `bytes` with the start of a segment. Stops reading at the preallocated space, which can be most of the file.
 fn read_bytes(path: &Path, bytes: &mut Vec<u8>) -> Result<(), Failure> {
-    let named = |error: std::io::Error| Failure::at(path, error);
-    let file = File::open(path).map_err(named)?;
-    let length = file.metadata().map_err(named)?.len();
+    let with_path = |error: std::io::Error| Failure::at(path, error);
+    let file = File::open(path).map_err(with_path)?;
+    let length = file.metadata().map_err(with_path)?.len();
     if length > MAX_FILE_BYTES {
         let what = format!("it has {length} bytes, more than an etcd WAL segment can have");
         return Err(Failure::at(path, what));
     }
     bytes.clear();
     let mut next_frame = 0;
-    while (&file).take(READ_BYTES).read_to_end(bytes).map_err(named)? > 0 {
+    while (&file)
+        .take(READ_BYTES)
+        .read_to_end(bytes)
+        .map_err(with_path)?
+        > 0
+    {
         while let Some(frame) = bytes.get(next_frame..).and_then(<[u8]>::first_chunk) {
             let (length, padding) = decode_frame(*frame);
             if length == 0 {
@@ -235,46 +240,46 @@ fn decode_frame(frame: [u8; 8]) -> (usize, usize) {
 }
 
 /// Passes the records of a segment to the reader.
-fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bool) -> End {
+fn read_file(bytes: &[u8], reader: &mut Reader, is_wanted: &dyn Fn(&Entry) -> bool) -> TailState {
     let mut rest = bytes;
     while let Some((frame, after_frame)) = rest.split_first_chunk::<8>() {
         let (length, padding) = decode_frame(*frame);
         if length == 0 {
             // Preallocated space.
-            return End::Intact;
+            return TailState::Intact;
         }
         // etcd preallocates segments, so a record that extends past the end of the file means that the file was truncated.
         let Some(data) = after_frame.get(..length) else {
-            return End::Corrupt;
+            return TailState::Corrupt;
         };
-        let broken = || {
+        let torn_or_corrupt = || {
             if is_torn(data, bytes.len() - after_frame.len()) {
-                End::Torn
+                TailState::Torn
             } else {
-                End::Corrupt
+                TailState::Corrupt
             }
         };
         let Ok(record) = Record::decode(data) else {
-            return broken();
+            return torn_or_corrupt();
         };
-        let sum = match reader.sum {
+        let running_crc = match reader.running_crc {
             // Earlier segments were purged.
             None if record.kind == CHECKSUM => record.checksum,
-            sum => crc32c_append(sum.unwrap_or(0), &record.data),
+            running_crc => crc32c_append(running_crc.unwrap_or(0), &record.data),
         };
-        if sum != record.checksum {
-            return broken();
+        if running_crc != record.checksum {
+            return torn_or_corrupt();
         }
-        reader.sum = Some(sum);
+        reader.running_crc = Some(running_crc);
         if reader.add_record(&record, is_wanted).is_none() {
-            return End::Corrupt;
+            return TailState::Corrupt;
         }
         rest = after_frame.get(length + padding..).unwrap_or_default();
     }
     if rest.is_empty() {
-        End::Intact
+        TailState::Intact
     } else {
-        End::Corrupt
+        TailState::Corrupt
     }
 }
 

@@ -51,7 +51,7 @@ pub struct Contents {
     /// The index of the current bucket in [`BUCKETS`].
     bucket: usize,
     /// Whether the current bucket has been started.
-    has_begun: bool,
+    is_bucket_started: bool,
     history: EtcdRecordsTask,
     /// The names of the users or roles that remain to be written, in reverse order; `None` until they have been read.
     names: Option<Vec<Vec<u8>>>,
@@ -71,7 +71,7 @@ impl Contents {
             version,
             has_written_bump: false,
             bucket: 0,
-            has_begun: false,
+            is_bucket_started: false,
             history: EtcdRecordsTask::new(reads_values),
             names: None,
             names_read: Vec::new(),
@@ -79,13 +79,13 @@ impl Contents {
         }
     }
 
-    /// Writes until the work budget is spent or the writer has buffered `enough` bytes. Returns true when the export is complete.
+    /// Writes until the work budget is spent or the writer has buffered `target_bytes`. Returns true when the export is complete.
     pub fn step(
         &mut self,
         view: &impl View,
         writer: &mut FileWriter,
         budget: &mut Budget,
-        enough: usize,
+        target_bytes: usize,
     ) -> Result<bool, Halt> {
         while let Some(&bucket) = BUCKETS.get(self.bucket) {
             let is_complete = match bucket {
@@ -95,33 +95,33 @@ impl Contents {
                 schema::MEMBERS => self.table(writer, tables::members(view)?)?,
                 schema::MEMBERS_REMOVED => self.table(writer, tables::removed_members(view)?)?,
                 schema::META => self.table(writer, tables::meta(view, self.version)?)?,
-                schema::AUTH_ROLES => self.named(
+                schema::AUTH_ROLES => self.users_or_roles(
                     writer,
                     budget,
                     |names, budget| role_names(view, names, budget),
                     |name| Ok(load_role(view, name)?.map(|role| tables::role(name, role))),
                 )?,
-                schema::AUTH_USERS => self.named(
+                schema::AUTH_USERS => self.users_or_roles(
                     writer,
                     budget,
                     |names, budget| user_names(view, names, budget),
                     |name| Ok(load_user(view, name)?.map(|user| tables::user(name, user))),
                 )?,
                 schema::LEASE => self.leases(view, writer, budget)?,
-                _ => self.history(view, writer, budget, enough)?,
+                _ => self.history(view, writer, budget, target_bytes)?,
             };
             if !is_complete {
                 return Ok(false);
             }
             self.bucket += 1;
-            self.has_begun = false;
+            self.is_bucket_started = false;
         }
         Ok(true)
     }
 
     fn begin(&mut self, writer: &mut FileWriter) -> Result<(), WriteError> {
-        if !self.has_begun {
-            self.has_begun = true;
+        if !self.is_bucket_started {
+            self.is_bucket_started = true;
             writer.bucket(BUCKETS[self.bucket])?;
         }
         Ok(())
@@ -138,7 +138,7 @@ impl Contents {
     }
 
     /// Writes the bucket of users or of roles.
-    fn named(
+    fn users_or_roles(
         &mut self,
         writer: &mut FileWriter,
         budget: &mut Budget,
@@ -200,7 +200,7 @@ impl Contents {
         view: &impl View,
         writer: &mut FileWriter,
         budget: &mut Budget,
-        enough: usize,
+        target_bytes: usize,
     ) -> Result<bool, Halt> {
         self.begin(writer)?;
         let mut failure = None;
@@ -223,7 +223,7 @@ impl Contents {
             let length = usize::try_from(record.pair.encoded_length()).unwrap_or(usize::MAX);
             let put = writer.put_with(&revision.encode(), length, |into| record.pair.encode(into));
             failure = failure.or(put.err());
-            failure.is_none() && writer.ready() < enough
+            failure.is_none() && writer.ready() < target_bytes
         });
         if let Some(failure) = failure {
             return Err(failure.into());

@@ -34,16 +34,16 @@ pub(crate) fn write_database(
     path: &Path,
     version: Version,
 ) -> Result<(), Failure> {
-    let measuring = (Contents::new(false, version), FileWriter::measuring());
-    let layout = walk(store, measuring, &mut io::sink(), path)?;
+    let measuring_pass = (Contents::new(false, version), FileWriter::measuring());
+    let layout = run_pass(store, measuring_pass, &mut io::sink(), path)?;
     let mut file = files::create(path)?;
-    let writing = (Contents::new(true, version), FileWriter::writing(layout));
-    walk(store, writing, &mut file, path)?;
+    let writing_pass = (Contents::new(true, version), FileWriter::writing(layout));
+    run_pass(store, writing_pass, &mut file, path)?;
     file.sync_all().map_err(at(path))?;
     files::sync_parent(path)
 }
 
-fn walk(
+fn run_pass(
     store: &mut NewStore<'_>,
     (mut contents, mut writer): (Contents, FileWriter),
     output: &mut dyn Write,

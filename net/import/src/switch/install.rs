@@ -21,7 +21,7 @@ impl Switch {
             is_seed || self.report().stage == Stage::Joins,
             "install requires the stage Seed or Joins"
         );
-        let mut kept = Vec::new();
+        let mut kept_directories = Vec::new();
         files::move_entries(&layout.snap(), &staging.join("snap"), |name| name != "db")?;
         files::move_entries(
             &layout.member.join("wal"),
@@ -30,10 +30,10 @@ impl Switch {
         )?;
         if let Some(wal_dir) = &layout.wal_dir {
             // `--wal-dir` is usually on another file system, so etcd's WAL files are kept in a subdirectory of it.
-            let outside = wal_dir.join("etcd-original.new");
-            files::move_entries(wal_dir, &outside, is_etcd_wal_file)?;
-            if exists(&outside) {
-                kept.push(files::keep_as(&outside, "etcd-original-wal")?);
+            let wal_staging = wal_dir.join("etcd-original.new");
+            files::move_entries(wal_dir, &wal_staging, is_etcd_wal_file)?;
+            if exists(&wal_staging) {
+                kept_directories.push(files::keep_as(&wal_staging, "etcd-original-wal")?);
             }
         }
         let pages = staging.join(PAGES);
@@ -51,8 +51,8 @@ impl Switch {
             &layout.imported_version(),
             self.status.etcd_version.as_bytes(),
         )?;
-        kept.insert(0, files::keep_as(&staging, ORIGINALS)?);
-        Ok(kept)
+        kept_directories.insert(0, files::keep_as(&staging, ORIGINALS)?);
+        Ok(kept_directories)
     }
 
     fn create_wal(&self, is_seed: bool) -> Result<(), Failure> {

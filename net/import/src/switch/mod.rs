@@ -53,10 +53,10 @@ impl Switch {
         }
         // This must be fast: if stopping this member cost etcd its quorum, writes are paused while it runs.
         let source = EtcdMember::read(&layout, &layout.database(), Extent::Recent)?;
-        let own = source.identity.member_id;
-        if !source.membership.members.contains_key(&own) {
+        let own_id = source.identity.member_id;
+        if !source.membership.members.contains_key(&own_id) {
             let what = format!(
-                "member {own:x} was removed from its cluster, or had not finished joining it"
+                "member {own_id:x} was removed from its cluster, or had not finished joining it"
             );
             return Err(Failure::at(&layout.member, what));
         }

@@ -114,16 +114,16 @@ impl Switch {
         let Some((applied, expected)) = database else {
             return source.replay_after(index, alarms, store);
         };
-        let compared = source.replay_part(index, applied, alarms, store)?;
-        if compared.revision != expected {
+        let first_part = source.replay_part(index, applied, alarms, store)?;
+        if first_part.revision != expected {
             let what = format!(
                 "the replay reached revision {} at index {applied}, but etcd reached revision {expected}",
-                compared.revision
+                first_part.revision
             );
             return Err(Failure::at(&self.layout.member, what));
         }
-        let mut replayed = source.replay_after(applied, compared.alarms, store)?;
-        replayed.requests += compared.requests;
+        let mut replayed = source.replay_after(applied, first_part.alarms, store)?;
+        replayed.requests += first_part.requests;
         Ok(replayed)
     }
 

@@ -29,7 +29,7 @@ impl Endpoint {
 
     /// Parses an address. A scheme is ignored.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        let authority = text.split_once("://").map_or(text, |(_, behind)| behind);
+        let authority = text.split_once("://").map_or(text, |(_, rest)| rest);
         let authority =
             reeve_client::with_default_host(authority.split('/').next().unwrap_or_default());
         let parts = authority.rsplit_once(':');
@@ -106,8 +106,8 @@ impl Endpoints {
     fn order(&self) -> Vec<&Endpoint> {
         let count = self.all.len();
         let round_robin = self.round_robin.fetch_add(1, Ordering::Relaxed) % count;
-        let (behind, ahead) = self.all.split_at(round_robin);
-        let mut order: Vec<&Endpoint> = ahead.iter().chain(behind).collect();
+        let (head, tail) = self.all.split_at(round_robin);
+        let mut order: Vec<&Endpoint> = tail.iter().chain(head).collect();
         // Weighted random sampling: the sort key is a random number to the power of 1/weight.
         let weighted_random_key = |endpoint: &Endpoint| match endpoint.service.weight {
             0 => 0.0,

@@ -33,8 +33,8 @@ pub(crate) async fn run(options: Gateway, lookup: Lookup) -> Result<(), String> 
     );
     let found = found.await?;
     let endpoints = if found.is_empty() {
-        let named = members.endpoints.iter().filter(|text| !text.is_empty());
-        let read = named.map(|text| Endpoint::read(text));
+        let configured_urls = members.endpoints.iter().filter(|text| !text.is_empty());
+        let read = configured_urls.map(|text| Endpoint::read(text));
         read.collect::<Result<Vec<_>, _>>()?
     } else {
         found
@@ -80,10 +80,10 @@ async fn accept(listener: &TcpListener, connections: &Connections) {
 
 /// Rejects endpoints that resolve to the gateway itself, which would loop forever.
 async fn reject_loop(listen_address: &str, endpoints: &[Endpoint]) -> Result<(), String> {
-    let own = lookup_host(with_host(listen_address)).await;
-    let own = own
+    let listen_addresses = lookup_host(with_host(listen_address)).await;
+    let listen_addresses = listen_addresses
         .map_err(|error| format!("failed to validate listen address {listen_address}: {error}"))?;
-    let own: Vec<_> = own.collect();
+    let listen_addresses: Vec<_> = listen_addresses.collect();
     for endpoint in endpoints {
         let (host, port) = (&endpoint.service.target, endpoint.service.port);
         let found = lookup_host((host.as_str(), port)).await;
@@ -93,9 +93,9 @@ async fn reject_loop(listen_address: &str, endpoints: &[Endpoint]) -> Result<(),
             let is_same = |ip: IpAddr| {
                 ip == address.ip() || ip.is_unspecified() && address.ip().is_loopback()
             };
-            if own
+            if listen_addresses
                 .iter()
-                .any(|own| own.port() == port && is_same(own.ip()))
+                .any(|local| local.port() == port && is_same(local.ip()))
             {
                 return Err(format!(
                     "SRV or endpoint ({}->{address}) should not resolve to the gateway listen addr ({listen_address})",

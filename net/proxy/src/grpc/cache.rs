@@ -21,7 +21,7 @@ const MAX_AGE: Duration = Duration::from_secs(5);
 /// The number of recent writes that are remembered, so that a read that was in flight during a write is not cached.
 const MAX_RECENT_WRITES: usize = 1024;
 
-/// A write whose keys are longer than this is not remembered. Instead, it raises `floor`, the oldest revision that may be cached.
+/// A write whose keys are longer than this is not remembered. Instead, it raises the oldest revision that may be cached.
 const MAX_WRITE_KEY_BYTES: usize = 4 << 10;
 
 /// A key range with etcd's conventions: the end is exclusive, an empty end means a single key, and `\0` means no upper bound.
@@ -41,7 +41,7 @@ impl Interval {
         )
     }
 
-    fn is_point(&self) -> bool {
+    fn is_single_key(&self) -> bool {
         self.1.is_empty()
     }
 
@@ -74,7 +74,7 @@ struct Entry {
     /// The store's revision at the time of the response.
     revision: i64,
     response: Bytes,
-    since: Instant,
+    cached_at: Instant,
 }
 
 impl Entry {
@@ -90,15 +90,16 @@ pub(super) struct Cache {
     entries: BTreeMap<u64, Entry>,
     by_key: HashMap<CacheKey, u64>,
     /// The entries for single keys, indexed by key.
-    points: HashMap<Bytes, BTreeSet<u64>>,
-    /// The entries for key ranges. Reads of a past revision are in neither `points` nor `spans`, because writes cannot change them.
-    spans: BTreeSet<u64>,
-    next: u64,
+    key_entries: HashMap<Bytes, BTreeSet<u64>>,
+    /// The entries for key ranges. Reads of a past revision are not indexed here or in `key_entries`, because writes cannot
+    /// change them.
+    range_entries: BTreeSet<u64>,
+    next_sequence: u64,
     bytes: usize,
     /// Recent writes, by revision and sequence number.
     writes: BTreeMap<(i64, u64), Interval>,
     /// Responses older than this revision are not cached, because `writes` no longer covers them.
-    floor: i64,
+    min_revision: i64,
     /// How often the cache has been cleared.
     epoch: u64,
 }
@@ -116,7 +117,7 @@ impl Cache {
     pub(super) fn get(&mut self, cache_key: &CacheKey, now: Instant) -> Option<Bytes> {
         let number = *self.by_key.get(cache_key)?;
         let entry = self.entries.get(&number)?;
-        if now.saturating_duration_since(entry.since) > MAX_AGE {
+        if now.saturating_duration_since(entry.cached_at) > MAX_AGE {
             self.remove(number);
             return None;
         }
@@ -137,7 +138,7 @@ impl Cache {
             interval,
             revision,
             response,
-            since: now,
+            cached_at: now,
         };
         if entry.bytes() > MAX_ENTRY_BYTES || !is_historical && self.is_outdated(&entry) {
             return;
@@ -147,18 +148,18 @@ impl Cache {
         if let Some(number) = self.by_key.get(&entry.cache_key) {
             self.remove(*number);
         }
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_sequence;
+        self.next_sequence += 1;
         self.bytes += entry.bytes();
         self.by_key.insert(entry.cache_key.clone(), number);
-        match (is_historical, entry.interval.is_point()) {
+        match (is_historical, entry.interval.is_single_key()) {
             (true, _) => {}
             (false, true) => {
                 let key = entry.interval.0.clone();
-                self.points.entry(key).or_default().insert(number);
+                self.key_entries.entry(key).or_default().insert(number);
             }
             (false, false) => {
-                self.spans.insert(number);
+                self.range_entries.insert(number);
             }
         }
         self.entries.insert(number, entry);
@@ -171,11 +172,11 @@ impl Cache {
     }
 
     fn is_outdated(&self, entry: &Entry) -> bool {
-        let since = (entry.revision + 1, 0)..;
-        entry.revision < self.floor
+        let later_writes = (entry.revision + 1, 0)..;
+        entry.revision < self.min_revision
             || self
                 .writes
-                .range(since)
+                .range(later_writes)
                 .any(|(_, written)| written.overlaps(&entry.interval))
     }
 
@@ -183,38 +184,38 @@ impl Cache {
     pub(super) fn record_write(&mut self, interval: &Interval, revision: i64) {
         self.invalidate(interval);
         if interval.len() > MAX_WRITE_KEY_BYTES {
-            self.floor = self.floor.max(revision);
+            self.min_revision = self.min_revision.max(revision);
             return;
         }
         self.writes
-            .insert((revision, self.next), interval.deep_copy());
-        self.next += 1;
+            .insert((revision, self.next_sequence), interval.deep_copy());
+        self.next_sequence += 1;
         while self.writes.len() > MAX_RECENT_WRITES {
             if let Some(((revision, _), _)) = self.writes.pop_first() {
-                self.floor = self.floor.max(revision);
+                self.min_revision = self.min_revision.max(revision);
             }
         }
     }
 
     /// Removes the entries that overlap `interval`.
     pub(super) fn invalidate(&mut self, interval: &Interval) {
-        let mut numbers: Vec<u64> = if interval.is_point() {
-            self.points
+        let mut numbers: Vec<u64> = if interval.is_single_key() {
+            self.key_entries
                 .get(&interval.0)
                 .into_iter()
                 .flatten()
                 .copied()
                 .collect()
         } else {
-            let points = self.points.iter();
+            let key_entries = self.key_entries.iter();
             let overlapping =
-                points.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
+                key_entries.filter(|(key, _)| **key >= interval.0 && interval.extends_to(key));
             overlapping
                 .flat_map(|(_, numbers)| numbers)
                 .copied()
                 .collect()
         };
-        numbers.extend(self.spans.iter().filter(|number| {
+        numbers.extend(self.range_entries.iter().filter(|number| {
             let entry = self.entries.get(*number);
             entry.is_some_and(|entry| entry.interval.overlaps(interval))
         }));
@@ -238,11 +239,11 @@ impl Cache {
         };
         self.bytes -= entry.bytes();
         self.by_key.remove(&entry.cache_key);
-        self.spans.remove(&number);
-        if let Some(numbers) = self.points.get_mut(&entry.interval.0) {
+        self.range_entries.remove(&number);
+        if let Some(numbers) = self.key_entries.get_mut(&entry.interval.0) {
             numbers.remove(&number);
             if numbers.is_empty() {
-                self.points.remove(&entry.interval.0);
+                self.key_entries.remove(&entry.interval.0);
             }
         }
     }
@@ -352,7 +353,7 @@ mod tests {
         add(&mut cache, "too large", MAX_ENTRY_BYTES);
         assert!(cache.get(&cache_key("too large", ""), start).is_none());
         cache.clear();
-        let is_empty = cache.points.is_empty() && cache.by_key.is_empty();
+        let is_empty = cache.key_entries.is_empty() && cache.by_key.is_empty();
         assert!(is_empty && cache.bytes == 0);
     }
 

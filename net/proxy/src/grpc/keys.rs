@@ -80,7 +80,7 @@ impl Proxy {
             let cached = is_serializable.then(|| cache.get(&cache_key, Instant::now()));
             (cache.epoch(), cached.flatten())
         };
-        if let Some(response) = cached.filter(|response| self.is_in_order(response)) {
+        if let Some(response) = cached.filter(|response| self.is_recent_enough(response)) {
             self.metrics.cache_hits.add(1);
             return Ok(response);
         }
@@ -124,7 +124,7 @@ impl Proxy {
     }
 
     /// Whether a cached response is recent enough for `--experimental-serializable-ordering`.
-    fn is_in_order(&self, response: &Bytes) -> bool {
+    fn is_recent_enough(&self, response: &Bytes) -> bool {
         !self.monotonic_reads
             || revision_of(response) >= self.newest_revision.load(Ordering::Relaxed)
     }

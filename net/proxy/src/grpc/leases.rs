@@ -58,7 +58,7 @@ impl Renewals {
     ) -> ReceiverStream<Result<Message, Status>> {
         let (responses, receiver) = mpsc::channel(MAX_IN_FLIGHT);
         tokio::spawn(async move {
-            let served = async {
+            let read_requests = async {
                 while let Some(message) = requests.message().await? {
                     let request: LeaseKeepAliveRequest = read(message.into_bytes())?;
                     // Reserving fails only if the client has disconnected.
@@ -69,11 +69,11 @@ impl Renewals {
                 }
                 Ok(())
             };
-            let served: Result<(), Status> = tokio::select! {
-                served = served => served,
+            let outcome: Result<(), Status> = tokio::select! {
+                outcome = read_requests => outcome,
                 () = responses.closed() => Ok(()),
             };
-            if let Err(status) = served {
+            if let Err(status) = outcome {
                 let _ = responses.send(Err(status)).await;
             }
         });
@@ -140,23 +140,26 @@ impl Renewals {
 
     /// Maintains an upstream stream as long as it is in use.
     async fn run(self: Arc<Self>, identity: Identity, call: Call, mut renewals: Requests) {
-        let mut waiting = HashMap::<i64, Vec<ResponseSlot>>::new();
+        let mut slots_by_lease = HashMap::<i64, Vec<ResponseSlot>>::new();
         let mut attempts = 0;
         loop {
-            if waiting.is_empty() {
+            if slots_by_lease.is_empty() {
                 let Ok(Some((lease, slot))) = timeout(IDLE_TIMEOUT, renewals.recv()).await else {
                     break;
                 };
-                waiting.entry(lease).or_default().push(slot);
+                slots_by_lease.entry(lease).or_default().push(slot);
             }
-            match self.exchange(&call, &mut renewals, &mut waiting).await {
+            match self
+                .exchange(&call, &mut renewals, &mut slots_by_lease)
+                .await
+            {
                 EndReason::Idle => break,
-                EndReason::Failed(status, has_served) => {
-                    attempts = if has_served { 1 } else { attempts + 1 };
+                EndReason::Failed(status, has_responded) => {
+                    attempts = if has_responded { 1 } else { attempts + 1 };
                     let retryable = [Code::Unavailable, Code::Cancelled, Code::Unknown];
                     let is_final = !retryable.contains(&status.code());
                     if is_final || attempts >= MAX_ATTEMPTS {
-                        for slot in waiting.drain().flat_map(|(_, slots)| slots) {
+                        for slot in slots_by_lease.drain().flat_map(|(_, slots)| slots) {
                             slot.send(Err(status.clone()));
                         }
                         attempts = 0;
@@ -178,7 +181,7 @@ impl Renewals {
         &self,
         call: &Call,
         renewals: &mut Requests,
-        waiting: &mut HashMap<i64, Vec<ResponseSlot>>,
+        slots_by_lease: &mut HashMap<i64, Vec<ResponseSlot>>,
     ) -> EndReason {
         let (requests, receiver) = mpsc::unbounded_channel();
         // This channel is unbounded, but each request holds a response slot, and those are limited.
@@ -186,43 +189,43 @@ impl Renewals {
             let request = LeaseKeepAliveRequest { id: lease };
             let _ = requests.send(Message::encode(&request));
         };
-        waiting.keys().copied().for_each(send_renewal);
-        let requested = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
-        let (member, mut responses) = match self.cluster.stream(call, requested).await {
+        slots_by_lease.keys().copied().for_each(send_renewal);
+        let request_stream = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
+        let (member, mut responses) = match self.cluster.stream(call, request_stream).await {
             Ok(opened) => opened,
             Err(status) => return EndReason::Failed(status, false),
         };
-        let (mut has_served, mut last_response) = (false, Instant::now());
-        let failed = |status: Status, has_served| {
+        let (mut has_responded, mut last_response) = (false, Instant::now());
+        let end_with_error = |status: Status, has_responded| {
             self.cluster.record_failure(&member, &status);
-            EndReason::Failed(Status::new(status.code(), status.message()), has_served)
+            EndReason::Failed(Status::new(status.code(), status.message()), has_responded)
         };
         loop {
-            let limit = if waiting.is_empty() {
+            let max_wait = if slots_by_lease.is_empty() {
                 IDLE_TIMEOUT
             } else {
                 RESPONSE_TIMEOUT
             };
             tokio::select! {
                 response = responses.message() => {
-                    let ended = || Status::unavailable("the server ended the stream");
-                    let response = match response.and_then(|response| response.ok_or_else(ended)) {
+                    let end_of_stream_error = || Status::unavailable("the server ended the stream");
+                    let response = match response.and_then(|response| response.ok_or_else(end_of_stream_error)) {
                         Ok(response) => response,
-                        Err(status) => return failed(status, has_served),
+                        Err(status) => return end_with_error(status, has_responded),
                     };
-                    (has_served, last_response) = (true, Instant::now());
+                    (has_responded, last_response) = (true, Instant::now());
                     let read = LeaseKeepAliveResponse::decode(response.clone().into_bytes());
                     let lease = read.unwrap_or_default().id;
-                    for slot in waiting.remove(&lease).unwrap_or_default() {
+                    for slot in slots_by_lease.remove(&lease).unwrap_or_default() {
                         slot.send(Ok(response.clone()));
                     }
                 }
                 next = renewals.recv() => match next {
                     Some((lease, slot)) => {
-                        if waiting.is_empty() {
+                        if slots_by_lease.is_empty() {
                             last_response = Instant::now();
                         }
-                        let slots = waiting.entry(lease).or_default();
+                        let slots = slots_by_lease.entry(lease).or_default();
                         if slots.is_empty() {
                             send_renewal(lease);
                         }
@@ -230,11 +233,11 @@ impl Renewals {
                     }
                     None => return EndReason::Idle,
                 },
-                () = sleep_until(last_response + limit) => {
-                    if waiting.is_empty() {
+                () = sleep_until(last_response + max_wait) => {
+                    if slots_by_lease.is_empty() {
                         return EndReason::Idle;
                     }
-                    return failed(Status::unavailable("the server is not responding"), has_served);
+                    return end_with_error(Status::unavailable("the server is not responding"), has_responded);
                 }
             }
         }

@@ -55,7 +55,7 @@ impl Proxy {
         let mut members = if self.advertisement.prefix.is_empty() {
             Vec::new()
         } else {
-            self.registered(metadata).await
+            self.registered_proxies(metadata).await
         };
         if members.is_empty() {
             members.push(Member {
@@ -72,7 +72,7 @@ impl Proxy {
     }
 
     /// The registered proxies; empty if the read fails.
-    async fn registered(&self, metadata: &MetadataMap) -> Vec<Member> {
+    async fn registered_proxies(&self, metadata: &MetadataMap) -> Vec<Member> {
         // `0` is the byte after `/`, so this range covers all keys under the prefix.
         let mut key = Bytes::from(format!("{}/", self.advertisement.prefix));
         let mut range_end = Bytes::from(format!("{}0", self.advertisement.prefix));
@@ -141,9 +141,9 @@ pub(super) async fn register(proxy: Arc<Proxy>, shutdown: impl Future<Output = (
 
 /// Registers, and renews the lease until it is lost.
 async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Status> {
-    let (cluster, own) = (&proxy.cluster, &proxy.advertisement);
+    let (cluster, advertisement) = (&proxy.cluster, &proxy.advertisement);
     let request = LeaseGrantRequest {
-        ttl: own.ttl,
+        ttl: advertisement.ttl,
         id: 0,
     };
     let granted = Call::own(lease_methods::LEASE_GRANT).retryable();
@@ -153,10 +153,10 @@ async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Statu
     let granted = LeaseGrantResponse::decode(granted);
     let granted = granted.map_err(|error| Status::internal(error.to_string()))?;
     *lease = Some(granted.id);
-    let mut key = Bytes::from(format!("{}/{}", own.prefix, own.url));
+    let mut key = Bytes::from(format!("{}/{}", advertisement.prefix, advertisement.url));
     proxy.namespace.add_to_range(&mut key, &mut Bytes::new());
     let metadata_json = json!({ "name": host_name() }).to_string();
-    let value = json!({ "Op": 0, "Addr": own.url, "Metadata": metadata_json });
+    let value = json!({ "Op": 0, "Addr": advertisement.url, "Metadata": metadata_json });
     let request = PutRequest {
         key,
         value: value.to_string().into(),
@@ -166,7 +166,7 @@ async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Statu
     cluster
         .unary(&Call::own(kv_methods::PUT), request.encode_to_vec().into())
         .await?;
-    log::info!("registered session with lease", "addr" => own.url, "lease-ttl" => granted.ttl);
+    log::info!("registered session with lease", "addr" => advertisement.url, "lease-ttl" => granted.ttl);
     let ttl = Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(1).max(1));
     let mut expiry = Instant::now() + ttl;
     loop {

@@ -124,7 +124,7 @@ impl Metrics {
             ),
         ] {
             let name = format!("etcd_grpc_proxy_{name}");
-            single(&mut text, kind, &name, help, value);
+            write_metric(&mut text, kind, &name, help, value);
         }
         self.write_methods(&mut text);
         self.write_process(&mut text);
@@ -151,15 +151,15 @@ impl Metrics {
             ),
         ];
         for (name, help, read) in families {
-            head(text, "counter", &format!("grpc_server_{name}"), help);
-            for (labels, counts) in self.labelled() {
+            write_header(text, "counter", &format!("grpc_server_{name}"), help);
+            for (labels, counts) in self.called_methods() {
                 let _ = writeln!(text, "grpc_server_{name}{{{labels}}} {}", read(counts));
             }
         }
         let help =
             "Total number of RPCs completed on the server, regardless of success or failure.";
-        head(text, "counter", "grpc_server_handled_total", help);
-        for (labels, counts) in self.labelled() {
+        write_header(text, "counter", "grpc_server_handled_total", help);
+        for (labels, counts) in self.called_methods() {
             for (code, count) in CODES.iter().zip(&counts.handled) {
                 if count.get() > 0 {
                     let count = count.get();
@@ -173,7 +173,7 @@ impl Metrics {
     }
 
     /// The methods that have been called, with their labels.
-    fn labelled(&self) -> impl Iterator<Item = (String, &MethodCounters)> {
+    fn called_methods(&self) -> impl Iterator<Item = (String, &MethodCounters)> {
         let called = METHODS.iter().zip(&self.methods);
         let called = called.filter(|(_, counts)| counts.started.get() > 0);
         called.map(|((path, kind), counts)| {
@@ -194,7 +194,7 @@ impl Metrics {
 
     fn write_process(&self, text: &mut String) {
         let help = "Start time of the process since unix epoch in seconds.";
-        single(
+        write_metric(
             text,
             "gauge",
             "process_start_time_seconds",
@@ -203,11 +203,11 @@ impl Metrics {
         );
         if let Some(bytes) = resident_bytes() {
             let help = "Resident memory size in bytes.";
-            single(text, "gauge", "process_resident_memory_bytes", help, bytes);
+            write_metric(text, "gauge", "process_resident_memory_bytes", help, bytes);
         }
         if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
             let help = "Number of open file descriptors.";
-            single(text, "gauge", "process_open_fds", help, files.count());
+            write_metric(text, "gauge", "process_open_fds", help, files.count());
         }
     }
 }
@@ -221,11 +221,17 @@ fn resident_bytes() -> Option<u64> {
     Some(kibibytes << 10)
 }
 
-fn head(text: &mut String, kind: &str, name: &str, help: &str) {
+fn write_header(text: &mut String, kind: &str, name: &str, help: &str) {
     let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
-fn single(text: &mut String, kind: &str, name: &str, help: &str, value: impl std::fmt::Display) {
-    head(text, kind, name, help);
+fn write_metric(
+    text: &mut String,
+    kind: &str,
+    name: &str,
+    help: &str,
+    value: impl std::fmt::Display,
+) {
+    write_header(text, kind, name, help);
     let _ = writeln!(text, "{name} {value}");
 }

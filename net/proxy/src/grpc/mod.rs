@@ -110,28 +110,28 @@ pub(crate) async fn run(options: GrpcProxy, lookup: Lookup) -> Result<(), String
         );
         log::info!("gRPC proxy listening for metrics", "address" => options.metrics_addr);
     }
-    let accepts = tokio::spawn(server.accept(listener, server_tls));
+    let accept_task = tokio::spawn(server.accept(listener, server_tls));
     let sync_interval = options.endpoints_auto_sync_interval.0;
     if !sync_interval.is_zero() {
         tokio::spawn(members::auto_sync_endpoints(cluster, sync_interval));
     }
-    let mut stopping = shutdown.subscribe();
-    let registers = !options.resolver_prefix.is_empty();
-    let registered = registers.then(|| {
-        let ended = async move {
-            let _ = stopping.wait_for(|shutdown| *shutdown).await;
+    let mut shutdown_receiver = shutdown.subscribe();
+    let should_register = !options.resolver_prefix.is_empty();
+    let registration_task = should_register.then(|| {
+        let shutdown_signal = async move {
+            let _ = shutdown_receiver.wait_for(|shutdown| *shutdown).await;
         };
-        tokio::spawn(members::register(proxy, ended))
+        tokio::spawn(members::register(proxy, shutdown_signal))
     });
     log::info!("started gRPC proxy", "address" => options.listen_addr);
     notify_systemd_ready();
     wait_for_stop_signal().await?;
     shutdown.send_replace(true);
     let drained = async {
-        if let Some(registered) = registered {
-            let _ = registered.await;
+        if let Some(registration_task) = registration_task {
+            let _ = registration_task.await;
         }
-        let _ = accepts.await;
+        let _ = accept_task.await;
     };
     let _ = tokio::time::timeout(SHUTDOWN_GRACE, drained).await;
     Ok(())

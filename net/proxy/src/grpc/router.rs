@@ -56,7 +56,7 @@ pub(super) async fn handle(
                     let mut meter =
                         meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, message) = request.into_parts();
-                    meter.of(|counts| counts.received.add(1));
+                    meter.record(|counts| counts.received.add(1));
                     let response =
                         unary(&meter.proxy, method, &metadata, message.into_bytes()).await;
                     meter.record_outcome(response.as_ref().map(|_| ()));
@@ -73,7 +73,7 @@ pub(super) async fn handle(
                     let mut meter =
                         meter.ok_or_else(|| Status::internal("handler called twice"))?;
                     let (metadata, _, message) = request.into_parts();
-                    meter.of(|counts| counts.received.add(1));
+                    meter.record(|counts| counts.received.add(1));
                     let responses =
                         server_stream(&meter.proxy, method, &metadata, message.into_bytes()).await;
                     let responses =
@@ -181,7 +181,7 @@ struct RequestMeter {
     method: Method,
     /// Remains `Cancelled` if the client disconnects before the outcome is known.
     code: Code,
-    since: Instant,
+    started_at: Instant,
 }
 
 impl RequestMeter {
@@ -190,13 +190,13 @@ impl RequestMeter {
             proxy,
             method,
             code: Code::Cancelled,
-            since: Instant::now(),
+            started_at: Instant::now(),
         };
-        meter.of(|counts| counts.started.add(1));
+        meter.record(|counts| counts.started.add(1));
         meter
     }
 
-    fn of(&self, count: impl FnOnce(&MethodCounters)) {
+    fn record(&self, count: impl FnOnce(&MethodCounters)) {
         if let Some(counts) = self.proxy.metrics.of(self.method) {
             count(counts);
         }
@@ -205,7 +205,7 @@ impl RequestMeter {
     fn record_outcome(&mut self, outcome: Result<(), &Status>) {
         self.code = match outcome {
             Ok(()) => {
-                self.of(|counts| counts.sent.add(1));
+                self.record(|counts| counts.sent.add(1));
                 Code::Ok
             }
             Err(status) => status.code(),
@@ -215,13 +215,13 @@ impl RequestMeter {
 
 impl Drop for RequestMeter {
     fn drop(&mut self) {
-        self.of(|counts| counts.handled(self.code));
+        self.record(|counts| counts.handled(self.code));
         if self.proxy.logs_requests {
             log::info!(
                 "finished call",
                 "grpc.method" => self.method.path,
                 "grpc.code" => format!("{:?}", self.code),
-                "grpc.time_ms" => self.since.elapsed().as_secs_f64() * 1000.0,
+                "grpc.time_ms" => self.started_at.elapsed().as_secs_f64() * 1000.0,
             );
         }
     }
@@ -252,7 +252,7 @@ impl Stream for MeteredStream {
         }
         let response = ready!(response);
         match &response {
-            Some(Ok(_)) => self.meter.of(|counts| counts.sent.add(1)),
+            Some(Ok(_)) => self.meter.record(|counts| counts.sent.add(1)),
             Some(Err(status)) => self.meter.code = status.code(),
             None => self.meter.code = Code::Ok,
         }

@@ -39,7 +39,7 @@ impl ClientTls {
             }
         };
         let client = ClientOptions {
-            ca_file: super::if_set(&options.cacert),
+            ca_file: super::optional_path(&options.cacert),
             identity,
             skip_verification: options.insecure_skip_tls_verify,
         };

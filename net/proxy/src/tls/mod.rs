@@ -6,6 +6,6 @@ mod server;
 pub(crate) use client::ClientTls;
 pub(crate) use server::ServerTls;
 
-fn if_set(flag: &str) -> Option<std::path::PathBuf> {
+fn optional_path(flag: &str) -> Option<std::path::PathBuf> {
     (!flag.is_empty()).then(|| flag.into())
 }

@@ -1,6 +1,6 @@
 //! TLS for client connections. Changed files are reloaded, so certificates can be renewed without a restart.
 
-use super::if_set;
+use super::optional_path;
 use crate::options::GrpcProxy;
 use reeve_log as log;
 use reeve_tls::{Loader, Peer, Protocol, Reason, SelfSigned, Settings, Tls, Verification, Version};
@@ -26,10 +26,10 @@ impl ServerTls {
                 "cipher suites cannot be configured when only TLS1.3 is enabled".to_owned(),
             );
         }
-        let ca_file = if_set(&options.trusted_ca_file);
+        let ca_file = optional_path(&options.trusted_ca_file);
         let identity = match (
-            if_set(&options.cert_file),
-            if_set(&options.key_file),
+            optional_path(&options.cert_file),
+            optional_path(&options.key_file),
             &ca_file,
         ) {
             (Some(certificate), Some(key), _) => (certificate, key),
@@ -49,7 +49,7 @@ impl ServerTls {
         let peer = ca_file.map_or(Peer::Unverified, |ca_file| {
             Peer::Verified(Verification {
                 ca_file: Some(ca_file),
-                crl_file: if_set(&options.client_crl_file),
+                crl_file: optional_path(&options.client_crl_file),
                 ..Verification::default()
             })
         });
@@ -160,7 +160,7 @@ mod tests {
     }
 
     /// The certificate that a client sees.
-    async fn presented(server_tls: &ServerTls) -> Vec<u8> {
+    async fn presented_certificate(server_tls: &ServerTls) -> Vec<u8> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client_socket = TcpStream::connect(listener.local_addr().unwrap())
             .await
@@ -198,10 +198,10 @@ mod tests {
             alpn: &[],
         });
         let server_tls = server_tls.unwrap();
-        assert_eq!(presented(&server_tls).await, first);
+        assert_eq!(presented_certificate(&server_tls).await, first);
         let second = issue();
-        assert_eq!(presented(&server_tls).await, second);
+        assert_eq!(presented_certificate(&server_tls).await, second);
         std::fs::write(&path, "nonsense").unwrap();
-        assert_eq!(presented(&server_tls).await, second);
+        assert_eq!(presented_certificate(&server_tls).await, second);
     }
 }

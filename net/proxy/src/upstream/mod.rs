@@ -109,7 +109,7 @@ impl Identity {
 
 /// The member that serves a stream. It holds the stream's slot on the connection, so it must live as long as the stream.
 pub(crate) struct Member {
-    at: usize,
+    node_index: usize,
     _slot: StreamSlot,
 }
 
@@ -208,10 +208,10 @@ impl Cluster {
         call: &Call,
         requests: impl tokio_stream::Stream<Item = Message> + Send + 'static,
     ) -> Result<(Member, Streaming<Message>), Status> {
-        let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
-        let node = nodes.get(at % nodes.len()).ok_or_else(no_member)?;
+        let (node_index, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
+        let node = nodes.get(node_index % nodes.len()).ok_or_else(no_member)?;
         let (channel, _slot) = node.channel_for_stream(&self.dial_options);
-        let member = Member { at, _slot };
+        let member = Member { node_index, _slot };
         let (mut grpc, request) = (self.grpc(channel), call.request(requests));
         let path = PathAndQuery::from_static(call.path);
         let response = match ready(&mut grpc).await {
@@ -240,7 +240,7 @@ impl Cluster {
         ];
         if member_failures.contains(&status.code()) {
             self.fail_over(
-                member.at,
+                member.node_index,
                 is_connection_error(status).then(|| status.message()),
             );
         }
@@ -274,12 +274,12 @@ impl Cluster {
         let end = Instant::now() + RETRY_TIMEOUT;
         let mut attempts = 0_usize;
         loop {
-            let (at, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
-            let node = nodes.get(at % nodes.len()).ok_or_else(no_member)?;
+            let (node_index, nodes) = (self.current.load(Ordering::Relaxed), self.nodes());
+            let node = nodes.get(node_index % nodes.len()).ok_or_else(no_member)?;
             let mut in_flight = InFlight {
                 cluster: self,
-                at,
-                since: Instant::now(),
+                node_index,
+                started_at: Instant::now(),
                 has_response: false,
             };
             let response = send(node).await;
@@ -295,7 +295,10 @@ impl Cluster {
             let is_unsent = is_caused_by::<tonic::ConnectError>(&status);
             let is_unavailable = status.code() == Code::Unavailable || is_connection_error(&status);
             if is_unsent || is_unavailable {
-                self.fail_over(at, is_connection_error(&status).then(|| status.message()));
+                self.fail_over(
+                    node_index,
+                    is_connection_error(&status).then(|| status.message()),
+                );
             }
             let may_repeat = is_unsent || (call.is_retryable && is_unavailable);
             if !may_repeat {
@@ -338,15 +341,16 @@ impl Cluster {
 /// A request in flight. If it is dropped without a response after [`STALL_TIMEOUT`], the proxy fails over.
 struct InFlight<'a> {
     cluster: &'a Cluster,
-    at: usize,
-    since: Instant,
+    node_index: usize,
+    started_at: Instant,
     has_response: bool,
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if !self.has_response && self.since.elapsed() >= STALL_TIMEOUT {
-            self.cluster.fail_over(self.at, Some("request timed out"));
+        if !self.has_response && self.started_at.elapsed() >= STALL_TIMEOUT {
+            self.cluster
+                .fail_over(self.node_index, Some("request timed out"));
         }
     }
 }

@@ -97,19 +97,21 @@ struct Address {
 
 impl Address {
     fn read(text: &str, is_secure: bool) -> Result<Self, String> {
-        let refused = |reason: &str| format!("endpoint {text:?}: {reason}");
+        let endpoint_error = |reason: &str| format!("endpoint {text:?}: {reason}");
         let (is_secure, rest) = match text.split_once("://") {
             Some(("https", rest)) => (true, rest),
             Some(("http", rest)) => (false, rest),
-            Some(_) => return Err(refused("only http and https are supported")),
+            Some(_) => return Err(endpoint_error("only http and https are supported")),
             None => (is_secure, text),
         };
         let uri: Uri = reeve_client::with_default_host(rest.trim_end_matches('/'))
             .parse()
-            .map_err(|error: http::uri::InvalidUri| refused(&error.to_string()))?;
+            .map_err(|error: http::uri::InvalidUri| endpoint_error(&error.to_string()))?;
         let host = uri.host().filter(|host| !host.is_empty());
-        let host = host.ok_or_else(|| refused("missing host"))?;
-        let port = uri.port_u16().ok_or_else(|| refused("missing port"))?;
+        let host = host.ok_or_else(|| endpoint_error("missing host"))?;
+        let port = uri
+            .port_u16()
+            .ok_or_else(|| endpoint_error("missing port"))?;
         Ok(Address {
             host: host
                 .trim_start_matches('[')
@@ -234,13 +236,13 @@ fn slots_in_use(slots: &StreamSlot) -> usize {
 
 fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel, String> {
     let authority = authority(&address.host, address.port);
-    let refused = |error: &dyn std::fmt::Display| format!("endpoint {authority}: {error}");
+    let endpoint_error = |error: &dyn std::fmt::Display| format!("endpoint {authority}: {error}");
     let scheme = if address.is_secure { "https" } else { "http" };
     let origin = format!("{scheme}://{authority}").parse::<Uri>();
     // The connector does the TLS handshake, so tonic is configured for plaintext.
     let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))
-        .map_err(|error| refused(&error))?
-        .origin(origin.map_err(|error| refused(&error))?)
+        .map_err(|error| endpoint_error(&error))?
+        .origin(origin.map_err(|error| endpoint_error(&error))?)
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
         // Disable this limit, because any number of late responses to cancelled requests may arrive.
@@ -350,8 +352,11 @@ mod tests {
             Ok(("localhost".to_owned(), 1, false))
         );
         for text in ["a", "ftp://a:1", "a:b", ""] {
-            let refused = read(text, false).unwrap_err();
-            assert!(refused.contains(&format!("{text:?}")), "{refused}");
+            let endpoint_error = read(text, false).unwrap_err();
+            assert!(
+                endpoint_error.contains(&format!("{text:?}")),
+                "{endpoint_error}"
+            );
         }
     }
 }

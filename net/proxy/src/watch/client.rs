@@ -45,7 +45,7 @@ impl Queue {
 #[derive(Default)]
 struct State {
     groups: BTreeMap<i64, Arc<Group>>,
-    next: i64,
+    next_id: i64,
     /// Watchers that were detached from their feed (upstream watch) because the queue was full.
     unsynced: Vec<Watcher>,
     progress: Progress,
@@ -115,11 +115,11 @@ impl Client {
         if requested != 0 {
             return (!state.groups.contains_key(&requested)).then_some(requested);
         }
-        while state.groups.contains_key(&state.next) {
-            state.next += 1;
+        while state.groups.contains_key(&state.next_id) {
+            state.next_id += 1;
         }
-        state.next += 1;
-        Some(state.next - 1)
+        state.next_id += 1;
+        Some(state.next_id - 1)
     }
 
     pub(super) fn watchers(&self) -> usize {
@@ -182,7 +182,7 @@ impl Client {
     }
 
     /// Records that a watcher has received all events up to the header's revision.
-    pub(super) fn progressed(&self, id: i64, header: ResponseHeader) {
+    pub(super) fn record_progress_of(&self, id: i64, header: ResponseHeader) {
         let mut state = self.state();
         let progress = &mut state.progress;
         if !progress.pending.remove(&id) {

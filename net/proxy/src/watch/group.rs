@@ -24,7 +24,7 @@ use tonic::Status;
 /// The capacity of a feed's request queue.
 const REQUEST_QUEUE_LENGTH: usize = 16;
 
-/// This long after a progress response, all events up to its revision are assumed to have arrived.
+/// All events up to the revision of a progress response are assumed to arrive within this time.
 const PROGRESS_SETTLE_TIME: Duration = Duration::from_secs(30);
 
 /// The parameters that identical watchers share, with the namespace applied.
@@ -341,18 +341,18 @@ fn on_cancelled(feed: &mut Feed, response: &WatchResponse) {
 
 fn on_created(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = true;
-    let after = feed.header.revision + 1;
+    let next_revision = feed.header.revision + 1;
     if feed.next == 0 {
-        feed.next = after;
+        feed.next = next_revision;
     }
-    feed.is_synced = feed.next >= after;
+    feed.is_synced = feed.next >= next_revision;
     // Repeat any pending progress request, because it was sent on an earlier stream and is lost.
     if feed.watchers.iter().any(|watcher| watcher.awaits_progress) {
         feed.request_progress();
     }
     for watcher in &mut feed.watchers {
         if watcher.next == 0 {
-            watcher.next = after;
+            watcher.next = next_revision;
         }
         if !std::mem::replace(&mut watcher.is_created, true) {
             watcher.client.send(&WatchResponse {
@@ -368,19 +368,21 @@ fn on_progress(feed: &mut Feed, response: &WatchResponse) {
         return;
     };
     let is_requested = response.watch_id == -1;
-    let seen = if is_requested {
+    let delivered_revision = if is_requested {
         feed.record_progress(header.revision)
     } else {
         header.revision
     };
-    feed.next = feed.next.max(seen + 1);
+    feed.next = feed.next.max(delivered_revision + 1);
     feed.is_synced = true;
     for watcher in &mut feed.watchers {
-        let expects = watcher.next;
-        watcher.next = expects.max(seen + 1);
+        let expected_revision = watcher.next;
+        watcher.next = expected_revision.max(delivered_revision + 1);
         if is_requested && std::mem::take(&mut watcher.awaits_progress) {
-            watcher.client.progressed(watcher.id, header);
-        } else if !is_requested && watcher.progress_notify_enabled && expects <= header.revision + 1
+            watcher.client.record_progress_of(watcher.id, header);
+        } else if !is_requested
+            && watcher.progress_notify_enabled
+            && expected_revision <= header.revision + 1
         {
             // The notification is dropped if the client's queue is full.
             let reply = WatchResponse {
@@ -407,7 +409,7 @@ fn on_events(feed: &mut Feed, mut response: WatchResponse) {
         if watcher.next > last {
             continue;
         }
-        let own = if watcher.next > block.first {
+        let watcher_events = if watcher.next > block.first {
             &EncodedEvents::new(
                 events
                     .iter()
@@ -417,7 +419,7 @@ fn on_events(feed: &mut Feed, mut response: WatchResponse) {
             &block
         };
         response.watch_id = watcher.id;
-        let messages = own.messages(&response, watcher.accepts_fragments);
+        let messages = watcher_events.messages(&response, watcher.accepts_fragments);
         if watcher.client.offer(messages) {
             watcher.next = last + 1
         } else {
@@ -451,10 +453,10 @@ fn join_older(feeds: &mut Vec<Feed>, index: usize) -> NextStep {
     if feed.watchers.iter().any(|watcher| !watcher.is_confirmed) {
         return NextStep::Confirm;
     }
-    let joining = feeds.remove(index).watchers;
+    let moved_watchers = feeds.remove(index).watchers;
     if let Some(feed) = feeds.get_mut(older) {
-        let is_awaited = joining.iter().any(|watcher| watcher.awaits_progress);
-        feed.watchers.extend(joining);
+        let is_awaited = moved_watchers.iter().any(|watcher| watcher.awaits_progress);
+        feed.watchers.extend(moved_watchers);
         if is_awaited {
             feed.request_progress();
         }

@@ -49,7 +49,7 @@ pub(crate) struct Watches {
     cluster: Arc<Cluster>,
     namespace: Namespace,
     groups: Mutex<HashMap<Topic, Arc<Group>>>,
-    feeds: AtomicU64,
+    next_feed_number: AtomicU64,
     /// The number of upstream responses that coalescing has saved.
     coalesced: AtomicU64,
 }
@@ -60,7 +60,7 @@ impl Watches {
             cluster,
             namespace,
             groups: Mutex::default(),
-            feeds: AtomicU64::new(0),
+            next_feed_number: AtomicU64::new(0),
             coalesced: AtomicU64::new(0),
         }
     }
@@ -250,7 +250,7 @@ impl Watches {
         let group = groups.entry(topic.clone());
         let group = Arc::clone(group.or_insert_with(|| Arc::new(Group::new(topic.clone()))));
         watcher.client.add(watcher.id, Arc::clone(&group));
-        let number = self.feeds.fetch_add(1, Ordering::Relaxed);
+        let number = self.next_feed_number.fetch_add(1, Ordering::Relaxed);
         // Hold the lock so that the feed is inserted before its task looks for it.
         let mut feeds = group.feeds();
         let task = tokio::spawn(Arc::clone(self).feed(Arc::clone(&group), number));
@@ -285,14 +285,14 @@ impl Watches {
             let stream = self.cluster.stream(&call, ReceiverStream::new(requests));
             let status = match stream.await {
                 Ok((member, stream)) => {
-                    let (status, has_served) =
+                    let (status, has_responded) =
                         match self.forward(&group, number, &call, stream).await {
                             EndReason::Unneeded => break,
                             EndReason::Reopen => continue,
-                            EndReason::Failed(status, has_served) => (status, has_served),
+                            EndReason::Failed(status, has_responded) => (status, has_responded),
                         };
                     self.cluster.record_failure(&member, &status);
-                    if has_served {
+                    if has_responded {
                         (rejections, pause) = (0, BACKOFF.0);
                     }
                     status
@@ -359,7 +359,7 @@ impl Watches {
         call: &Call,
         mut stream: Streaming<Message>,
     ) -> EndReason {
-        let (mut has_served, mut was_probed) = (false, false);
+        let (mut has_responded, mut was_probed) = (false, false);
         let mut confirmation = pin!(self.confirm_permission(&group.topic, call));
         let (mut needs_confirmation, mut is_confirmed) = (false, false);
         loop {
@@ -377,12 +377,12 @@ impl Watches {
                 Ok(Ok(Some(message))) => message,
                 Ok(Ok(None)) => {
                     let status = Status::unavailable("the server ended the stream");
-                    return EndReason::Failed(status, has_served);
+                    return EndReason::Failed(status, has_responded);
                 }
-                Ok(Err(status)) => return EndReason::Failed(status, has_served),
+                Ok(Err(status)) => return EndReason::Failed(status, has_responded),
                 Err(_) if was_probed => {
                     let status = Status::unavailable("the server is not responding");
-                    return EndReason::Failed(status, has_served);
+                    return EndReason::Failed(status, has_responded);
                 }
                 Err(_) => {
                     group.probe(number);
@@ -394,10 +394,13 @@ impl Watches {
             let mut response = match WatchResponse::decode(message.into_bytes()) {
                 Ok(response) => response,
                 Err(error) => {
-                    return EndReason::Failed(Status::unavailable(error.to_string()), has_served);
+                    return EndReason::Failed(
+                        Status::unavailable(error.to_string()),
+                        has_responded,
+                    );
                 }
             };
-            has_served = true;
+            has_responded = true;
             if !self.namespace.is_empty() {
                 for event in &mut response.events {
                     self.namespace.strip_from_kvs(&mut event.kv);

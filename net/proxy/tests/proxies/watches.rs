@@ -91,9 +91,9 @@ async fn put(client: &Client, key: &str, length: usize) -> i64 {
 }
 
 /// Waits for a condition without blocking the runtime.
-async fn until(what: &str, holds: impl Fn() -> bool) {
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
-    while !holds() {
+    while !condition() {
         assert!(Instant::now() < end, "timed out: {what}");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -152,7 +152,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
                 "etcd_grpc_proxy_watchers_coalescing_total",
             )
         };
-        until("the current watchers must share a watch", || shared() >= 49).await;
+        wait_until("the current watchers must share a watch", || shared() >= 49).await;
         for _ in 0..30 {
             last = put(&direct, "k2", 1).await;
         }
@@ -160,7 +160,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
             let expected: Vec<i64> = (*first..=last).collect();
             assert_eq!(watching.revisions(expected.len()).await, expected);
         }
-        until("watchers that share a watch", || shared() == 50).await;
+        wait_until("watchers that share a watch", || shared() == 50).await;
         assert!(
             metric(
                 &address,
@@ -170,7 +170,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
         );
         // The proxy's `/metrics` endpoint returns the cluster's metrics. The cluster should see only one watcher.
         let upstream = || metric(&address, "/metrics", "etcd_debugging_mvcc_watcher_total");
-        until("a single watch in the cluster", || upstream() == 1).await;
+        wait_until("a single watch in the cluster", || upstream() == 1).await;
 
         etcd.restart();
         let direct = Client::new(&etcd.address);
@@ -182,7 +182,7 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
             assert_eq!(watching.revisions(10).await, expected);
         }
         drop(watchers);
-        until("no watch in the cluster", || upstream() == 0).await;
+        wait_until("no watch in the cluster", || upstream() == 0).await;
 
         // Shutting down the proxy ends the stream, so that the client can reconnect elsewhere.
         let (mut watching, _) = WatchStream::begin(&client, all()).await;

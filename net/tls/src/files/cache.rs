@@ -56,14 +56,14 @@ impl<T> FileCache<T> {
             .iter()
             .map(|path| FileVersion::of(path, now))
             .collect();
-        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Some(versions), Some((last, value))) = (&versions, &*known())
-            && last == versions
+        let lock_entry = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let (Some(versions), Some((cached_versions, value))) = (&versions, &*lock_entry())
+            && cached_versions == versions
         {
             return Ok(Arc::clone(value));
         }
         let value = read().map(Arc::new);
-        *known() = versions.zip(value.as_ref().ok().cloned());
+        *lock_entry() = versions.zip(value.as_ref().ok().cloned());
         value
     }
 }
@@ -71,15 +71,15 @@ impl<T> FileCache<T> {
 impl FileVersion {
     /// `None` if the file is missing, or changed less than [`MIN_AGE`] ago.
     fn of(path: &Path, now: SystemTime) -> Option<FileVersion> {
-        let known = fs::metadata(path).ok()?;
+        let metadata = fs::metadata(path).ok()?;
         let now = now.duration_since(UNIX_EPOCH).ok()?;
-        let changed = Duration::from_secs(u64::try_from(known.ctime()).ok()?);
+        let changed = Duration::from_secs(u64::try_from(metadata.ctime()).ok()?);
         let is_old_enough = now.saturating_sub(changed) > MIN_AGE;
         is_old_enough.then(|| FileVersion {
-            device: known.dev(),
-            inode: known.ino(),
-            bytes: known.size(),
-            changed: (known.ctime(), known.ctime_nsec()),
+            device: metadata.dev(),
+            inode: metadata.ino(),
+            bytes: metadata.size(),
+            changed: (metadata.ctime(), metadata.ctime_nsec()),
         })
     }
 }

@@ -4,7 +4,7 @@ use super::{Certificate, Rejection};
 use std::net::IpAddr;
 
 /// Error messages list at most this many names.
-const LISTED_NAMES: usize = 100;
+const MAX_LISTED_NAMES: usize = 100;
 
 impl Certificate {
     /// Checks that the certificate is valid for a DNS name or an IP address. The common name is never used.
@@ -41,7 +41,7 @@ impl Certificate {
                 "certificate relies on legacy Common Name field, use SANs instead".to_owned()
             }
             0 => format!("certificate is not valid for any names, but wanted to match {host}"),
-            1..=LISTED_NAMES => {
+            1..=MAX_LISTED_NAMES => {
                 format!("certificate is valid for {}, not {host}", names.join(", "))
             }
             count => format!("certificate is valid for {count} names, but none matched {host}"),

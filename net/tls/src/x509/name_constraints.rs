@@ -22,7 +22,7 @@ struct Subtrees {
     emails: Vec<String>,
     uri_hosts: Vec<String>,
     /// There are constraints on other name types, such as directory names.
-    has_others: bool,
+    has_other_name_types: bool,
 }
 
 impl NameConstraints {
@@ -48,7 +48,7 @@ impl NameConstraints {
     }
 
     pub(super) fn is_understood(&self) -> bool {
-        !self.permitted.has_others && !self.excluded.has_others
+        !self.permitted.has_other_name_types && !self.excluded.has_other_name_types
     }
 
     /// Checks the SANs of a certificate that this CA issued, directly or through intermediates.
@@ -153,7 +153,7 @@ impl Subtrees {
                 | GeneralName::RFC822Name(_)
                 | GeneralName::URI(_)
                 | GeneralName::Invalid(Tag(1 | 2 | 6), _) => return Err(INVALID),
-                _ => subtrees.has_others = true,
+                _ => subtrees.has_other_name_types = true,
             }
         }
         Ok(subtrees)

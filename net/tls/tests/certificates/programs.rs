@@ -157,7 +157,7 @@ impl Process {
 
     /// Adds a failure if the output contains a raw rustls error instead of Go's message.
     pub(crate) fn check_wording(&self, failures: &mut Vec<String>) {
-        const RAW: [&str; 5] = [
+        const RUSTLS_ERRORS: [&str; 5] = [
             "invalid peer certificate",
             "received fatal alert",
             "Other(",
@@ -167,7 +167,7 @@ impl Process {
         let output = self.output();
         let raw = output
             .lines()
-            .filter(|line| RAW.iter().any(|text| line.contains(text)));
+            .filter(|line| RUSTLS_ERRORS.iter().any(|text| line.contains(text)));
         failures.extend(raw.take(1).map(|line| format!("raw error text: {line}")));
     }
 }

@@ -91,10 +91,10 @@ impl Store {
     pub fn apply_request(&mut self, data: &[u8]) -> Result<(), ImportError> {
         // Protobuf field 2 is the method in a `LoggedRequest`, but the nested request in a `WrappedRequest`. Try `LoggedRequest`
         // first, because the bytes "POST" also decode as a valid nested message.
-        let bare = LoggedRequest::decode(data).ok().filter(|request| {
+        let unwrapped_request = LoggedRequest::decode(data).ok().filter(|request| {
             ["POST", "PUT", "DELETE", "QGET", "SYNC"].contains(&request.method.as_str())
         });
-        let request = bare.or_else(|| WrappedRequest::decode(data).ok()?.v2);
+        let request = unwrapped_request.or_else(|| WrappedRequest::decode(data).ok()?.v2);
         let Some(request) = request else {
             return Ok(());
         };

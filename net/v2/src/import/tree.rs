@@ -85,7 +85,11 @@ impl Tree {
 
     fn locate(&self, path: &KeyPath) -> Location {
         let mut found = Record::directory();
-        for step in path.lineage().into_iter().filter(|step| !step.is_root()) {
+        for step in path
+            .ancestors_and_self()
+            .into_iter()
+            .filter(|step| !step.is_root())
+        {
             if !found.is_directory() {
                 return Location::BelowFile(step.parent());
             }

@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum number of concurrent deletions. Each is a separate transaction, so that each event has its own index.
-const BATCH: usize = 128;
+const MAX_CONCURRENT_DELETES: usize = 128;
 
 /// A follower deletes a node this many seconds after it has expired, in case the leader runs without `--enable-v2`.
 const FOLLOWER_DELAY_SECONDS: u32 = 2;
@@ -43,28 +43,30 @@ struct Schedule {
 
 impl Schedule {
     fn update(&mut self, path: KeyPath, ttl: Option<Ttl>, now: i64) {
-        let known = self.expirations.get(&path).copied();
-        if known == ttl.map(|ttl| ttl.expiration) {
+        let old_expiration = self.expirations.get(&path).copied();
+        if old_expiration == ttl.map(|ttl| ttl.expiration) {
             return;
         }
-        if let Some(known) = known {
+        if let Some(old_expiration) = old_expiration {
             self.expirations.remove(&path);
-            self.queue.remove(&(known, path.clone()));
+            self.queue.remove(&(old_expiration, path.clone()));
         }
         if let Some(ttl) = ttl {
             // Wait at least the whole TTL from now, so that a follower whose clock is ahead does not delete the node early.
-            let observed_end = clock::after(now, ttl.seconds).max(ttl.expiration);
-            let fallback = clock::after(observed_end, FOLLOWER_DELAY_SECONDS);
+            let local_expiration = clock::after(now, ttl.seconds).max(ttl.expiration);
+            let follower_deadline = clock::after(local_expiration, FOLLOWER_DELAY_SECONDS);
             self.expirations.insert(path.clone(), ttl.expiration);
-            self.queue.insert((ttl.expiration, path), fallback);
+            self.queue.insert((ttl.expiration, path), follower_deadline);
         }
     }
 
     fn due(&self, now: i64, is_leader: bool) -> Vec<(i64, KeyPath)> {
         let queue = self.queue.iter();
         let expired = queue.take_while(|((expiration, _), _)| *expiration <= now);
-        let due = expired.filter(|(_, fallback)| is_leader || **fallback <= now);
-        due.take(BATCH).map(|(node, _)| node.clone()).collect()
+        let due = expired.filter(|(_, follower_deadline)| is_leader || **follower_deadline <= now);
+        due.take(MAX_CONCURRENT_DELETES)
+            .map(|(node, _)| node.clone())
+            .collect()
     }
 }
 
@@ -76,7 +78,7 @@ pub(crate) async fn expire_forever(session: &Session, locks: &PathLocks, counter
         last_error: None,
     };
     loop {
-        let Err(error) = expiry.follow().await;
+        let Err(error) = expiry.watch_and_expire().await;
         expiry.back_off(error.into()).await;
     }
 }
@@ -91,7 +93,7 @@ struct Expiry<'a> {
 
 impl Expiry<'_> {
     /// Loads all expiration times, then deletes nodes as they expire. Returns only on an error, such as a failed watch.
-    async fn follow(&mut self) -> Result<Infallible, RpcError> {
+    async fn watch_and_expire(&mut self) -> Result<Infallible, RpcError> {
         let (session, backend) = (self.session, &self.session.backend);
         let (mut schedule, mut watch) = load(session).await?;
         loop {
@@ -100,7 +102,7 @@ impl Expiry<'_> {
             if status.leader != 0 {
                 due = schedule.due(clock::now(), status.leader == status.member);
             }
-            let has_more = due.len() == BATCH;
+            let has_more = due.len() == MAX_CONCURRENT_DELETES;
             self.expire(due, &mut schedule).await;
             let tracking = async { track(session, &mut watch, &mut schedule).await.map(drop) };
             let pause = async {

@@ -52,9 +52,9 @@ impl Query {
             count_only: true,
             ..get(path)
         };
-        let counted = self.paths.last().filter(|_| self.counts_children);
+        let counted_path = self.paths.last().filter(|_| self.counts_children);
         let ranges = self.paths.iter().map(get);
-        let ranges = ranges.chain(counted.map(count_children));
+        let ranges = ranges.chain(counted_path.map(count_children));
         let requests = ranges.map(request_op::Request::RequestRange);
         requests.map(txn::operation).collect()
     }
@@ -125,10 +125,10 @@ pub(super) async fn look_up(
     counts_children: bool,
     consistency: Consistency,
 ) -> Result<Lookup, RpcError> {
-    let lineage = path.lineage();
+    let ancestors_and_self = path.ancestors_and_self();
     let read_from = |outermost: usize| {
         let query = Query {
-            paths: lineage[outermost..].to_vec(),
+            paths: ancestors_and_self[outermost..].to_vec(),
             counts_children,
         };
         query.run(session, consistency)
@@ -139,7 +139,7 @@ pub(super) async fn look_up(
     }
     // A role usually covers only one subtree. Retry with one more ancestor each time, until an existing node is found or permission
     // is denied.
-    for outermost in (1..lineage.len()).rev() {
+    for outermost in (1..ancestors_and_self.len()).rev() {
         match read_from(outermost).await {
             Ok(lookup) if lookup.is_partial() => result = Ok(lookup),
             Err(RpcError::Denied(_)) => break,

@@ -18,7 +18,7 @@ const UNRESERVED_LISTING_BYTES: usize = 256 << 10;
 const NODE_OVERHEAD_BYTES: usize = 200;
 
 /// The maximum number of attempts at a listing. A listing restarts if its revision is compacted between two pages.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// A node and its listed descendants.
 pub(crate) struct Listing {
@@ -48,7 +48,7 @@ pub(crate) async fn get(session: &Session, request: &Get) -> Result<Listing, Err
 }
 
 async fn get_up_to(session: &Session, request: &Get, limit: usize) -> Result<Listing, Error> {
-    for _ in 1..ATTEMPTS {
+    for _ in 1..MAX_ATTEMPTS {
         match get_once(session, request, limit).await {
             Err(Error::Rpc(RpcError::Compacted(_))) => {}
             result => return result,
@@ -85,9 +85,12 @@ async fn get_once(session: &Session, request: &Get, limit: usize) -> Result<List
         // If the page ends inside a subtree that is not part of the listing, skip the rest of that subtree. This keeps the cost
         // proportional to the size of the response.
         if let Some((last, _)) = page.last().filter(|(path, _)| !is_listed(path)) {
-            let mut below = last.lineage().into_iter().skip(request.path.depth());
+            let mut paths_below = last
+                .ancestors_and_self()
+                .into_iter()
+                .skip(request.path.depth());
             let is_leaf = |path: &KeyPath| !request.recursive || !is_listed(path);
-            if let Some(subtree) = below.find(is_leaf) {
+            if let Some(subtree) = paths_below.find(is_leaf) {
                 scan.skip(&subtree);
             }
         }

@@ -25,15 +25,21 @@ pub(crate) async fn write(
         return Ok(mutation);
     }
     let deadline = Instant::now() + CONFLICT_TIMEOUT;
-    let ticket = locks.ticket(&write.path);
-    let _guard = ticket.lock.lock().await;
+    let lock_handle = locks.lock_handle(&write.path);
+    let _guard = lock_handle.lock.lock().await;
     let mut cached_lookup = None;
     while Instant::now() < deadline {
         let lookup = match cached_lookup.take() {
             Some(lookup) => lookup,
             None => {
-                let counts = write.needs_children();
-                look_up(session, &write.path, counts, Consistency::Linearizable).await?
+                let counts_children = write.needs_children();
+                look_up(
+                    session,
+                    &write.path,
+                    counts_children,
+                    Consistency::Linearizable,
+                )
+                .await?
             }
         };
         let change = write.decide(&lookup.state)?;
@@ -133,7 +139,7 @@ impl Attempt<'_> {
                 // key names increase in commit order.
                 success.push(txn::put(
                     &self.write.path,
-                    &rewritten(parent, Action::Silent),
+                    &silent_copy(parent, Action::Silent),
                 ));
                 let unchanged = txn::modified_at(&self.write.path, mod_revision);
                 vec![unchanged, txn::created_at(path, 0)]
@@ -162,8 +168,8 @@ impl Attempt<'_> {
         // default. This extra write changes nothing that a v2 client can read.
         if let Some(previous) = previous.filter(|previous| previous.removal_action() != action) {
             let compare = vec![txn::modified_at(path, mod_revision)];
-            let mark = vec![txn::put(path, &rewritten(previous, action))];
-            match self.run(compare, mark, subtree).await {
+            let store_action = vec![txn::put(path, &silent_copy(previous, action))];
+            match self.run(compare, store_action, subtree).await {
                 Ok(response) if response.succeeded => {
                     mod_revision = txn::revision(response.header.as_ref());
                 }
@@ -200,7 +206,7 @@ impl Attempt<'_> {
 }
 
 /// A copy of `record` whose write produces no watch event, with `removal` as the action for its deletion.
-fn rewritten(record: &Record, removal: Action) -> Record {
+fn silent_copy(record: &Record, removal: Action) -> Record {
     Record {
         action: Action::Silent.into(),
         removal: removal.into(),
