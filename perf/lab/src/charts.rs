@@ -52,23 +52,23 @@ pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
         for (index, bars) in all.iter().enumerate() {
             let top = index as f64 + 0.1;
             let ratio = bars.ratio.map(|ratio| format!(" (x {})", number(ratio)));
-            let drawn = [
+            let server_bars = [
                 (top, bars.etcd, ETCD, None),
                 (top + 0.4, bars.reeve, REEVE, ratio),
             ];
-            for (top, value, colour, ratio) in drawn {
+            for (top, value, colour, ratio) in server_bars {
                 let Some(value) = value else { continue };
                 let bar = [(0.0, top), (value, top + 0.36)];
                 chart
                     .draw_series([Rectangle::new(bar, colour.filled())])
                     .ok()?;
-                let style = text(HPos::Left);
+                let style = label_style(HPos::Left);
                 let shown = number(value) + &ratio.unwrap_or_default();
                 let end = (value + max * 0.01, top + 0.18);
                 chart.draw_series([Text::new(shown, end, style)]).ok()?;
             }
             let (x, y) = chart.backend_coord(&(0.0, index as f64 + 0.48));
-            root.draw_text(&bars.label, &text(HPos::Right), (x - 8, y))
+            root.draw_text(&bars.label, &label_style(HPos::Right), (x - 8, y))
                 .ok()?;
         }
         legend(&root)?;
@@ -77,7 +77,7 @@ pub(crate) fn bars(title: &str, all: &[Bars]) -> Option<String> {
     Some(svg)
 }
 
-fn text(side: HPos) -> TextStyle<'static> {
+fn label_style(side: HPos) -> TextStyle<'static> {
     (FONT, 13)
         .into_text_style(&(WIDTH, HEADER_HEIGHT))
         .pos(Pos::new(side, VPos::Center))
@@ -87,7 +87,7 @@ fn legend(root: &DrawingArea<SVGBackend<'_>, plotters::coord::Shift>) -> Option<
     for (left, name, colour) in [(250, "etcd", ETCD), (330, "reeve", REEVE)] {
         let swatch = [(left, 36), (left + 16, 48)];
         root.draw(&Rectangle::new(swatch, colour.filled())).ok()?;
-        root.draw_text(name, &text(HPos::Left), (left + 22, 42))
+        root.draw_text(name, &label_style(HPos::Left), (left + 22, 42))
             .ok()?;
     }
     Some(())

@@ -41,13 +41,13 @@ pub(crate) fn wait(folder: &Path) -> LabResult<()> {
 
 /// Whether the latencies that `fsync` returns, one per [`PROBE_INTERVAL`], settle within [`SETTLE_TIMEOUT`].
 fn settles(mut fsync: impl FnMut() -> io::Result<Duration>) -> io::Result<bool> {
-    let (mut passed, mut last_slow) = (Duration::ZERO, Duration::ZERO);
-    while passed < SETTLE_TIMEOUT {
+    let (mut elapsed, mut last_slow) = (Duration::ZERO, Duration::ZERO);
+    while elapsed < SETTLE_TIMEOUT {
         let took = fsync()?;
-        passed += PROBE_INTERVAL + took;
+        elapsed += PROBE_INTERVAL + took;
         if took > SLOW_FSYNC {
-            last_slow = passed;
-        } else if passed >= last_slow + QUIET_PERIOD {
+            last_slow = elapsed;
+        } else if elapsed >= last_slow + QUIET_PERIOD {
             return Ok(true);
         }
     }

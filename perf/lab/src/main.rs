@@ -133,13 +133,13 @@ fn execute(command: Command) -> LabResult<()> {
         Command::List => {
             for (index, row) in rows::ALL.iter().enumerate() {
                 let rounds = Lab::rounds(row, None);
-                let each = 2 * (row.seconds)(&Scale::FULL);
+                let round_seconds = 2 * (row.seconds)(&Scale::FULL);
                 let number = index + 1;
                 let title = row.title;
                 print_line(format!(
                     "{number:>2}  {title} ({} of about {})",
                     rounds_text(rounds),
-                    duration(each)
+                    format_duration(round_seconds)
                 ));
             }
             Ok(())
@@ -154,7 +154,7 @@ fn execute(command: Command) -> LabResult<()> {
 }
 
 /// Formats a number of seconds for display.
-fn duration(seconds: u64) -> String {
+fn format_duration(seconds: u64) -> String {
     match (seconds / 3600, seconds / 60 % 60) {
         (0, 0) => format!("{seconds} s"),
         (0, minutes) => format!("{minutes} min"),
@@ -172,14 +172,14 @@ fn print_estimate(lab: &Lab, chosen: &[(usize, &Row)], rounds: Option<usize>) {
     for (number, row) in chosen {
         let seconds = lab.estimate(row, rounds);
         all += seconds;
-        let made = Lab::rounds(row, rounds);
+        let round_count = Lab::rounds(row, rounds);
         print_line(format!(
             "row {number}: {}, about {}",
-            rounds_text(made),
-            duration(seconds)
+            rounds_text(round_count),
+            format_duration(seconds)
         ));
     }
-    print_line(format!("total: about {}\n", duration(all)));
+    print_line(format!("total: about {}\n", format_duration(all)));
 }
 
 fn run_rows(numbers: &[usize], run: &RunArguments) -> LabResult<()> {

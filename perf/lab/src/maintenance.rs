@@ -40,22 +40,22 @@ pub(crate) fn repeat_during<T>(
     mut work: impl FnMut() -> LabResult<()> + Send,
     load: impl FnOnce() -> LabResult<T>,
 ) -> LabResult<(T, u64)> {
-    let over = AtomicBool::new(false);
-    let times = AtomicU64::new(0);
-    let (loaded, worked) = std::thread::scope(|scope| {
+    let is_load_done = AtomicBool::new(false);
+    let repetitions = AtomicU64::new(0);
+    let (load_result, work_result) = std::thread::scope(|scope| {
         let worker = scope.spawn(|| {
-            while !over.load(Ordering::Relaxed) {
+            while !is_load_done.load(Ordering::Relaxed) {
                 work()?;
-                times.fetch_add(1, Ordering::Relaxed);
+                repetitions.fetch_add(1, Ordering::Relaxed);
             }
             LabResult::Ok(())
         });
-        let loaded = load();
-        over.store(true, Ordering::Relaxed);
-        (loaded, worker.join())
+        let load_result = load();
+        is_load_done.store(true, Ordering::Relaxed);
+        (load_result, worker.join())
     });
-    if let Ok(worked) = worked {
-        worked?;
+    if let Ok(work_result) = work_result {
+        work_result?;
     }
-    Ok((loaded?, times.load(Ordering::Relaxed)))
+    Ok((load_result?, repetitions.load(Ordering::Relaxed)))
 }

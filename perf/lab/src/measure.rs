@@ -247,14 +247,14 @@ impl Lab {
             rounds,
             ..RowResult::default()
         };
-        let mut given_up: Vec<Kind> = Vec::new();
+        let mut failed_servers: Vec<Kind> = Vec::new();
         for round in 0..rounds {
             let order = match round % 2 {
                 0 => [Kind::Etcd, Kind::Reeve],
                 _ => [Kind::Reeve, Kind::Etcd],
             };
             for kind in order {
-                if given_up.contains(&kind) {
+                if failed_servers.contains(&kind) {
                     continue;
                 }
                 let mut figures = Vec::new();
@@ -273,7 +273,7 @@ impl Lab {
                         measured.remarks.push(remark);
                     }
                     if part == "this row" {
-                        given_up.push(kind);
+                        failed_servers.push(kind);
                     }
                 }
             }

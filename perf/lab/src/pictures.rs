@@ -10,17 +10,17 @@ use crate::results::Table;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Better {
     /// Higher is better.
-    More,
+    Higher,
     /// Lower is better.
-    Less,
+    Lower,
 }
 
 impl Better {
     /// The phrase used in chart titles.
     pub(crate) fn phrase(self) -> &'static str {
         match self {
-            Self::More => "higher is better",
-            Self::Less => "lower is better",
+            Self::Higher => "higher is better",
+            Self::Lower => "lower is better",
         }
     }
 }
@@ -44,7 +44,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "rate",
         title: "Requests per second",
-        better: Better::More,
+        better: Better::Higher,
         figures: &[
             (1, "puts/s, 1,000 clients", "durable puts, 1,000 clients"),
             (2, "linearizable gets/s", "linearizable gets"),
@@ -61,7 +61,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "cpu",
         title: "Server CPU per request, µs",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (
                 1,
@@ -86,7 +86,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "latency",
         title: "Put latency under load, ms",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (1, "p50 ms, 1,000 clients", "1,000 clients, p50"),
             (1, "p99 ms, 1,000 clients", "1,000 clients, p99"),
@@ -98,7 +98,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "one-client",
         title: "Put latency with a single client, µs",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (1, "p50 us, one client", "one member, p50"),
             (1, "p99 us, one client", "one member, p99"),
@@ -127,7 +127,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "watch",
         title: "Latency from a put to its event with 1,000 watchers, ms",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (
                 6,
@@ -146,7 +146,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "ranges",
         title: "Server CPU per range over 1 million keys, µs",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (5, "count: server CPU us", "count of all keys"),
             (5, "page of 500: server CPU us", "page of 500"),
@@ -160,7 +160,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "memory",
         title: "Footprint of 1 million keys (64-byte keys, 256-byte values), MB",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (7, "RSS MB, loaded", "RSS after loading"),
             (7, "cgroup MB, loaded", "cgroup memory after loading"),
@@ -176,7 +176,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "restart",
         title: "Time from restart to the first read with 1 million keys, ms",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (
                 7,
@@ -189,7 +189,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "stalls",
         title: "Maximum put latency at 2,000 puts/s, ms",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (
                 8,
@@ -213,7 +213,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "written",
         title: "Bytes written to disk per user byte",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (
                 9,
@@ -230,7 +230,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "large",
         title: "p99 latency at 2,000 requests/s with 512 MiB of memory, ms",
-        better: Better::Less,
+        better: Better::Lower,
         figures: &[
             (10, "small store: put p99 ms", "put, 64 MB of values"),
             (10, "large store: put p99 ms", "put, 4 GB of values"),
@@ -241,7 +241,7 @@ pub(crate) const PICTURES: [Picture; 12] = [
     Picture {
         file: "stores",
         title: "Puts per second, plus as many gets, during compaction",
-        better: Better::More,
+        better: Better::Higher,
         figures: &[
             (11, MIXED_RATE, "100,000 keys"),
             (12, MIXED_RATE, "1 million keys"),
@@ -267,11 +267,11 @@ impl Picture {
             let figure = row.measured.figures.iter().find(|one| one.name == name)?;
             Some((figure, row.measured.rounds))
         };
-        let known = self.figures.iter().filter_map(|&(row, name, label)| {
+        let measured_figures = self.figures.iter().filter_map(|&(row, name, label)| {
             let (figure, rounds) = find(row, name)?;
             Some((label, figure, rounds))
         });
-        known.collect()
+        measured_figures.collect()
     }
 
     /// The chart's bars.

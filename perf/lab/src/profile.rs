@@ -49,11 +49,11 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
     check_perf("perf")?;
     let output = PathBuf::from("perf/out");
     fs::create_dir_all(&output).map_err(LabError::file(&output))?;
-    let given = match kind {
+    let server_binary = match kind {
         Kind::Etcd => std::env::var_os("REEVE_LAB_ETCD"),
         Kind::Reeve => std::env::var_os("REEVE_LAB_REEVE"),
     };
-    let binary = match (kind, given) {
+    let binary = match (kind, server_binary) {
         (_, Some(path)) => PathBuf::from(path),
         (Kind::Etcd, None) => etcd()?,
         (Kind::Reeve, None) => workspace_binary("reeve")?,
@@ -87,8 +87,8 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
         .collapse(script.as_bytes(), &mut folded)
         .map_err(LabError::file("perf script"))?;
     let name = workload.first().map_or("load", String::as_str);
-    let picture = output.join(format!("{}-{name}.svg", kind.name()));
-    let file = File::create(&picture).map_err(LabError::file(&picture))?;
+    let svg_path = output.join(format!("{}-{name}.svg", kind.name()));
+    let file = File::create(&svg_path).map_err(LabError::file(&svg_path))?;
     let mut options = Options::default();
     options.title = format!("{} under {}", kind.name(), workload.join(" "));
     from_reader(&mut options, folded.as_slice(), BufWriter::new(file))
@@ -98,7 +98,7 @@ pub(crate) fn profile(kind: Kind, seconds: u64, workload: &[String]) -> LabResul
         "{:.0}/s at {cpu:.1} us of server CPU per request",
         result.total_rate()
     ));
-    print_line(format!("{}", picture.display()));
+    print_line(format!("{}", svg_path.display()));
     Ok(())
 }
 

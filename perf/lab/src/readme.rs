@@ -93,11 +93,13 @@ fn relative(target: &Path, page: &Path) -> LabResult<String> {
     folder.pop();
     let pairs = target.components().zip(folder.components());
     let shared = pairs.take_while(|(one, other)| one == other).count();
-    let up = folder
+    let parent_steps = folder
         .components()
         .skip(shared)
         .map(|_| Component::ParentDir);
-    let link: PathBuf = up.chain(target.components().skip(shared)).collect();
+    let link: PathBuf = parent_steps
+        .chain(target.components().skip(shared))
+        .collect();
     Ok(link.display().to_string())
 }
 
@@ -119,10 +121,10 @@ fn headlines(table: &Table) -> String {
     );
     for picture in &PICTURES {
         for (label, compared, _) in picture.compared(table) {
-            let wanted = HEADLINES
+            let headline = HEADLINES
                 .iter()
                 .find(|(file, name, _)| (*file, *name) == (picture.file, label));
-            if let Some((_, _, description)) = wanted {
+            if let Some((_, _, description)) = headline {
                 let _ = writeln!(text, "| {description} | {} |", medians(compared));
             }
         }
@@ -285,14 +287,14 @@ mod tests {
         tree.refresh().unwrap();
         let (readme, page) = (tree.read("README.md"), tree.read(PAGE));
         assert!(readme.contains("per put (µs) | 40.0 | 10.0 |"), "{readme}");
-        for wanted in [
+        for expected in [
             "at commit commit2",
             "A noisy host.",
             "| put, 1,000 clients | 40.0 | 10.0 | 0.25 | one round |",
             "](../results/2026-01-02-commit2/cpu.svg)",
             "- Row 1: remark 2",
         ] {
-            assert!(page.contains(wanted), "{wanted} in {page}");
+            assert!(page.contains(expected), "{expected} in {page}");
         }
         assert!(!page.contains("three members"), "{page}");
         assert!(run.join("cpu.svg").exists());

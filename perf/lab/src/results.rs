@@ -41,7 +41,7 @@ pub(crate) struct Table {
 /// The file in a run's directory that holds the values of every round.
 pub(crate) const RESULTS: &str = "results.json";
 
-fn output(program: &str, arguments: &[&str]) -> LabResult<String> {
+fn command_output(program: &str, arguments: &[&str]) -> LabResult<String> {
     Ok(run(Command::new(program).args(arguments))?
         .trim()
         .to_owned())
@@ -50,12 +50,12 @@ fn output(program: &str, arguments: &[&str]) -> LabResult<String> {
 impl Table {
     /// Loads the table for this commit and day from `results`, or starts an empty one.
     pub(crate) fn begin(lab: &Lab, results: &Path, quick: bool) -> LabResult<Self> {
-        let mut commit = output("git", &["rev-parse", "--short=12", "HEAD"])?;
-        if !output("git", &["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
+        let mut commit = command_output("git", &["rev-parse", "--short=12", "HEAD"])?;
+        if !command_output("git", &["status", "--porcelain", "--untracked-files=no"])?.is_empty() {
             commit += "+changes";
         }
         let table = Self {
-            date: output("date", &["-u", "+%Y-%m-%d %H:%M"])?,
+            date: command_output("date", &["-u", "+%Y-%m-%d %H:%M"])?,
             commit,
             etcd: ETCD_VERSION.to_owned(),
             quick,

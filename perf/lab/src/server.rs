@@ -187,7 +187,7 @@ impl Server {
     /// Waits until every member has served a linearizable read.
     fn wait_until_ready(&mut self, started_at: Instant) -> LabResult<()> {
         let mut last = String::new();
-        let mut answered = 0;
+        let mut ready_members = 0;
         while started_at.elapsed() < START_TIMEOUT {
             for index in 0..self.members.len() {
                 if let Ok(Some(status)) = self.members[index].child.try_wait() {
@@ -200,15 +200,15 @@ impl Server {
                     )));
                 }
             }
-            if answered == self.members.len() {
+            if ready_members == self.members.len() {
                 return Ok(());
             }
             match self
-                .client_of(answered)
+                .client_of(ready_members)
                 .and_then(|mut client| Ok(client.count(b"x", b"")?))
             {
                 Ok(_) => {
-                    answered += 1;
+                    ready_members += 1;
                     continue;
                 }
                 Err(error) => last = error.to_string(),
@@ -329,7 +329,7 @@ impl Server {
 
     /// Disk space allocated to the server's directory, in bytes.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        allocated(&self.directory)
+        allocated_bytes(&self.directory)
     }
 
     /// Loads the server's files into the page cache. Some machines evict pages after a few seconds without use, regardless of free
@@ -376,7 +376,7 @@ fn last_error(log: &str) -> String {
 }
 
 /// Bytes allocated to the files below `directory`.
-fn allocated(directory: &Path) -> u64 {
+fn allocated_bytes(directory: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let Ok(entries) = fs::read_dir(directory) else {
         return 0;
@@ -384,7 +384,7 @@ fn allocated(directory: &Path) -> u64 {
     entries
         .filter_map(Result::ok)
         .map(|entry| match entry.metadata() {
-            Ok(metadata) if metadata.is_dir() => allocated(&entry.path()),
+            Ok(metadata) if metadata.is_dir() => allocated_bytes(&entry.path()),
             Ok(metadata) => metadata.blocks() * 512,
             Err(_) => 0,
         })
@@ -397,9 +397,11 @@ const PORTS: std::ops::Range<u16> = 20_000..30_000;
 /// The next port that has no listener.
 fn free_port() -> LabResult<u16> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let spread = (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
+    let port_offset = (std::process::id() % u32::from(PORTS.end - PORTS.start)) as u16;
     for _ in PORTS {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed).wrapping_add(spread);
+        let step = NEXT
+            .fetch_add(1, Ordering::Relaxed)
+            .wrapping_add(port_offset);
         let port = PORTS.start + step % (PORTS.end - PORTS.start);
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return Ok(port);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {
-    fn failed(&self, error: std::io::Error) -> BackupError {
+    fn file_error(&self, error: std::io::Error) -> BackupError {
         BackupError::file(&self.0, error)
     }
 
@@ -19,8 +19,8 @@ impl Folder {
 
     pub(crate) fn names(&self) -> Result<Vec<Name>, BackupError> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.0).map_err(|error| self.failed(error))? {
-            let entry = entry.map_err(|error| self.failed(error))?;
+        for entry in fs::read_dir(&self.0).map_err(|error| self.file_error(error))? {
+            let entry = entry.map_err(|error| self.file_error(error))?;
             names.extend(entry.file_name().to_str().and_then(Name::read));
         }
         Ok(names)
@@ -31,7 +31,7 @@ impl Folder {
         let written = File::open(file).and_then(|file| file.sync_all());
         let renamed = written.and_then(|()| fs::rename(file, self.0.join(name.to_string())));
         let durable = renamed.and_then(|()| File::open(&self.0)?.sync_all());
-        durable.map_err(|error| self.failed(error))
+        durable.map_err(|error| self.file_error(error))
     }
 
     pub(crate) fn remove(&self, name: &Name) -> Result<(), BackupError> {

@@ -67,9 +67,9 @@ pub async fn run(
     options: Options,
     fetch: impl AsyncFn(&Path) -> Result<(), String>,
 ) -> Result<(), BackupError> {
-    let (place, work) = open(&options).await?;
-    let _lock = lock(&work)?;
-    let staging_file = work.join(STAGING_FILE);
+    let (place, staging_directory) = open(&options).await?;
+    let _lock = lock(&staging_directory)?;
+    let staging_file = staging_directory.join(STAGING_FILE);
     let backup = async || {
         let created = take_backup(&place, &staging_file, &fetch).await;
         // After a success, the file may already be gone.
@@ -86,7 +86,7 @@ pub async fn run(
     };
     // Continue from the latest existing backup, so that restarts do not cause extra backups.
     let mut latest = match place.names().await {
-        Ok(names) => latest(&names, OffsetDateTime::now_utc()),
+        Ok(names) => latest_backup_time(&names, OffsetDateTime::now_utc()),
         Err(error) => {
             print_stderr(&format!("Warning: failed to list earlier backups: {error}"));
             None
@@ -117,7 +117,7 @@ fn print_stderr(text: &str) {
 }
 
 /// The time of the latest backup. Backups dated in the future come from a wrong clock and are ignored.
-fn latest(names: &[Name], now: OffsetDateTime) -> Option<OffsetDateTime> {
+fn latest_backup_time(names: &[Name], now: OffsetDateTime) -> Option<OffsetDateTime> {
     let mut times = names.iter().map(|name| name.time).rev();
     times.find(|time| *time <= now)
 }
@@ -140,11 +140,11 @@ async fn open(options: &Options) -> Result<(Destination, PathBuf), BackupError> 
             &options.s3_region,
         );
         let bucket = Bucket::open(bucket, &settings).await?;
-        let work = match &options.work_dir {
+        let staging_directory = match &options.work_dir {
             Some(directory) => create_directory(directory.clone())?,
             None => private_directory()?,
         };
-        return Ok((Destination::Bucket(Box::new(bucket)), work));
+        return Ok((Destination::Bucket(Box::new(bucket)), staging_directory));
     }
     if place.is_empty() || place.contains("://") {
         let text = format!("{place:?} is neither a directory nor s3://BUCKET/PREFIX");
@@ -176,8 +176,8 @@ fn private_directory() -> Result<PathBuf, BackupError> {
 }
 
 /// Locks the staging directory, because concurrent processes would overwrite each other's files.
-fn lock(work: &Path) -> Result<File, BackupError> {
-    let path = work.join(LOCK);
+fn lock(staging_directory: &Path) -> Result<File, BackupError> {
+    let path = staging_directory.join(LOCK);
     let opened = File::options()
         .create(true)
         .truncate(false)
@@ -186,7 +186,7 @@ fn lock(work: &Path) -> Result<File, BackupError> {
     let file = opened.map_err(|error| BackupError::file(&path, error))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(fs::TryLockError::WouldBlock) => Err(BackupError::Busy(work.to_owned())),
+        Err(fs::TryLockError::WouldBlock) => Err(BackupError::Busy(staging_directory.to_owned())),
         Err(fs::TryLockError::Error(error)) => Err(BackupError::file(&path, error)),
     }
 }

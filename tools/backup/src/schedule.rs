@@ -33,9 +33,9 @@ pub(crate) fn until_due(
     every: Duration,
     now: OffsetDateTime,
 ) -> Option<Duration> {
-    let passed = Duration::try_from(now - latest?);
+    let elapsed = Duration::try_from(now - latest?);
     // A backup dated in the future comes from a wrong clock, so a new one is due.
-    let delay = every.checked_sub(passed.ok()?)?;
+    let delay = every.checked_sub(elapsed.ok()?)?;
     (!delay.is_zero()).then(|| delay.min(POLL_INTERVAL))
 }
 

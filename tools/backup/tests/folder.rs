@@ -101,17 +101,20 @@ fn backups_follow_the_schedule_and_retention() {
         ..options(directory.path())
     };
     let all = block_on(async {
-        let enough = async {
+        let wait_for_backups = async {
             while count.get() < 4 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
         tokio::select! {
             ended = run(options, fetch) => panic!("{ended:?}"),
-            () = enough => names(directory.path()),
+            () = wait_for_backups => names(directory.path()),
         }
     });
     assert!(all.contains(&"backup-mine.db".to_owned()), "{all:?}");
-    let ours: Vec<&String> = all.iter().filter(|name| name.contains("Z-r")).collect();
-    assert!(ours.len() == 2 && ours[1].ends_with("-r4.db"), "{all:?}");
+    let backups: Vec<&String> = all.iter().filter(|name| name.contains("Z-r")).collect();
+    assert!(
+        backups.len() == 2 && backups[1].ends_with("-r4.db"),
+        "{all:?}"
+    );
 }

@@ -136,46 +136,49 @@ pub fn search(
         .first()
         .copied()
         .unwrap_or(FIRST_RATE);
-    let (mut kept, mut failed): (Option<f64>, Option<f64>) = (None, None);
+    let (mut sustained_rate, mut failed): (Option<f64>, Option<f64>) = (None, None);
     let mut campaign = Campaign {
         limit_p99_us: Some(limit_us),
         ..Campaign::default()
     };
     for _ in 0..MAX_RUNS {
-        let rate = match (kept, failed) {
+        let rate = match (sustained_rate, failed) {
             (None, None) => first,
-            (Some(kept), None) => kept * 2.0,
+            (Some(sustained_rate), None) => sustained_rate * 2.0,
             (None, Some(failed)) => failed / 2.0,
-            (Some(kept), Some(failed)) if failed / kept < SEARCH_PRECISION => break,
-            (Some(kept), Some(failed)) => kept.midpoint(failed),
+            (Some(sustained_rate), Some(failed)) if failed / sustained_rate < SEARCH_PRECISION => {
+                break;
+            }
+            (Some(sustained_rate), Some(failed)) => sustained_rate.midpoint(failed),
         };
         // With fewer requests, the 99th percentile is meaningless.
-        let few = rate * workload.run_options().duration.as_secs_f64() < MIN_REQUESTS;
-        if few && !campaign.runs.is_empty() {
+        let has_too_few_requests =
+            rate * workload.run_options().duration.as_secs_f64() < MIN_REQUESTS;
+        if has_too_few_requests && !campaign.runs.is_empty() {
             break;
         }
         let Some(result) = campaign.try_rate(workload, rate, servers, stop)? else {
             break;
         };
         each(rate, result);
-        let within = sustains(result, rate, limit_us);
-        let over = result.ended_early.is_some() || stop.load(Ordering::Relaxed);
-        if over {
+        let is_within_limit = sustains(result, rate, limit_us);
+        let should_stop = result.ended_early.is_some() || stop.load(Ordering::Relaxed);
+        if should_stop {
             break;
         }
-        if within {
-            kept = Some(rate);
+        if is_within_limit {
+            sustained_rate = Some(rate);
         } else {
             failed = Some(rate);
         }
     }
-    campaign.highest_rate = kept;
+    campaign.highest_rate = sustained_rate;
     Ok(campaign)
 }
 
 /// Whether a run achieved its target rate within the latency limit and without failures.
 fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
-    let within = |operation: &super::result::OperationResult| {
+    let is_within_limit = |operation: &super::result::OperationResult| {
         operation.count == 0 || operation.latency_us.p99 <= limit_us
     };
     let failures: u64 = result
@@ -191,5 +194,5 @@ fn sustains(result: &RunResult, rate: f64, limit_us: f64) -> bool {
     failures == 0
         && result.ended_early.is_none()
         && paced >= rate * MIN_ACHIEVED_SHARE
-        && result.operations.iter().all(within)
+        && result.operations.iter().all(is_within_limit)
 }

@@ -87,13 +87,13 @@ impl Client {
         encode(&mut request);
         let write = |out: &mut Vec<u8>| out.extend_from_slice(&request);
         self.connection.call(method, 0, true, write);
-        let mut status = self.drive(&mut each)?;
+        let mut status = self.receive_response(&mut each)?;
         if let Some(login) = self.target.login.clone().filter(|_| status.refuses_token()) {
             let token = login.renew(&self.target, self.token_number)?;
             self.token_number = token.number;
             self.connection.set_token(Some(token.text));
             self.connection.call(method, 0, true, write);
-            status = self.drive(each)?;
+            status = self.receive_response(each)?;
         }
         if !status.is_ok() {
             return Err(BenchError::Refused {
@@ -156,7 +156,7 @@ impl Client {
         Ok(())
     }
 
-    fn drive(&mut self, mut each: impl FnMut(&[u8])) -> BenchResult<Status> {
+    fn receive_response(&mut self, mut each: impl FnMut(&[u8])) -> BenchResult<Status> {
         let authority = self.endpoint.authority.clone();
         let unreachable =
             |error: String| BenchError::Unreachable(format!("endpoint {authority}: {error}"));

@@ -92,9 +92,9 @@ impl Collector {
     /// Adds a worker's interval.
     pub fn add(&mut self, interval: Interval) {
         self.stall = self.stall.max(interval.stall);
-        for (totals, seen) in self.totals.iter_mut().zip(&interval.latencies) {
-            if let Some(seen) = seen {
-                add(&mut totals.latencies, seen);
+        for (totals, samples) in self.totals.iter_mut().zip(&interval.latencies) {
+            if let Some(samples) = samples {
+                add(&mut totals.latencies, samples);
             }
         }
         for (totals, failures) in self.totals.iter_mut().zip(&interval.failures) {
@@ -135,7 +135,7 @@ impl Collector {
             if totals.latencies.is_empty() {
                 continue;
             }
-            fill(&mut totals.series, intervals as usize, interval);
+            fill_gaps(&mut totals.series, intervals as usize, interval);
             totals.series.truncate(intervals as usize);
             if let Some(point) = totals.series.get_mut((intervals as usize).wrapping_sub(1)) {
                 point.rate *= self.interval as f64 / last.max(1) as f64;
@@ -153,14 +153,15 @@ impl Collector {
         };
         let seconds = self.interval as f64 / SECOND as f64;
         for (operation, totals) in self.totals.iter_mut().enumerate() {
-            let seen = interval.latencies[operation].as_ref();
+            let samples = interval.latencies[operation].as_ref();
             let failures = interval.failures[operation];
-            if seen.is_none() && failures == 0 {
+            if samples.is_none() && failures == 0 {
                 continue;
             }
-            fill(&mut totals.series, index as usize, seconds);
-            let value =
-                |quantile: f64| seen.map_or(0.0, |seen| micros(seen.value_at_quantile(quantile)));
+            fill_gaps(&mut totals.series, index as usize, seconds);
+            let value = |quantile: f64| {
+                samples.map_or(0.0, |samples| micros(samples.value_at_quantile(quantile)))
+            };
             let point = Point {
                 second: index as f64 * seconds,
                 rate: interval.in_time[operation] as f64 / seconds,
@@ -179,10 +180,10 @@ impl Collector {
                     settled.failures += point.failures;
                 }
             }
-            if let Some(seen) = seen.filter(|_| self.keep_log) {
+            if let Some(samples) = samples.filter(|_| self.keep_log) {
                 let mut bytes = Vec::new();
                 if V2DeflateSerializer::new()
-                    .serialize(seen, &mut bytes)
+                    .serialize(samples, &mut bytes)
                     .is_ok()
                 {
                     totals.log.push((index, bytes));
@@ -198,8 +199,8 @@ impl Collector {
         let intervals = (SECOND / self.interval).max(1);
         let newest = self.open.last_key_value().map_or(0, |(index, _)| *index);
         for (_, interval) in self.open.range(newest.saturating_sub(intervals)..newest) {
-            for seen in interval.latencies.iter().flatten() {
-                add(&mut recent, seen);
+            for samples in interval.latencies.iter().flatten() {
+                add(&mut recent, samples);
             }
         }
         let covered = intervals.min(newest.max(1)) as f64 * self.interval as f64 / SECOND as f64;
@@ -235,7 +236,7 @@ fn merge(into: &mut Interval, from: Interval) {
 
 /// Adds zero points for empty intervals up to `index`, so that a chart drops to zero during a stall instead of interpolating across
 /// it.
-fn fill(series: &mut Vec<Point>, index: usize, seconds: f64) {
+fn fill_gaps(series: &mut Vec<Point>, index: usize, seconds: f64) {
     for empty in series.len()..index {
         series.push(Point {
             second: empty as f64 * seconds,
@@ -259,11 +260,11 @@ mod tests {
     use crate::meter::record;
 
     fn interval(index: u64, completions: u64) -> Interval {
-        let mut seen = histogram();
-        (0..completions).for_each(|_| record(&mut seen, 1_000));
+        let mut samples = histogram();
+        (0..completions).for_each(|_| record(&mut samples, 1_000));
         Interval {
             index,
-            latencies: vec![(completions > 0).then_some(seen)],
+            latencies: vec![(completions > 0).then_some(samples)],
             in_time: vec![completions],
             failures: vec![0],
             lateness: None,
@@ -299,8 +300,8 @@ mod tests {
     fn the_last_interval_is_scaled_to_its_length() {
         let half = SECOND / 10 + SECOND / 20;
         assert_eq!(rates(&[(0, 10), (1, 5)], half), [100.0, 100.0]);
-        let sliver = SECOND / 10 + SECOND / 1000;
-        assert_eq!(rates(&[(0, 10), (1, 1)], sliver), [100.0]);
+        let short_last_interval = SECOND / 10 + SECOND / 1000;
+        assert_eq!(rates(&[(0, 10), (1, 1)], short_last_interval), [100.0]);
         assert_eq!(rates(&[(0, 1)], SECOND / 1000), [1000.0]);
     }
 

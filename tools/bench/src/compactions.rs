@@ -10,7 +10,7 @@ use super::servers::Servers;
 
 /// The outcome of a run's compactions.
 #[derive(Debug, Default)]
-pub(super) struct Compacted {
+pub(super) struct CompactionStats {
     /// Number of successful compactions.
     pub(super) done: u64,
     /// Error messages of the failed ones.
@@ -23,10 +23,10 @@ pub(super) fn compact_during(
     servers: &Servers,
     interval: Option<Duration>,
     load: impl FnOnce(),
-) -> Compacted {
+) -> CompactionStats {
     let Some(interval) = interval else {
         load();
-        return Compacted::default();
+        return CompactionStats::default();
     };
     let (load_runs, load_ends) = channel::<()>();
     std::thread::scope(|scope| {
@@ -38,8 +38,8 @@ pub(super) fn compact_during(
 }
 
 /// Compacts every `interval` until the sender of `end` is dropped.
-fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> Compacted {
-    let mut compacted = Compacted::default();
+fn compact_until(servers: &Servers, interval: Duration, end: &Receiver<()>) -> CompactionStats {
+    let mut compacted = CompactionStats::default();
     let mut due = Instant::now() + interval / 2;
     loop {
         let wait = due.saturating_duration_since(Instant::now());

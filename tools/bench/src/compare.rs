@@ -141,25 +141,25 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
     let Some((first, _)) = rounds.first() else {
         return Vec::new();
     };
-    let mut picks: Vec<(String, FigureExtractor)> = Vec::new();
+    let mut extractors: Vec<(String, FigureExtractor)> = Vec::new();
     for (index, operation) in first.operations.iter().enumerate() {
-        let mut of = |what: &str, pick: fn(&super::result::OperationResult) -> f64| {
-            let pick = move |result: &RunResult| {
+        let mut add_figure = |what: &str, extract: fn(&super::result::OperationResult) -> f64| {
+            let extract = move |result: &RunResult| {
                 let operation = result.operations.get(index)?;
-                (operation.count > 0).then(|| pick(operation))
+                (operation.count > 0).then(|| extract(operation))
             };
-            picks.push((format!("{} {what}", operation.name), Box::new(pick)));
+            extractors.push((format!("{} {what}", operation.name), Box::new(extract)));
         };
-        of("per second", |operation| operation.rate);
-        of("p50 us", |operation| operation.latency_us.p50);
-        of("p99 us", |operation| operation.latency_us.p99);
-        of("p99.9 us", |operation| operation.latency_us.p999);
+        add_figure("per second", |operation| operation.rate);
+        add_figure("p50 us", |operation| operation.latency_us.p50);
+        add_figure("p99 us", |operation| operation.latency_us.p99);
+        add_figure("p99.9 us", |operation| operation.latency_us.p999);
     }
-    picks.push((
+    extractors.push((
         "server CPU us per request".into(),
         Box::new(RunResult::server_cpu_us),
     ));
-    picks.push((
+    extractors.push((
         "server RSS MB".into(),
         Box::new(|result| {
             let sum: u64 = result
@@ -170,24 +170,24 @@ pub fn figures_of(rounds: &[(RunResult, RunResult)]) -> Vec<Figure> {
             (sum > 0).then_some(sum as f64 / 1e6)
         }),
     ));
-    picks.push((
+    extractors.push((
         "generator CPU us per request".into(),
         Box::new(|result| Some(result.generator.cpu_us_per_request)),
     ));
-    picks
+    extractors
         .into_iter()
-        .filter_map(|(name, pick)| figure(name, &pick, rounds))
+        .filter_map(|(name, extract)| figure(name, &extract, rounds))
         .collect()
 }
 
 fn figure(
     name: String,
-    pick: &FigureExtractor,
+    extract: &FigureExtractor,
     rounds: &[(RunResult, RunResult)],
 ) -> Option<Figure> {
     let pairs: Vec<(f64, f64)> = rounds
         .iter()
-        .filter_map(|(a, b)| Some((pick(a)?, pick(b)?)))
+        .filter_map(|(a, b)| Some((extract(a)?, extract(b)?)))
         .collect();
     let ratios: Vec<f64> = pairs
         .iter()

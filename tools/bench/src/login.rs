@@ -154,12 +154,12 @@ impl Login {
     /// Tries each endpoint in turn until one returns a token.
     fn authenticate(&self, target: &Target) -> BenchResult<String> {
         // Send no token, because the server rejects an invalid token even on an Authenticate request.
-        let mut plain = target.clone();
-        plain.login = None;
+        let mut anonymous_target = target.clone();
+        anonymous_target.login = None;
         let mut last = BenchError::Unreachable("no endpoint".into());
-        for endpoint in &plain.endpoints {
+        for endpoint in &anonymous_target.endpoints {
             let timeout = target.dial_timeout;
-            let result = Client::connect(&plain, endpoint, timeout)
+            let result = Client::connect(&anonymous_target, endpoint, timeout)
                 .and_then(|mut client| client.authenticate(&self.name, &self.password));
             match result {
                 Err(error) if is_retryable(&error) => last = error,

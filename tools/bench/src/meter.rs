@@ -61,7 +61,7 @@ pub struct Interval {
     pub lateness: Option<Histogram<u64>>,
     /// The longest gap between two completions, among the gaps that ended in this interval.
     pub stall: Nanos,
-    /// The longest such gap for each operation.
+    /// Like `stall`, but measured separately for each operation.
     pub silences: Vec<Nanos>,
 }
 
@@ -104,7 +104,7 @@ pub struct Meter {
     schedule: Schedule,
     current: Interval,
     interval_end: Nanos,
-    /// `None` if gaps between completions are not stalls, as for watchers.
+    /// Time of the last completion. `None` disables stall tracking, for example for watchers.
     last_completion: Option<Nanos>,
     /// The last completion of each operation. `None` until the first, because an operation may belong to other workers.
     last_completions: Vec<Option<Nanos>>,
@@ -156,8 +156,8 @@ impl Meter {
             self.current.stall = self.current.stall.max(gap);
             let last = self.last_completions[operation].replace(now);
             let gap = now.saturating_sub(last.unwrap_or(self.schedule.measure));
-            let silence = &mut self.current.silences[operation];
-            *silence = gap.max(*silence);
+            let longest_gap = &mut self.current.silences[operation];
+            *longest_gap = gap.max(*longest_gap);
         }
         self.current.in_time[operation] += u64::from(now < self.schedule.end);
         let slot = self.current.latencies[operation].get_or_insert_with(histogram);
@@ -173,10 +173,18 @@ impl Meter {
             self.advance(now);
         }
         self.current.failures[operation] += 1;
-        let known = self.errors.contains_key(text) || self.errors.len() < MAX_DISTINCT_ERRORS;
+        let has_own_counter =
+            self.errors.contains_key(text) || self.errors.len() < MAX_DISTINCT_ERRORS;
         *self
             .errors
-            .entry(if known { text } else { "other errors" }.to_owned())
+            .entry(
+                if has_own_counter {
+                    text
+                } else {
+                    "other errors"
+                }
+                .to_owned(),
+            )
             .or_default() += 1;
     }
 
@@ -201,9 +209,9 @@ impl Meter {
         if let Some(last) = self.last_completion {
             self.current.stall = self.current.stall.max(until.saturating_sub(last));
         }
-        for (silence, last) in self.current.silences.iter_mut().zip(&self.last_completions) {
+        for (longest_gap, last) in self.current.silences.iter_mut().zip(&self.last_completions) {
             let gap = last.map_or(0, |last| until.saturating_sub(last));
-            *silence = gap.max(*silence);
+            *longest_gap = gap.max(*longest_gap);
         }
         self.send_current(0);
         self.errors

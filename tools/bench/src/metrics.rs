@@ -52,11 +52,14 @@ fn parse(body: &str) -> Metrics {
             continue;
         };
         let name = name.split('{').next().unwrap_or(name);
-        let wanted = ["etcd_", "reeve_", "process_"]
+        let has_known_prefix = ["etcd_", "reeve_", "process_"]
             .iter()
             .any(|prefix| name.starts_with(prefix));
-        if let (true, false, Ok(value)) = (wanted, name.ends_with("_bucket"), value.parse::<f64>())
-        {
+        if let (true, false, Ok(value)) = (
+            has_known_prefix,
+            name.ends_with("_bucket"),
+            value.parse::<f64>(),
+        ) {
             *metrics.entry(name.to_owned()).or_default() += value;
         }
     }

@@ -134,11 +134,11 @@ impl MixFile {
                 entry.action,
                 Action::Put | Action::Insert | Action::TxnPut { .. } | Action::LeaseGrant { .. }
             );
-            let known = mix
+            let is_listed = mix
                 .to_load
                 .iter()
                 .any(|(space, _)| Arc::ptr_eq(space, &entry.keys));
-            if needs_keys && !known {
+            if needs_keys && !is_listed {
                 mix.to_load
                     .push((Arc::clone(&entry.keys), Arc::clone(&entry.values)));
             }
@@ -227,8 +227,8 @@ impl Builder<'_> {
             .clone()
             .unwrap_or_else(|| self.data.key_prefix.clone());
         let count = from.key_space_size.unwrap_or(self.data.key_space_size);
-        if let Some(known) = self.spaces.get(&(prefix.clone(), count)) {
-            return Ok(Arc::clone(known));
+        if let Some(space) = self.spaces.get(&(prefix.clone(), count)) {
+            return Ok(Arc::clone(space));
         }
         let sizes = match &from.key_size {
             Some(text) => text.parse().map_err(BenchError::Options)?,

@@ -4,7 +4,7 @@ use super::process::ProcessSample;
 use super::result::ServerCost;
 
 /// The samples of one process.
-struct Observed {
+struct ObservedProcess {
     pid: u32,
     command: String,
     before: Option<ProcessSample>,
@@ -14,12 +14,12 @@ struct Observed {
 }
 
 /// The sampled processes. A process that exits keeps its last sample.
-pub(super) struct ObservedServers(Vec<Observed>);
+pub(super) struct ObservedServers(Vec<ObservedProcess>);
 
 impl ObservedServers {
     /// Starts sampling `processes`, given as process IDs and command names.
     pub(super) fn new(processes: &[(u32, String)]) -> Self {
-        let observed = processes.iter().map(|(pid, command)| Observed {
+        let observed = processes.iter().map(|(pid, command)| ObservedProcess {
             pid: *pid,
             command: command.clone(),
             before: None,
@@ -52,18 +52,18 @@ impl ObservedServers {
     }
 }
 
-impl Observed {
+impl ObservedProcess {
     fn cost(&self, completed: u64) -> Option<ServerCost> {
         let (before, latest) = (self.before?, self.latest?);
         let cpu_seconds = (latest.cpu_seconds - before.cpu_seconds).max(0.0);
         // If the process exited, it did not serve all requests, so its CPU time per request is unknown.
-        let divided = if self.ended { 0 } else { completed };
+        let requests_served = if self.ended { 0 } else { completed };
         Some(ServerCost {
             pid: self.pid,
             command: self.command.clone(),
             ended: self.ended,
             cpu_seconds,
-            cpu_us_per_request: per_request(cpu_seconds, divided),
+            cpu_us_per_request: per_request(cpu_seconds, requests_served),
             rss_bytes: latest.rss_bytes,
             rss_peak_bytes: self.rss_peak_bytes,
             written_bytes: latest.written_bytes.saturating_sub(before.written_bytes),

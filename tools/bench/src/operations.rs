@@ -48,9 +48,9 @@ enum Activity {
     Idle,
     Busy,
     /// Waiting for its connection to come back up.
-    Parked,
+    AwaitingConnection,
     /// Its auth token was rejected. The request is retried after the next login.
-    Postponed,
+    AwaitingLogin,
 }
 
 #[derive(Clone, Copy)]
@@ -78,12 +78,12 @@ pub struct OperationDriver<S> {
     postponed: usize,
     retried: u64,
     /// The number of open-loop responses that arrived too late to be recorded.
-    too_late: u64,
+    late_responses: u64,
     /// The session's counters at the start of the measurement, subtracted from the final ones.
     warm_up_counters: Option<Vec<(String, u64)>>,
     /// Successes and failures of each operation.
     outcomes: Vec<(u64, u64)>,
-    next_scan: Nanos,
+    next_timeout_check: Nanos,
     down_since: Option<Nanos>,
     last_reason: String,
     failure: Option<String>,
@@ -109,10 +109,10 @@ impl<S: Session> OperationDriver<S> {
             in_flight: 0,
             postponed: 0,
             retried: 0,
-            too_late: 0,
+            late_responses: 0,
             warm_up_counters: None,
             outcomes: vec![(0, 0); load.operations],
-            next_scan: 0,
+            next_timeout_check: 0,
             down_since: None,
             last_reason: String::new(),
             failure: None,
@@ -138,7 +138,7 @@ impl<S: Session> OperationDriver<S> {
     fn begin(&mut self, pool: &mut ConnectionPool, client: u32, since: Nanos, now: Nanos) {
         let connection = self.connection_of(client);
         if !pool.usable(connection) {
-            self.clients[client as usize].activity = Activity::Parked;
+            self.clients[client as usize].activity = Activity::AwaitingConnection;
             if self.load.arrivals.is_some() {
                 self.overdue.push_front(since);
             }
@@ -191,7 +191,7 @@ impl<S: Session> OperationDriver<S> {
         self.retried += 1;
         self.postponed += 1;
         let slot = &mut self.clients[client as usize];
-        slot.activity = Activity::Postponed;
+        slot.activity = Activity::AwaitingLogin;
         if let Some(left) = self.load.total.as_mut().filter(|_| slot.counted) {
             *left += 1;
         }
@@ -217,8 +217,8 @@ impl<S: Session> OperationDriver<S> {
         for client in (connection as u32..self.clients.len() as u32).step_by(self.connection_count)
         {
             match self.clients[client as usize].activity {
-                Activity::Parked => self.continue_client(pool, client, now),
-                Activity::Postponed if pool.usable(connection) => {
+                Activity::AwaitingConnection => self.continue_client(pool, client, now),
+                Activity::AwaitingLogin if pool.usable(connection) => {
                     self.retry_operation(pool, client, now)
                 }
                 _ => {}
@@ -276,7 +276,7 @@ impl<S: Session> OperationDriver<S> {
 
     /// Fails timed-out requests, and ends the run if every connection has been down for too long.
     fn check_timeouts(&mut self, pool: &mut ConnectionPool, now: Nanos) {
-        self.next_scan = now + TIMEOUT_CHECK_INTERVAL;
+        self.next_timeout_check = now + TIMEOUT_CHECK_INTERVAL;
         for client in 0..self.clients.len() as u32 {
             let Client { activity, sent, .. } = self.clients[client as usize];
             if activity == Activity::Busy && now.saturating_sub(sent) > self.load.timeout {
@@ -332,7 +332,7 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// All counters since the start of the run, including the warm-up.
-    fn counted_so_far(&self) -> Vec<(String, u64)> {
+    fn total_counters(&self) -> Vec<(String, u64)> {
         let mut counters = self.session.counters();
         let text = "requests retried after re-authentication";
         counters.push((text.to_owned(), self.retried));
@@ -349,7 +349,7 @@ impl<S: Session> OperationDriver<S> {
     }
 
     /// Whether an open loop has consumed all its arrivals. If the load generator was suspended, some remain after the end.
-    fn has_all_arrived(&self, end: Nanos) -> bool {
+    fn has_consumed_arrivals(&self, end: Nanos) -> bool {
         let arrivals = self.load.arrivals.as_ref();
         arrivals.is_none_or(|arrivals| arrivals.peek() >= end)
     }
@@ -377,7 +377,7 @@ impl<S: Session> OperationDriver<S> {
             Some(left) => left == 0 && self.in_flight == 0,
             None => {
                 now >= schedule.end
-                    && self.has_all_arrived(schedule.end)
+                    && self.has_consumed_arrivals(schedule.end)
                     && self.in_flight == 0
                     && self.unsent() == 0
             }
@@ -450,7 +450,7 @@ impl<S: Session> Driver for OperationDriver<S> {
             self.outcomes[operation as usize].0 += 1;
             if let Some(meter) = &mut self.meter {
                 let is_open = self.load.arrivals.is_some();
-                self.too_late += u64::from(is_open && now >= meter.schedule().accept_until);
+                self.late_responses += u64::from(is_open && now >= meter.schedule().accept_until);
                 meter.completed(operation as usize, since, now);
             }
         } else {
@@ -491,7 +491,7 @@ impl<S: Session> Driver for OperationDriver<S> {
         if let Some(arrivals) = &mut self.load.arrivals {
             arrivals.start(schedule.start);
         }
-        self.next_scan = schedule.start + TIMEOUT_CHECK_INTERVAL;
+        self.next_timeout_check = schedule.start + TIMEOUT_CHECK_INTERVAL;
     }
 
     fn turn(&mut self, pool: &mut ConnectionPool, now: Nanos) -> Turn {
@@ -510,10 +510,10 @@ impl<S: Session> Driver for OperationDriver<S> {
             }
         }
         if self.warm_up_counters.is_none() && now >= schedule.measure {
-            self.warm_up_counters = Some(self.counted_so_far());
+            self.warm_up_counters = Some(self.total_counters());
         }
         let next_arrival = self.send_due(pool, now);
-        if now >= self.next_scan {
+        if now >= self.next_timeout_check {
             self.check_timeouts(pool, now);
         }
         let end = if now < schedule.end {
@@ -521,11 +521,11 @@ impl<S: Session> Driver for OperationDriver<S> {
         } else {
             Nanos::MAX
         };
-        Turn::Until(self.next_scan.min(next_arrival).min(end))
+        Turn::Until(self.next_timeout_check.min(next_arrival).min(end))
     }
 
     fn finish(&mut self, now: Nanos) -> Finish {
-        let mut counters = self.counted_so_far();
+        let mut counters = self.total_counters();
         for (name, before) in self.warm_up_counters.take().unwrap_or_default() {
             if let Some((_, count)) = counters.iter_mut().find(|(known, _)| *known == name) {
                 *count -= before;
@@ -533,7 +533,8 @@ impl<S: Session> Driver for OperationDriver<S> {
         }
         counters.retain(|(_, count)| *count > 0);
         let unanswered = self.in_flight as u64 * u64::from(self.load.arrivals.is_some());
-        let unsent = self.unsent() as u64 + unanswered + self.too_late + self.drain_arrivals(now);
+        let unsent =
+            self.unsent() as u64 + unanswered + self.late_responses + self.drain_arrivals(now);
         if unsent > 0 {
             counters.push((
                 "requests that were due but had no response when the run ended".into(),

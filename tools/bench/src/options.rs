@@ -259,7 +259,7 @@ pub struct RunOptions {
     /// Total number of connections
     #[arg(long, default_value_t = 1)]
     pub conns: usize,
-    /// Total number of clients, each with one request in flight [default: 1 per connection, or 256 per connection in an open loop]
+    /// Total number of clients, each with one request in flight [default: 1 per connection, or 256 per connection with --rate]
     #[arg(long)]
     pub clients: Option<usize>,
     /// Load generator threads [default: one per four processors]
@@ -348,7 +348,7 @@ pub struct DataOptions {
     /// Key size: 32, 16..64, or weighted as 16:50,64:50
     #[arg(long, default_value = "32")]
     pub key_size: Sizes,
-    /// Value size: 256, 64..1024, 64:50,1024:50 (weighted), or exp:1024
+    /// Value size in bytes: N; MIN..MAX; SIZE:WEIGHT,...; or exp:MEAN for an exponential distribution
     #[arg(long, default_value = "256")]
     pub val_size: Sizes,
     /// Number of keys

@@ -115,7 +115,7 @@ impl ConnectionPool {
         tag: u32,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.touch(connection).call(method, tag, true, encode);
+        self.mark_dirty(connection).call(method, tag, true, encode);
     }
 
     /// Starts a streaming call with its first message.
@@ -126,7 +126,7 @@ impl ConnectionPool {
         tag: u32,
         encode: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.touch(connection).call(method, tag, false, encode);
+        self.mark_dirty(connection).call(method, tag, false, encode);
     }
 
     /// Sends another message on a streaming call. Returns false if the call has ended.
@@ -136,12 +136,12 @@ impl ConnectionPool {
         tag: u32,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> bool {
-        self.touch(connection).send(tag, false, encode)
+        self.mark_dirty(connection).send(tag, false, encode)
     }
 
     /// Cancels a call. It produces no further events.
     pub fn cancel(&mut self, connection: ConnectionId, tag: u32) {
-        self.touch(connection).cancel(tag);
+        self.mark_dirty(connection).cancel(tag);
     }
 
     /// Starts connecting a connection that is down.
@@ -168,7 +168,7 @@ impl ConnectionPool {
         self.connections[connection].close();
     }
 
-    fn touch(&mut self, connection: ConnectionId) -> &mut Connection {
+    fn mark_dirty(&mut self, connection: ConnectionId) -> &mut Connection {
         let slot = &mut self.connections[connection];
         if !slot.dirty {
             slot.dirty = true;

@@ -71,16 +71,16 @@ impl ProcessSample {
         let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
         Some(Self {
             cpu_seconds: (ticks(11)? + ticks(12)?) / per_second,
-            rss_bytes: labelled(&status, "VmRSS:") * 1024,
-            anonymous_bytes: labelled(&status, "RssAnon:") * 1024,
-            rss_peak_bytes: labelled(&status, "VmHWM:") * 1024,
-            written_bytes: labelled(&io, "write_bytes:"),
-            read_bytes: labelled(&io, "read_bytes:"),
+            rss_bytes: number_after_label(&status, "VmRSS:") * 1024,
+            anonymous_bytes: number_after_label(&status, "RssAnon:") * 1024,
+            rss_peak_bytes: number_after_label(&status, "VmHWM:") * 1024,
+            written_bytes: number_after_label(&io, "write_bytes:"),
+            read_bytes: number_after_label(&io, "read_bytes:"),
         })
     }
 }
 
-fn labelled(text: &str, label: &str) -> u64 {
+fn number_after_label(text: &str, label: &str) -> u64 {
     text.lines()
         .find_map(|line| line.strip_prefix(label))
         .and_then(|rest| rest.split_ascii_whitespace().next())

@@ -89,10 +89,10 @@ fn measure(workload: &Workload, stop: &Arc<AtomicBool>) -> BenchResult<()> {
     }
     check_output(options)?;
     let servers = prepare(workload, stop)?;
-    let each = |rate: f64, result: &RunResult| printer::line(table::step(rate, result));
+    let print_step = |rate: f64, result: &RunResult| printer::line(table::step(rate, result));
     let campaign = match options.search_p99 {
-        Some(limit) => search(workload, limit, &servers, stop, each)?,
-        None if rates.len() > 1 => stepped(workload, rates, &servers, stop, each)?,
+        Some(limit) => search(workload, limit, &servers, stop, print_step)?,
+        None if rates.len() > 1 => stepped(workload, rates, &servers, stop, print_step)?,
         None => {
             let outcome = once(workload, &servers, stop)?;
             printer::line(table::run(&outcome.result));

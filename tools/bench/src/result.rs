@@ -272,13 +272,13 @@ impl RunResult {
     /// Formats the longest gap between responses, overall and, if there are several operations, for each one.
     #[must_use]
     pub fn longest_response_gaps(&self) -> String {
-        let answered = self.operations.iter().filter(|one| one.count > 0);
-        let each: Vec<String> = answered
+        let completed_operations = self.operations.iter().filter(|one| one.count > 0);
+        let gaps: Vec<String> = completed_operations
             .map(|one| format!("{} {:.1} ms", one.name, one.longest_silence_ms))
             .collect();
-        match each.len() {
+        match gaps.len() {
             0 | 1 => format!("{:.1} ms", self.longest_stall_ms),
-            _ => format!("{:.1} ms ({})", self.longest_stall_ms, each.join(", ")),
+            _ => format!("{:.1} ms ({})", self.longest_stall_ms, gaps.join(", ")),
         }
     }
 
@@ -290,7 +290,8 @@ impl RunResult {
             .iter()
             .map(|server| server.cpu_us_per_request)
             .sum();
-        let known = !self.servers.is_empty() && self.servers.iter().all(|server| !server.ended);
-        known.then_some(sum)
+        let is_measured =
+            !self.servers.is_empty() && self.servers.iter().all(|server| !server.ended);
+        is_measured.then_some(sum)
     }
 }

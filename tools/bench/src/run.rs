@@ -11,7 +11,7 @@ use hdrhistogram::Histogram;
 
 use super::clock::{Nanos, SECOND, nanos, now};
 use super::collector::Collector;
-use super::compactions::{Compacted, compact_during};
+use super::compactions::{CompactionStats, compact_during};
 use super::environment::Environment;
 use super::error::{BenchError, BenchResult};
 use super::meter::{Report, Schedule};
@@ -187,19 +187,19 @@ fn schedule(run: &RunOptions) -> Schedule {
     } else {
         end
     };
-    let long = run.total.is_none() && run.duration > Duration::from_secs(120);
+    let is_long_run = run.total.is_none() && run.duration > Duration::from_secs(120);
     Schedule {
         start,
         measure,
         end,
         accept_until,
-        interval: if long { SECOND } else { SECOND / 10 },
+        interval: if is_long_run { SECOND } else { SECOND / 10 },
     }
 }
 
 fn operations(plan: &Plan, collector: &Collector, seconds: f64) -> Vec<OperationResult> {
-    let named = plan.operations.iter().zip(&collector.totals);
-    named
+    let named_totals = plan.operations.iter().zip(&collector.totals);
+    named_totals
         .map(|(name, totals)| OperationResult {
             name: name.clone(),
             count: totals.latencies.len(),
@@ -257,8 +257,8 @@ impl Progress {
         }
     }
 
-    fn record_compactions(&mut self, compacted: Compacted) {
-        let Compacted { done, failures } = compacted;
+    fn record_compactions(&mut self, compacted: CompactionStats) {
+        let CompactionStats { done, failures } = compacted;
         let failed = failures.len() as u64;
         let counts = [("compactions", done), ("compactions that failed", failed)];
         for (name, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
@@ -363,10 +363,10 @@ impl WorkerPool {
         }
         drop(ready_sender);
         for _ in 0..pool.handles.len() {
-            let set_up = ready.recv().map_err(|_| {
+            let setup_result = ready.recv().map_err(|_| {
                 BenchError::Unreachable("a worker stopped before it was ready".into())
             })?;
-            set_up?;
+            setup_result?;
         }
         Ok(pool)
     }
@@ -431,9 +431,9 @@ fn spawn(
 ) -> JoinHandle<()> {
     std::thread::spawn(move || {
         let stopped = || context.stop.load(Ordering::Relaxed);
-        let set_up = worker.prepare(deadline, &stopped);
-        let usable = set_up.is_ok();
-        let _ = ready.send(set_up);
+        let setup_result = worker.prepare(deadline, &stopped);
+        let usable = setup_result.is_ok();
+        let _ = ready.send(setup_result);
         let Ok(schedule) = start.recv() else { return };
         if !usable {
             return;

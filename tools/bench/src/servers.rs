@@ -107,13 +107,13 @@ fn statuses(target: &Target, timeout: Duration) -> BenchResult<Vec<ServerStatus>
     let mut statuses: Vec<ServerStatus> = Vec::new();
     for endpoint in &target.endpoints {
         let status = status(target, endpoint, timeout)?;
-        let known = statuses.iter().position(|other| other.cluster != 0);
-        if let Some(known) = known.filter(|_| status.cluster != 0)
-            && statuses[known].cluster != status.cluster
+        let first_with_id = statuses.iter().position(|other| other.cluster != 0);
+        if let Some(first_with_id) = first_with_id.filter(|_| status.cluster != 0)
+            && statuses[first_with_id].cluster != status.cluster
         {
             return Err(BenchError::Options(format!(
                 "endpoints {} and {} belong to different clusters",
-                target.endpoints[known].authority, endpoint.authority
+                target.endpoints[first_with_id].authority, endpoint.authority
             )));
         }
         statuses.push(status);

@@ -28,7 +28,7 @@ pub struct StormDriver {
     sender: Sender<Report>,
     meter: Option<Meter>,
     /// When each client may connect again; `None` while it is connected or connecting.
-    free_at: Vec<Option<Nanos>>,
+    reconnect_at: Vec<Option<Nanos>>,
     /// The key to read.
     key: Vec<u8>,
     succeeded: u64,
@@ -60,7 +60,7 @@ impl StormDriver {
             stop,
             sender,
             meter: None,
-            free_at: vec![Some(0); clients],
+            reconnect_at: vec![Some(0); clients],
             key,
             succeeded: 0,
             failed: 0,
@@ -119,10 +119,10 @@ impl Driver for StormDriver {
                     *left = left.saturating_sub(1);
                 }
             }
-            self.free_at[connection] = Some(now);
+            self.reconnect_at[connection] = Some(now);
         } else {
             self.count_failure(Self::FIRST_RESPONSE, &status.to_string(), now);
-            self.free_at[connection] = Some(now + RETRY_DELAY);
+            self.reconnect_at[connection] = Some(now + RETRY_DELAY);
         }
         pool.close(connection);
     }
@@ -136,7 +136,7 @@ impl Driver for StormDriver {
         now: Nanos,
     ) {
         self.count_failure(Self::CONNECT, reason, now);
-        self.free_at[connection] = Some(now + RETRY_DELAY);
+        self.reconnect_at[connection] = Some(now + RETRY_DELAY);
     }
 
     fn prepared(&self, _: &ConnectionPool) -> bool {
@@ -152,13 +152,13 @@ impl Driver for StormDriver {
             return Turn::Done;
         };
         meter.tick(now);
-        let over = now >= meter.schedule().end || self.total == Some(0);
-        if over || self.failure.is_some() || self.stop.load(Ordering::Relaxed) {
+        let is_over = now >= meter.schedule().end || self.total == Some(0);
+        if is_over || self.failure.is_some() || self.stop.load(Ordering::Relaxed) {
             return Turn::Done;
         }
-        for connection in 0..self.free_at.len() {
-            if self.free_at[connection].is_some_and(|at| now >= at) {
-                self.free_at[connection] = None;
+        for connection in 0..self.reconnect_at.len() {
+            if self.reconnect_at[connection].is_some_and(|at| now >= at) {
+                self.reconnect_at[connection] = None;
                 if let Err(error) = pool.open(connection, now) {
                     self.failure = Some(error.to_string());
                 }

@@ -83,7 +83,7 @@ impl WatchDriver {
         }
     }
 
-    fn wanted_per_connection(&self) -> usize {
+    fn watchers_per_connection(&self) -> usize {
         self.plan.streams * self.plan.watchers
     }
 
@@ -191,7 +191,7 @@ impl Driver for WatchDriver {
     }
 
     fn prepared(&self, _: &ConnectionPool) -> bool {
-        let wanted = self.wanted_per_connection();
+        let wanted = self.watchers_per_connection();
         self.failure.is_some() || self.created.iter().all(|&created| created >= wanted)
     }
 

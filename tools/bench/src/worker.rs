@@ -473,12 +473,13 @@ impl<D: Driver> Worker<D> {
     fn log_in_again(&mut self, at: Nanos) {
         let pool = &mut self.pool;
         let token_since = pool.token_since;
-        let fresh = token_since > 0 && at < token_since + LOGIN_PAUSE && !pool.token_works;
+        let is_token_unproven =
+            token_since > 0 && at < token_since + LOGIN_PAUSE && !pool.token_works;
         if let Some(login) = pool
             .target
             .login
             .as_ref()
-            .filter(|_| !pool.logging_in && !fresh)
+            .filter(|_| !pool.logging_in && !is_token_unproven)
         {
             pool.logging_in = true;
             login.begin_renewal(&pool.target, pool.token_number);

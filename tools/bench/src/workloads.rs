@@ -15,7 +15,7 @@ use super::storm::StormDriver;
 use super::watchers::{QUIET_PERIOD, WatchPlan};
 
 /// How long to wait for a lease's expiry beyond its TTL, in seconds.
-const EXPIRY_SLACK: Nanos = 5;
+const EXPIRY_SLACK_SECONDS: Nanos = 5;
 
 impl Plan {
     /// A workload of one operation.
@@ -161,15 +161,15 @@ impl Plan {
             mix.to_load.clear();
         }
         if lag > 0 {
-            let wanted = revision()? - lag;
-            if wanted < 1 {
+            let read_revision = revision()? - lag;
+            if read_revision < 1 {
                 return Err(BenchError::Options(format!(
                     "--revision-lag {lag}: the store has fewer revisions than that"
                 )));
             }
             mix.entries
                 .iter_mut()
-                .for_each(|entry| entry.read.revision = wanted);
+                .for_each(|entry| entry.read.revision = read_revision);
         }
         let name = if matches!(workload, Workload::Range { .. }) {
             "range"
@@ -271,7 +271,7 @@ impl Plan {
             watchers: 1,
             intervals,
             expiries: true,
-            quiet: (ttl.max(0) as Nanos + EXPIRY_SLACK) * SECOND,
+            quiet: (ttl.max(0) as Nanos + EXPIRY_SLACK_SECONDS) * SECOND,
         };
         plan.groups.push(watch_group(watch, 1));
         Ok(plan)

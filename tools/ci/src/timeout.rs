@@ -10,7 +10,7 @@
 const MARKER: &str = "timed out";
 
 /// Functions of the test harness that return `false` on timeout.
-const WAITS: [&str; 4] = [
+const WAIT_FUNCTIONS: [&str; 4] = [
     ".wait_until_ready()",
     ".await_writes(",
     ".await_lines(",
@@ -31,7 +31,7 @@ const TIMEOUT_ERRORS: [&str; 6] = [
 const SUCCESS_CHECKS: [&str; 4] = [".success()", ".is_ok()", ".code,Some(0)", ".code(),Some(0)"];
 
 /// Messages of panics that only propagate the panic of another thread or task.
-const PROPAGATED: [&str; 3] = [
+const PROPAGATED_PANICS: [&str; 3] = [
     ": Any { .. }",
     "a scoped thread panicked",
     "JoinError::Panic(",
@@ -54,7 +54,7 @@ pub(crate) fn is_timeout(output: &str, source: &dyn Fn(&str) -> Option<String>) 
         // Use only the first line of the message. The other lines hold compared values and server logs, which may mention any
         // error.
         let message = lines.next().unwrap_or_default();
-        if PROPAGATED.iter().any(|text| message.contains(text)) {
+        if PROPAGATED_PANICS.iter().any(|text| message.contains(text)) {
             continue;
         }
         if !code_at(location, source).is_some_and(|code| is_timeout_panic(&code, message)) {
@@ -90,11 +90,12 @@ fn is_timeout_panic(code: &str, message: &str) -> bool {
 }
 
 fn is_wait(condition: &str) -> bool {
-    let outline = outside_brackets(condition);
-    let is_deadline = outline.contains("Instant::now()<") || outline.contains(".elapsed()<");
+    let top_level_code = outside_brackets(condition);
+    let is_deadline =
+        top_level_code.contains("Instant::now()<") || top_level_code.contains(".elapsed()<");
     // `Child::wait` takes no argument and has no deadline.
     let calls = |name: &&str| condition.contains(*name) && !condition.contains(".wait()");
-    is_deadline || WAITS.iter().any(calls)
+    is_deadline || WAIT_FUNCTIONS.iter().any(calls)
 }
 
 /// The source from `FILE:LINE:COLUMN:` on, without whitespace.
@@ -120,9 +121,9 @@ fn code_at(location: &str, source: &dyn Fn(&str) -> Option<String>) -> Option<St
 fn depths(code: &str) -> impl Iterator<Item = (usize, char, i32)> {
     code.char_indices().scan(0, |depth, (offset, character)| {
         *depth -= i32::from(")]}".contains(character));
-        let around = *depth;
+        let depth_before = *depth;
         *depth += i32::from("([{".contains(character));
-        Some((offset, character, around))
+        Some((offset, character, depth_before))
     })
 }
 

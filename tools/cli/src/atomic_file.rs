@@ -38,7 +38,10 @@ impl AtomicFile {
             format!("could not open {part} (open {part}: {reason})")
         })?;
         Ok(AtomicFile {
-            file: BufWriter::new(SyncingFile { file, pending: 0 }),
+            file: BufWriter::new(SyncingFile {
+                file,
+                unsynced_bytes: 0,
+            }),
             path: path.to_owned(),
             part,
         })
@@ -84,7 +87,7 @@ impl Write for AtomicFile {
 #[derive(Debug)]
 struct SyncingFile {
     file: File,
-    pending: usize,
+    unsynced_bytes: usize,
 }
 
 impl Write for SyncingFile {
@@ -92,10 +95,10 @@ impl Write for SyncingFile {
         let written = self
             .file
             .write(&bytes[..bytes.len().min(SYNC_INTERVAL_BYTES)])?;
-        self.pending += written;
-        if self.pending >= SYNC_INTERVAL_BYTES {
+        self.unsynced_bytes += written;
+        if self.unsynced_bytes >= SYNC_INTERVAL_BYTES {
             self.file.sync_data()?;
-            self.pending = 0;
+            self.unsynced_bytes = 0;
         }
         Ok(written)
     }
@@ -126,7 +129,7 @@ mod tests {
             .collect();
         for chunk in bytes.chunks(SYNC_INTERVAL_BYTES + SYNC_INTERVAL_BYTES / 3) {
             file.write_all(chunk).unwrap();
-            assert!(file.file.get_ref().pending < SYNC_INTERVAL_BYTES);
+            assert!(file.file.get_ref().unsynced_bytes < SYNC_INTERVAL_BYTES);
         }
         assert!(!path.exists(), "the file must not appear before finish");
         file.finish().unwrap();

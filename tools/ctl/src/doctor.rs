@@ -66,7 +66,7 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
         (Some(_), false) => "follower",
         (None, _) => "unreachable",
     };
-    let behind = status.and_then(|status| cluster_state.apply_lag(status));
+    let apply_lag = status.and_then(|status| cluster_state.apply_lag(status));
     let fsync = member
         .wal_fsync_latency()
         .map(|latency| format!("{:.0} ms", latency.p99 * 1000.0));
@@ -79,15 +79,17 @@ fn row(cluster_state: &ClusterState, member: &Member) -> [String; 9] {
             ..=0 => "none".to_owned(),
             quota => bytes(quota),
         }),
-        behind.map_or_else(unknown, |entries| entries.to_string()),
-        member.clock_offset_seconds.map_or_else(unknown, clock),
+        apply_lag.map_or_else(unknown, |entries| entries.to_string()),
+        member
+            .clock_offset_seconds
+            .map_or_else(unknown, format_clock_offset),
         fsync.unwrap_or_else(unknown),
         member.display_name(),
     ]
 }
 
 /// Formats a clock offset at the precision of its measurement.
-fn clock(ahead: f64) -> String {
+fn format_clock_offset(ahead: f64) -> String {
     match ahead.abs() {
         ..1.0 => "same".to_owned(),
         _ => format!("{ahead:+.0} s"),

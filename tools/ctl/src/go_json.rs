@@ -9,21 +9,21 @@ use serde_json::{Map, Value};
 
 /// Decodes a method's response into a JSON object. [`text`] puts the fields in order.
 pub(crate) fn decode_response(path: &str, bytes: &[u8]) -> Result<Value, Failure> {
-    let schema = method(path).ok_or_else(|| bad(path))?;
-    message(schema.response, bytes).ok_or_else(|| bad(path))
+    let schema = method(path).ok_or_else(|| decode_failure(path))?;
+    message(schema.response, bytes).ok_or_else(|| decode_failure(path))
 }
 
-fn bad(path: &str) -> Failure {
+fn decode_failure(path: &str) -> Failure {
     Failure::error(format!("{path} returned a response that cannot be decoded"))
 }
 
 /// Re-encodes a method's response with the fields in number order, as Go does. Servers may use any order.
 pub(crate) fn in_order(path: &str, bytes: &[u8]) -> Result<Vec<u8>, Failure> {
-    let schema = method(path).ok_or_else(|| bad(path))?;
-    sorted(schema.response, bytes).ok_or_else(|| bad(path))
+    let schema = method(path).ok_or_else(|| decode_failure(path))?;
+    sort_fields(schema.response, bytes).ok_or_else(|| decode_failure(path))
 }
 
-fn sorted(schema: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
+fn sort_fields(schema: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
     let (mut fields, mut rest) = (Vec::new(), bytes);
     while !rest.is_empty() {
         let start = rest;
@@ -35,7 +35,7 @@ fn sorted(schema: &'static Message, bytes: &[u8]) -> Option<Vec<u8>> {
             let (value, after) = rest.split_at_checked(usize::try_from(length).ok()?)?;
             rest = after;
             match schema.field(number).map(|field| field.kind) {
-                Some(Kind::Message(schema)) => field.extend(sorted(schema, value)?),
+                Some(Kind::Message(schema)) => field.extend(sort_fields(schema, value)?),
                 _ => field.extend_from_slice(value),
             }
         }
@@ -51,12 +51,12 @@ pub(crate) fn message(schema: &'static Message, mut bytes: &[u8]) -> Option<Valu
     while !bytes.is_empty() {
         let key = decode_varint(&mut bytes).ok()?;
         let value = match WireType::try_from(key & 7).ok()? {
-            WireType::Varint => Wire::Number(decode_varint(&mut bytes).ok()?),
+            WireType::Varint => WireValue::Number(decode_varint(&mut bytes).ok()?),
             WireType::LengthDelimited => {
                 let length = usize::try_from(decode_varint(&mut bytes).ok()?).ok()?;
                 let (value, rest) = bytes.split_at_checked(length)?;
                 bytes = rest;
-                Wire::Bytes(value)
+                WireValue::Bytes(value)
             }
             _ => return None,
         };
@@ -67,15 +67,15 @@ pub(crate) fn message(schema: &'static Message, mut bytes: &[u8]) -> Option<Valu
     Some(Value::Object(object))
 }
 
-enum Wire<'a> {
+enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-fn put(object: &mut Map<String, Value>, field: &Field, wire: Wire<'_>) -> Option<()> {
+fn put(object: &mut Map<String, Value>, field: &Field, wire: WireValue<'_>) -> Option<()> {
     let is_zero = match &wire {
-        Wire::Number(number) => *number == 0,
-        Wire::Bytes(bytes) => bytes.is_empty() && !matches!(field.kind, Kind::Message(_)),
+        WireValue::Number(number) => *number == 0,
+        WireValue::Bytes(bytes) => bytes.is_empty() && !matches!(field.kind, Kind::Message(_)),
     };
     if is_zero && !field.is_list {
         return Some(());
@@ -92,16 +92,16 @@ fn put(object: &mut Map<String, Value>, field: &Field, wire: Wire<'_>) -> Option
     Some(())
 }
 
-fn value(kind: Kind, wire: Wire<'_>) -> Option<Value> {
+fn value(kind: Kind, wire: WireValue<'_>) -> Option<Value> {
     Some(match (kind, wire) {
-        (Kind::Bool, Wire::Number(number)) => Value::Bool(number != 0),
-        (Kind::Int32 | Kind::Int64 | Kind::Enum(_), Wire::Number(number)) => {
+        (Kind::Bool, WireValue::Number(number)) => Value::Bool(number != 0),
+        (Kind::Int32 | Kind::Int64 | Kind::Enum(_), WireValue::Number(number)) => {
             number.cast_signed().into()
         }
-        (Kind::Uint32 | Kind::Uint64, Wire::Number(number)) => number.into(),
-        (Kind::Text, Wire::Bytes(bytes)) => String::from_utf8_lossy(bytes).into(),
-        (Kind::Bytes, Wire::Bytes(bytes)) => STANDARD.encode(bytes).into(),
-        (Kind::Message(schema), Wire::Bytes(bytes)) => message(schema, bytes)?,
+        (Kind::Uint32 | Kind::Uint64, WireValue::Number(number)) => number.into(),
+        (Kind::Text, WireValue::Bytes(bytes)) => String::from_utf8_lossy(bytes).into(),
+        (Kind::Bytes, WireValue::Bytes(bytes)) => STANDARD.encode(bytes).into(),
+        (Kind::Message(schema), WireValue::Bytes(bytes)) => message(schema, bytes)?,
         _ => return None,
     })
 }

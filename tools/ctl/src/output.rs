@@ -56,10 +56,13 @@ pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 fn fit_table(header: &[&str], rows: &[Vec<String>], columns: usize) -> String {
-    let drawn = reeve_cli::table(header, rows);
-    let width = drawn.lines().next().map_or(0, |line| line.chars().count());
+    let full_table = reeve_cli::table(header, rows);
+    let width = full_table
+        .lines()
+        .next()
+        .map_or(0, |line| line.chars().count());
     if width <= columns || rows.is_empty() {
-        return drawn;
+        return full_table;
     }
     let longest = header.iter().map(|name| name.len()).max().unwrap_or(0);
     let listed = |row: &Vec<String>| {

@@ -17,7 +17,7 @@ pub(crate) struct Progress(ProgressBar);
 impl Progress {
     /// Without a total, it shows a counter instead of a bar and an ETA.
     pub(crate) fn new(what: &'static str, unit: Unit, total: Option<u64>) -> Self {
-        let counted = match (unit, total.is_some()) {
+        let counter_template = match (unit, total.is_some()) {
             (Unit::Keys, true) => "{human_pos} of {human_len} keys",
             (Unit::Keys, false) => "{human_pos} keys",
             (Unit::Seconds, _) => "{pos} of {len} seconds",
@@ -25,8 +25,8 @@ impl Progress {
             (Unit::Bytes, false) => "{decimal_bytes}",
         };
         let template = match total {
-            Some(_) => format!("{{msg}} {{wide_bar}} {counted}, {{eta}} left"),
-            None => format!("{{msg}} {counted} in {{elapsed}}"),
+            Some(_) => format!("{{msg}} {{wide_bar}} {counter_template}, {{eta}} left"),
+            None => format!("{{msg}} {counter_template} in {{elapsed}}"),
         };
         let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
         if let Ok(style) = ProgressStyle::with_template(&template) {

@@ -181,7 +181,7 @@ impl Contender<'_, '_> {
         let response = self.caller.call(Method::Put, |out| {
             requests::put(out, &name, context.pool.bytes(value), 0);
         })?;
-        let revision = self.caller.wrote(&response)?;
+        let revision = self.caller.record_write(&response)?;
         context
             .contested()
             .keys
@@ -197,7 +197,7 @@ impl Contender<'_, '_> {
         let exists = responses::number_of(&response.message, 2) != 0;
         let mut as_of = response.revision;
         if exists {
-            let revision = self.caller.wrote(&response)?;
+            let revision = self.caller.record_write(&response)?;
             context.contested().keys.record(key, (revision, 0), None);
             as_of = revision - 1;
         }
@@ -232,7 +232,7 @@ impl Contender<'_, '_> {
         let equal = responses::txn_succeeded(&response.message);
         let mut as_of = response.revision;
         if equal {
-            let revision = self.caller.wrote(&response)?;
+            let revision = self.caller.record_write(&response)?;
             context
                 .contested()
                 .keys

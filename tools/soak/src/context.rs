@@ -31,7 +31,7 @@ pub(super) struct RunContext {
     pub(super) compaction_begun: AtomicI64,
     pub(super) compaction_done: AtomicI64,
     responses: AtomicU64,
-    longest: AtomicU64,
+    max_latency: AtomicU64,
     /// The maximum latency of each method over the whole run.
     slowest: [AtomicU64; Method::COUNT],
     end_time: AtomicU64,
@@ -50,7 +50,7 @@ impl RunContext {
             compaction_begun: AtomicI64::new(0),
             compaction_done: AtomicI64::new(0),
             responses: AtomicU64::new(0),
-            longest: AtomicU64::new(0),
+            max_latency: AtomicU64::new(0),
             slowest: [const { AtomicU64::new(0) }; Method::COUNT],
             end_time: AtomicU64::new(Nanos::MAX),
             interrupted: Arc::clone(interrupted),
@@ -107,15 +107,18 @@ impl RunContext {
 
     /// The number of responses and their maximum latency since the previous call.
     pub(super) fn take_counts(&self) -> (u64, Nanos) {
-        (self.responses.swap(0, SeqCst), self.longest.swap(0, SeqCst))
+        (
+            self.responses.swap(0, SeqCst),
+            self.max_latency.swap(0, SeqCst),
+        )
     }
 
     /// The maximum latency of each method, slowest first.
     pub(super) fn slowest(&self) -> Vec<(Method, Nanos)> {
         let times = Method::ALL.map(|method| (method, self.slowest[method as usize].load(SeqCst)));
-        let mut called: Vec<_> = times.into_iter().filter(|&(_, time)| time > 0).collect();
-        called.sort_by_key(|&(_, time)| std::cmp::Reverse(time));
-        called
+        let mut used_methods: Vec<_> = times.into_iter().filter(|&(_, time)| time > 0).collect();
+        used_methods.sort_by_key(|&(_, time)| std::cmp::Reverse(time));
+        used_methods
     }
 }
 
@@ -156,9 +159,9 @@ impl<'a> Caller<'a> {
         let known = self.context.newest();
         let begin = now();
         let outcome = self.client.call(method, encode);
-        let taken = now() - begin;
-        self.context.longest.fetch_max(taken, SeqCst);
-        self.context.slowest[method as usize].fetch_max(taken, SeqCst);
+        let latency = now() - begin;
+        self.context.max_latency.fetch_max(latency, SeqCst);
+        self.context.slowest[method as usize].fetch_max(latency, SeqCst);
         self.context.responses.fetch_add(1, SeqCst);
         let message = outcome?;
         let revision = responses::revision(&message);
@@ -177,7 +180,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Counts a write that changed the store, and checks that it created a new revision.
-    pub(super) fn wrote(&self, response: &Response) -> SoakResult<i64> {
+    pub(super) fn record_write(&self, response: &Response) -> SoakResult<i64> {
         self.context.writes.fetch_add(1, SeqCst);
         if response.revision > response.known {
             return Ok(response.revision);

@@ -22,8 +22,10 @@ pub(super) fn check(
     let mut caller = Caller::connect(context, target)?;
     let mut contested = context.contested();
     contested.check_everything(&mut caller)?;
-    let own = workers.iter_mut().map(Worker::keys);
-    let spaces: Vec<&Keyspace> = own.chain([Contested::keys(&contested)]).collect();
+    let worker_keyspaces = workers.iter_mut().map(Worker::keys);
+    let spaces: Vec<&Keyspace> = worker_keyspaces
+        .chain([Contested::keys(&contested)])
+        .collect();
 
     let all = Range {
         key: b"\0",
@@ -59,7 +61,7 @@ pub(super) fn check(
 fn expected_hash(spaces: &[&Keyspace], pool: &Pool) -> u32 {
     let mut changes = Vec::new();
     for keys in spaces {
-        keys.hashed(&mut changes);
+        keys.collect_hashed_events(&mut changes);
     }
     changes.sort_unstable_by_key(|change| change.revision);
     let mut record = Vec::new();

@@ -147,7 +147,7 @@ impl Keyspace {
     }
 
     /// Collects the changes that HashKV covers: those since the compaction, and older ones that are still current.
-    pub(super) fn hashed(&self, into: &mut Vec<Event>) {
+    pub(super) fn collect_hashed_events(&self, into: &mut Vec<Event>) {
         for (key, history) in self.histories.iter().enumerate() {
             if let Some(live) = history.first.filter(|_| history.changes.is_empty()) {
                 into.push(Event {
@@ -177,7 +177,7 @@ impl Keyspace {
     }
 
     /// The events that a watcher of `keys` must receive from revision `start` on.
-    pub(super) fn watched(&self, keys: Range<usize>, start: i64) -> Vec<Event> {
+    pub(super) fn expected_events(&self, keys: Range<usize>, start: i64) -> Vec<Event> {
         let mut changes: Vec<Event> = keys
             .flat_map(|key| self.changes(key))
             .filter(|change| change.revision.0 >= start)
@@ -248,17 +248,17 @@ impl Keyspace {
                 live.len()
             ));
         }
-        let wanted = match (read.count_only, read.limit) {
+        let expected_length = match (read.count_only, read.limit) {
             (true, _) => 0,
             (false, 0) => live.len(),
             (false, limit) => live.len().min(limit),
         };
-        let more = !read.count_only && wanted < live.len();
+        let more = !read.count_only && expected_length < live.len();
         if responses::range_more(response) != more {
             return Err(violation!("{}: expected `more` to be {more}", what()));
         }
         let mut found = responses::range_keys(response);
-        for &(key, live) in &live[..wanted] {
+        for &(key, live) in &live[..expected_length] {
             let Some(found) = found.next() else {
                 return Err(violation!(
                     "{}: key {key} is missing: expected {live:?}",

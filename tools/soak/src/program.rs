@@ -149,8 +149,8 @@ fn load(
         let (pid, data) = (server.pid(), options.folder.join("data"));
         let record = scope.spawn(move || context.stop_on_error(Record::take(context, pid, &data)));
         on_all_workers(context, workers, Worker::run)?;
-        joined(maintenance)?;
-        joined(record)
+        join_thread(maintenance)?;
+        join_thread(record)
     })
 }
 
@@ -166,12 +166,12 @@ fn on_all_workers<'a>(
             .map(|worker| scope.spawn(move || context.stop_on_error(work(worker))))
             .collect();
         // Join all threads, then return the first error.
-        let outcomes: Vec<SoakResult> = threads.into_iter().map(joined).collect();
+        let outcomes: Vec<SoakResult> = threads.into_iter().map(join_thread).collect();
         outcomes.into_iter().collect()
     })
 }
 
-fn joined<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+fn join_thread<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))

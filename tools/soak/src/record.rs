@@ -24,7 +24,7 @@ const CACHE_DROP_INTERVAL_SECONDS: usize = 15;
 #[derive(Clone, Copy, Debug, Default)]
 struct Sample {
     responses: u64,
-    longest: Nanos,
+    max_latency: Nanos,
     resident: u64,
     anonymous: u64,
     disk: u64,
@@ -46,10 +46,10 @@ impl Record {
             let Some(seen) = ProcessSample::read(pid) else {
                 return Err(BenchError::Unreachable("the server has exited".into()));
             };
-            let (responses, longest) = context.take_counts();
+            let (responses, max_latency) = context.take_counts();
             record.0.push(Sample {
                 responses,
-                longest,
+                max_latency,
                 resident: seen.rss_bytes,
                 anonymous: seen.anonymous_bytes,
                 disk: files_below(folder).iter().map(|(_, bytes)| bytes).sum(),
@@ -79,7 +79,7 @@ impl Record {
             table.add_row(vec![
                 (row * length + period.len()).to_string(),
                 (responses / period.len() as u64).to_string(),
-                latency(highest(|sample| sample.longest) as f64 / 1e3),
+                latency(highest(|sample| sample.max_latency) as f64 / 1e3),
                 size(highest(|sample| sample.resident)),
                 size(highest(|sample| sample.anonymous)),
                 size(highest(|sample| sample.disk)),

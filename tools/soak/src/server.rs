@@ -112,9 +112,9 @@ impl Server {
         if status.as_ref().is_some_and(is_clean_exit) {
             return Ok(());
         }
-        let how = status.map_or("still running".into(), |status| status.to_string());
+        let exit_status = status.map_or("still running".into(), |status| status.to_string());
         Err(BenchError::Unreachable(format!(
-            "the server did not stop cleanly on SIGTERM: {how}; see {}",
+            "the server did not stop cleanly on SIGTERM: {exit_status}; see {}",
             self.log.display()
         )))
     }
@@ -140,11 +140,11 @@ impl Server {
 
 /// Two free addresses. Both sockets stay bound until both ports are known, so that the ports differ.
 fn free_addresses() -> io::Result<[SocketAddr; 2]> {
-    let held = [
+    let listeners = [
         TcpListener::bind("127.0.0.1:0")?,
         TcpListener::bind("127.0.0.1:0")?,
     ];
-    Ok([held[0].local_addr()?, held[1].local_addr()?])
+    Ok([listeners[0].local_addr()?, listeners[1].local_addr()?])
 }
 
 impl Drop for Server {

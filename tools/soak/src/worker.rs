@@ -20,7 +20,7 @@ use reeve_bench::target::Target;
 /// Number of puts per transaction while loading the store.
 const FILL_PUTS: usize = 24;
 /// Keys per request when reading all keys.
-const PAGE: usize = 500;
+const PAGE_KEYS: usize = 500;
 
 /// Interval at which an idle watch checks whether it has received all expected events or has timed out.
 const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -80,7 +80,7 @@ impl<'a> Worker<'a> {
                 txn.then_put(&keys.name(key), pool.bytes(value), 0);
             }
         })?;
-        let revision = self.caller.wrote(&response)?;
+        let revision = self.caller.record_write(&response)?;
         self.record_puts(revision, puts);
         Ok(())
     }
@@ -146,7 +146,7 @@ impl<'a> Worker<'a> {
         let pool = &self.caller.context.pool;
         let put = |out: &mut Vec<u8>| requests::put(out, &name, pool.bytes(value), 0);
         let response = self.caller.call(Method::Put, put)?;
-        let revision = self.caller.wrote(&response)?;
+        let revision = self.caller.record_write(&response)?;
         self.keys.record(key, (revision, 0), Some(value));
         Ok(())
     }
@@ -173,7 +173,7 @@ impl<'a> Worker<'a> {
             ));
         }
         if !live.is_empty() {
-            let revision = self.caller.wrote(&response)?;
+            let revision = self.caller.record_write(&response)?;
             for (sub, key) in (0..).zip(live) {
                 self.keys.record(key, (revision, sub), None);
             }
@@ -184,8 +184,12 @@ impl<'a> Worker<'a> {
     /// Runs a transaction with a comparison that may fail, several puts, a delete, and a range that must reflect them.
     fn transact(&mut self, key: usize) -> SoakResult {
         let modified = self.keys.newest(key).map_or(0, |live| live.modified);
-        let holds = self.random.u32(0..4) != 0;
-        let compared = if holds { modified } else { modified + 1 };
+        let should_succeed = self.random.u32(0..4) != 0;
+        let compared = if should_succeed {
+            modified
+        } else {
+            modified + 1
+        };
         let last = (key + self.random.usize(1..5)).min(self.keys.len() - 1);
         let puts: Vec<_> = (key..last.max(key + 1))
             .map(|key| (key, Value::draw(&mut self.random)))
@@ -208,16 +212,16 @@ impl<'a> Worker<'a> {
                 txn.then_range(range).else_range(range);
             });
         })?;
-        if responses::txn_succeeded(&response.message) != holds {
+        if responses::txn_succeeded(&response.message) != should_succeed {
             let name = self.keys.name(key);
             let name = String::from_utf8_lossy(&name);
             return Err(violation!(
-                "a comparison of {name} with revision {compared} gave {}, expected {holds}: it was modified at {modified}",
-                !holds
+                "a comparison of {name} with revision {compared} gave {}, expected {should_succeed}: it was modified at {modified}",
+                !should_succeed
             ));
         }
-        if holds {
-            let revision = self.caller.wrote(&response)?;
+        if should_succeed {
+            let revision = self.caller.record_write(&response)?;
             self.record_puts(revision, &puts);
             if last > key && self.keys.newest(last).is_some() {
                 let sub = puts.len() as i64;
@@ -314,8 +318,8 @@ impl<'a> Worker<'a> {
         let start = self.past_revision() + 1;
         let keys = key..key + self.random.usize(1..=self.keys.len() - key);
         let (name, end) = (self.keys.name(keys.start), self.keys.name(keys.end));
-        let change = self.keys.watched(keys.clone(), start).pop();
-        let mut due = change.map_or(0, |last| last.revision.0);
+        let change = self.keys.expected_events(keys.clone(), start).pop();
+        let mut awaited_revision = change.map_or(0, |last| last.revision.0);
         let (mut put, mut newest, mut received) = (None, 0, Vec::new());
         let deadline = now() + nanos(REQUEST_TIMEOUT);
         let mut client =
@@ -329,11 +333,11 @@ impl<'a> Worker<'a> {
                 newest
             },
             |newest| {
-                if put.is_none() && newest >= due {
+                if put.is_none() && newest >= awaited_revision {
                     put = Some(self.put(key));
-                    due = self.keys.newest(key).map_or(0, |live| live.modified);
+                    awaited_revision = self.keys.newest(key).map_or(0, |live| live.modified);
                 }
-                !matches!(put, Some(Err(_))) && newest < due && now() < deadline
+                !matches!(put, Some(Err(_))) && newest < awaited_revision && now() < deadline
             },
         );
         put.unwrap_or(Ok(()))?;
@@ -348,7 +352,7 @@ impl<'a> Worker<'a> {
     fn check_events(&self, keys: Range<usize>, start: i64, received: &[Vec<u8>]) -> SoakResult {
         let pool = &self.caller.context.pool;
         let what = || format!("a watch of {}{keys:?} from {start} on", self.keys.prefix);
-        let changes = self.keys.watched(keys.clone(), start);
+        let changes = self.keys.expected_events(keys.clone(), start);
         let mut expected = changes.iter().map(|change| change.expected(pool));
         let mut found = received
             .iter()
@@ -372,8 +376,8 @@ impl<'a> Worker<'a> {
 
     /// Reads all of this worker's keys, with pagination.
     pub(super) fn read_everything(&mut self) -> SoakResult {
-        for key in (0..self.keys.len()).step_by(PAGE) {
-            self.read(key..(key + PAGE).min(self.keys.len()), 0)?;
+        for key in (0..self.keys.len()).step_by(PAGE_KEYS) {
+            self.read(key..(key + PAGE_KEYS).min(self.keys.len()), 0)?;
         }
         let keys = 0..self.keys.len();
         self.check_read(&Read {

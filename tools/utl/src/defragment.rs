@@ -88,14 +88,14 @@ fn step_builder(
         let source = source(path).map_err(|error| io::Error::other(error.to_string()))?;
         Ok(source)
     };
-    let building = builder.step(disk, &mut open);
-    let building = building.map_err(|error| Failure::at(path, error))?;
-    if building == BuildStatus::Waiting {
+    let build_status = builder.step(disk, &mut open);
+    let build_status = build_status.map_err(|error| Failure::at(path, error))?;
+    if build_status == BuildStatus::Waiting {
         let mut completions = Vec::new();
         disk.wait(&mut completions);
         for completion in completions {
             builder.on_completion(completion);
         }
     }
-    Ok(building)
+    Ok(build_status)
 }

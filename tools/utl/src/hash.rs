@@ -16,21 +16,25 @@ pub(crate) struct HistoryHash {
     pub(crate) compact_revision: i64,
 }
 
-/// The hash up to revision `wanted`, or of all revisions if that is 0. `reeve_engine::mvcc::HashKvTask` defines which revisions are
-/// included.
-pub(crate) fn hash(path: &Path, wanted: i64) -> Result<HistoryHash, Failure> {
+/// The hash up to `requested_revision`, or of all revisions if that is 0. `reeve_engine::mvcc::HashKvTask` defines which
+/// revisions are included.
+pub(crate) fn hash(path: &Path, requested_revision: i64) -> Result<HistoryHash, Failure> {
     let file = SnapshotFile::open(path)?;
     let compacted = Compactions::read(&file)?.scheduled;
     let mut current = compacted.max(1);
     let mut newest: HashMap<Vec<u8>, RevisionKey> = HashMap::new();
     each_change(&file, |revision, _, kv| {
         current = current.max(revision.main);
-        if wanted == 0 || revision.main <= wanted {
+        if requested_revision == 0 || revision.main <= requested_revision {
             newest.insert(kv.key.to_vec(), revision);
         }
         Ok(())
     })?;
-    let up_to = if wanted == 0 { current } else { wanted };
+    let up_to = if requested_revision == 0 {
+        current
+    } else {
+        requested_revision
+    };
     if up_to < compacted {
         let what = "mvcc: required revision has been compacted";
         return Err(Failure::at(path, what));

@@ -19,7 +19,7 @@ pub(crate) struct NewDirectory {
     /// The staging and final paths of the WAL directory, if it is outside the member directory.
     log: Option<[PathBuf; 2]>,
     /// The WAL's relative path, if it is inside the member directory.
-    inside: PathBuf,
+    relative_wal: PathBuf,
 }
 
 impl NewDirectory {
@@ -63,28 +63,28 @@ impl NewDirectory {
         // `--wal-dir` may be inside the member directory, which does not exist until the end.
         let absolute =
             |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
-        let inside = wal.map_or_else(
+        let relative_wal = wal.map_or_else(
             || Some(PathBuf::from(LOG)),
             |wal| {
-                let inside = absolute(wal);
-                let inside = inside.strip_prefix(absolute(&member[1]));
-                inside.ok().map(Path::to_path_buf)
+                let absolute_wal = absolute(wal);
+                let relative_wal = absolute_wal.strip_prefix(absolute(&member[1]));
+                relative_wal.ok().map(Path::to_path_buf)
             },
         );
         Ok(NewDirectory {
             log: wal
-                .filter(|_| inside.is_none())
+                .filter(|_| relative_wal.is_none())
                 .map(|wal| [staging(wal), wal.to_path_buf()]),
-            inside: inside.unwrap_or_default(),
+            relative_wal: relative_wal.unwrap_or_default(),
             member,
         })
     }
 
     fn staged_wal(&self) -> PathBuf {
-        let own = || self.member[0].join(&self.inside);
+        let internal_wal = || self.member[0].join(&self.relative_wal);
         self.log
             .as_ref()
-            .map_or_else(own, |[staging, _]| staging.clone())
+            .map_or_else(internal_wal, |[staging, _]| staging.clone())
     }
 
     /// The member directory's staging path.

@@ -168,7 +168,7 @@ pub(crate) enum TreeName {
     Meta,
     /// Superseded revisions that compaction can remove.
     Dead,
-    /// Key metadata (revisions, version, lease) in a large store.
+    /// Key metadata (revisions, version, lease), moved out of `keys` once a store has 262,144 keys.
     Facts,
 }
 

@@ -14,8 +14,10 @@ pub(crate) fn version() -> String {
     let api = CLUSTER_VERSION
         .rsplit_once('.')
         .map_or(CLUSTER_VERSION, |(api, _)| api);
-    let own = env!("CARGO_PKG_VERSION");
-    format!("etcdutl version: {ETCDUTL_VERSION}\nAPI version: {api}\nReeve version: {own}\n")
+    let reeve_version = env!("CARGO_PKG_VERSION");
+    format!(
+        "etcdutl version: {ETCDUTL_VERSION}\nAPI version: {api}\nReeve version: {reeve_version}\n"
+    )
 }
 
 pub(crate) fn status(status: &Status, format: Format) -> Result<String, Failure> {

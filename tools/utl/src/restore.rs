@@ -117,7 +117,7 @@ fn fill(
         PostImport::BumpRevision(bump) => bump,
         PostImport::ReplayWal(_) => 0,
     };
-    let mut taken = import_database(
+    let mut imported = import_database(
         file,
         &mut store,
         initial_cluster.members(),
@@ -127,7 +127,7 @@ fn fill(
     let mut replayed = String::new();
     if let PostImport::ReplayWal(member) = post_import {
         let outcome = member.replay(&mut store)?;
-        taken.revision = outcome.revision;
+        imported.revision = outcome.revision;
         outcome.warnings.iter().for_each(|warning| warn(warning));
         if outcome.requests > 0 {
             replayed = format!(" and {} requests from etcd's WAL", outcome.requests);
@@ -143,8 +143,8 @@ fn fill(
     let added: String = added.collect();
     Ok(format!(
         "{added}restored revision {} with {} changes{replayed} to {}: member {:x} of cluster {:x}\n",
-        taken.revision,
-        taken.changes,
+        imported.revision,
+        imported.changes,
         directory.member().display(),
         identity.member_id,
         identity.cluster_id,

@@ -20,16 +20,16 @@ pub(crate) struct Status {
 
 pub(crate) fn status(path: &Path) -> Result<Status, Failure> {
     let file = SnapshotFile::open(path)?;
-    let named = |error| file.named(error);
+    let with_path = |error| file.named(error);
     let mut crc = 0;
     let mut buckets = file.database.buckets();
-    while let Some(bucket) = buckets.next().map_err(named)? {
+    while let Some(bucket) = buckets.next().map_err(with_path)? {
         crc = crc32c_append(crc, bucket.key);
         let Some(bucket) = bucket.bucket() else {
             return Err(file.unreadable("a bucket"));
         };
         let mut records = file.database.records(bucket);
-        while let Some(record) = records.next().map_err(named)? {
+        while let Some(record) = records.next().map_err(with_path)? {
             crc = crc32c_append(crc, record.key);
             crc = crc32c_append(crc, record.value);
         }

@@ -13,9 +13,9 @@ use crate::server::{Kind, Server, Setup};
 /// Puts per second.
 const RATE: u64 = 2_000;
 /// Value size for the history that row 8 compacts.
-const GARBAGE_VALUE: u64 = 16 << 10;
+const LARGE_VALUE_BYTES: u64 = 16 << 10;
 /// Value size for row 15. Small values produce many revisions, as in a typical store.
-pub(super) const SMALL_VALUE: u64 = 1 << 10;
+pub(super) const SMALL_VALUE_BYTES: u64 = 1 << 10;
 
 fn load(lab: &Lab, server: &Server) -> LabResult<RunResult> {
     let seconds = lab.scale.stall_seconds;
@@ -40,7 +40,7 @@ fn figures_of(name: &str, result: &RunResult) -> LabResult<Vec<Figure>> {
 }
 
 /// A `--snapshot-count` that no run reaches.
-const NEVER: &str = "1000000000";
+const UNREACHABLE_SNAPSHOT_COUNT: &str = "1000000000";
 
 /// Row 8: put latency during maintenance. By default etcd takes a Raft snapshot every 10,000 entries (`--snapshot-count`), which is
 /// every 5 s at this rate. The first phase disables those snapshots, and the second uses the default flags. Reeve behaves the same
@@ -48,7 +48,7 @@ const NEVER: &str = "1000000000";
 /// has been measured.
 pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let without_raft_snapshots = Setup {
-        flags: vec!["--snapshot-count".into(), NEVER.into()],
+        flags: vec!["--snapshot-count".into(), UNREACHABLE_SNAPSHOT_COUNT.into()],
         ..Setup::default()
     };
     let (snapshots, defragmentation) = {
@@ -62,7 +62,7 @@ pub(super) fn stalls(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRes
     };
     let server = lab.server(kind)?;
     figures.extend(figures_of("no maintenance", &load(lab, &server)?)?);
-    write_history(lab, &server, GARBAGE_VALUE, 1_000)?;
+    write_history(lab, &server, LARGE_VALUE_BYTES, 1_000)?;
     let mut unsupported = Vec::new();
     let mut record =
         |outcome: LabResult<()>| unsupported.extend(outcome.err().map(|e| e.to_string()));
@@ -123,7 +123,7 @@ fn once_during_load(
 /// Row 15: put latency while many small values are compacted.
 pub(super) fn during_compaction(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
-    write_history(lab, &server, SMALL_VALUE, 100_000)?;
+    write_history(lab, &server, SMALL_VALUE_BYTES, 100_000)?;
     let baseline = load(lab, &server)?;
     figures.extend(figures_of("no maintenance", &baseline)?);
     once_during_load(lab, &server, "compaction", figures, || compact(&server))

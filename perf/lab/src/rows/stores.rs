@@ -10,7 +10,7 @@ use crate::measure::{Figure, Lab, Scale, figure};
 use crate::server::{Kind, Server, Setup};
 
 /// Value size in bytes.
-const VALUE: f64 = 256.0;
+const VALUE_BYTES: f64 = 256.0;
 /// Sizes of keys and values.
 const SIZES: &str = "--key-size 64 --val-size 256";
 /// Client options for every workload except the initial load.
@@ -149,12 +149,12 @@ impl Store<'_> {
         ))?;
         let written = device::written(&self.server)?.saturating_sub(before);
         let (puts, gets) = (operation(&result, "put")?, operation(&result, "get")?);
-        let own: u64 = result.servers.iter().map(|one| one.written_bytes).sum();
-        let values = puts.count as f64 * VALUE;
+        let process_bytes: u64 = result.servers.iter().map(|one| one.written_bytes).sum();
+        let values = puts.count as f64 * VALUE_BYTES;
         let name = |what: &str| format!("with compactions: {what}");
         let longest = puts.longest_silence_ms;
-        let counted = |name: &str| result.counters.get(name).copied().unwrap_or(0);
-        let failed = puts.failures + gets.failures + counted("compactions that failed");
+        let counter = |name: &str| result.counters.get(name).copied().unwrap_or(0);
+        let failed = puts.failures + gets.failures + counter("compactions that failed");
         figures.extend([
             figure(&name("puts/s, and as many gets"), puts.rate),
             figure(&name("put p99 ms"), puts.latency_us.p99 / 1e3),
@@ -162,14 +162,14 @@ impl Store<'_> {
             figure(&name("get p99 ms"), gets.latency_us.p99 / 1e3),
             figure(&name("longest time without a put response ms"), longest),
             figure(&name("failed requests"), failed as f64),
-            figure(&name("compactions"), counted("compactions") as f64),
+            figure(&name("compactions"), counter("compactions") as f64),
             figure(
                 &name("bytes written to the device per byte of value"),
                 written as f64 / values,
             ),
             figure(
                 &name("bytes written by the server per byte of value"),
-                own as f64 / values,
+                process_bytes as f64 / values,
             ),
         ]);
         Ok(())

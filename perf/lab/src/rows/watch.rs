@@ -6,7 +6,7 @@ use crate::measure::{Figure, Lab, figure};
 use crate::server::Kind;
 
 /// Puts per second of the watched key: with 1,000 watchers, 20,000 events per second.
-const PUTS: u64 = 20;
+const PUTS_PER_SECOND: u64 = 20;
 
 /// Row 6: delivers the events of one key to 1,000 watchers.
 pub(super) fn fan_out(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
@@ -23,7 +23,7 @@ pub(super) fn fan_out(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabRe
     ];
     for (name, shape) in shapes {
         let server = lab.server(kind)?;
-        let workload = format!("watch {shape} --rate {PUTS} --duration {seconds}s");
+        let workload = format!("watch {shape} --rate {PUTS_PER_SECOND} --duration {seconds}s");
         let result = lab.generator.run(&server, &workload)?;
         let events = operation(&result, "watch event")?;
         let rss = result

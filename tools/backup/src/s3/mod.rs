@@ -46,7 +46,7 @@ fn describe(error: &impl ToString) -> String {
     text.chars().take(MAX_ERROR_CHARS).collect()
 }
 
-fn failed(error: &impl ToString) -> BackupError {
+fn bucket_error(error: &impl ToString) -> BackupError {
     BackupError::Bucket(describe(error))
 }
 
@@ -107,7 +107,7 @@ impl Bucket {
     }
 
     pub(crate) async fn names(&self) -> Result<Vec<Name>, BackupError> {
-        let objects = self.list().await.map_err(|error| failed(&error))?;
+        let objects = self.list().await.map_err(|error| bucket_error(&error))?;
         Ok(objects
             .iter()
             .filter_map(|object| Name::read(object.location.filename()?))
@@ -131,17 +131,17 @@ impl Bucket {
                     ))
                 })?
             }
-            Err(error) => return Err(failed(&error)),
+            Err(error) => return Err(bucket_error(&error)),
         };
         let stored = self
             .stored_size(&key)
             .await
-            .map_err(|error| failed(&error))?;
+            .map_err(|error| bucket_error(&error))?;
         let Some(stored) = stored.filter(|stored| *stored != length) else {
             return Ok(());
         };
         let mismatch = format!("{key} has {stored} bytes instead of {length}");
-        Err(failed(&match self.remove(name).await {
+        Err(bucket_error(&match self.remove(name).await {
             Ok(()) => mismatch,
             Err(error) => format!("{mismatch}, and could not be deleted: {error}"),
         }))
@@ -200,7 +200,7 @@ impl Bucket {
         self.store
             .delete(&self.key(name))
             .await
-            .map_err(|error| failed(&error))
+            .map_err(|error| bucket_error(&error))
     }
 }
 

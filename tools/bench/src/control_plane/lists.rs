@@ -89,7 +89,7 @@ impl<'a> Lister<'a> {
         // Connect only now, because servers close a connection that stays idle before its first request.
         let mut client = self.servers.client()?;
         let (mut start, end) = self.objects.keys_of(Resource::Pods);
-        let mut reading = ListInProgress {
+        let mut list_state = ListInProgress {
             objects: self.objects,
             verify_every,
             listed: ListStats {
@@ -104,8 +104,8 @@ impl<'a> Lister<'a> {
         };
         // The `count` of each page covers the keys from the start of that page to the end of the range.
         let (mut totals, mut revision) = (Vec::new(), 0);
-        while reading.more {
-            let before = reading.listed.keys.cast_signed();
+        while list_state.more {
+            let before = list_state.listed.keys.cast_signed();
             let range = requests::Range {
                 key: &start,
                 end: &end,
@@ -122,26 +122,26 @@ impl<'a> Lister<'a> {
                 method,
                 |out| range.write(out),
                 |message| {
-                    reading.receive(if streams {
+                    list_state.receive(if streams {
                         responses::bytes_of(message, 1)
                     } else {
                         message
                     });
                 },
             )?;
-            totals.push(before + reading.count);
+            totals.push(before + list_state.count);
             if revision == 0 {
-                revision = reading.revision;
+                revision = list_state.revision;
             }
-            start = [&reading.last_key[..], &[0]].concat();
+            start = [&list_state.last_key[..], &[0]].concat();
         }
-        let keys = reading.listed.keys.cast_signed();
+        let keys = list_state.listed.keys.cast_signed();
         let miscounted = totals.iter().find(|total| **total != keys);
         let miscounted =
             miscounted.map(|total| format!("a list returned {keys} pods, but count is {total}"));
-        match reading.violation.or(miscounted) {
+        match list_state.violation.or(miscounted) {
             Some(violation) => Err(BenchError::Violation(violation)),
-            None => Ok(reading.listed),
+            None => Ok(list_state.listed),
         }
     }
 }

@@ -144,10 +144,10 @@ impl Objects {
         }
         if !self.has_versions
             && expected.len() == found.value.len()
-            && let Some(changing) = self.identifiers[resource as usize].last()
-            && let Some(bytes) = found.value.get(changing.clone())
+            && let Some(versioned_identifier) = self.identifiers[resource as usize].last()
+            && let Some(bytes) = found.value.get(versioned_identifier.clone())
         {
-            expected[changing.clone()].copy_from_slice(bytes);
+            expected[versioned_identifier.clone()].copy_from_slice(bytes);
         }
         if expected.is_empty() || expected != found.value {
             let key = found.key.escape_ascii();

@@ -67,7 +67,7 @@ pub enum Event<'a> {
 }
 
 /// A call that waits because the peer limits concurrent streams.
-pub(super) struct Waiting {
+pub(super) struct QueuedCall {
     pub(super) method: Method,
     pub(super) tag: u32,
     pub(super) end: bool,
@@ -101,7 +101,7 @@ pub struct Connection {
     pub(super) flow: SendFlow,
     pub(super) received: u32,
     pub(super) max_streams: usize,
-    pub(super) waiting: VecDeque<Waiting>,
+    pub(super) waiting: VecDeque<QueuedCall>,
     pub(super) ended: VecDeque<(u32, Status)>,
     pub(super) data: Option<Data>,
     pub(super) block: Option<Headers>,
@@ -181,7 +181,7 @@ impl Connection {
         if self.calls.len() >= self.max_streams {
             let mut message = Vec::new();
             encode(&mut message);
-            self.waiting.push_back(Waiting {
+            self.waiting.push_back(QueuedCall {
                 method,
                 tag,
                 end,
@@ -258,7 +258,7 @@ impl Connection {
             let bytes = self.out.split_off(start);
             self.out.truncate(head);
             self.flow.queue(stream, bytes, end);
-            self.pump();
+            self.write_queued();
             return;
         }
         self.flow.window -= length as i64;
@@ -284,8 +284,8 @@ impl Connection {
     }
 
     /// Sends as much queued data as the flow-control windows allow.
-    pub(super) fn pump(&mut self) {
-        self.flow.pump(&mut self.out, &mut self.calls);
+    pub(super) fn write_queued(&mut self) {
+        self.flow.write_queued(&mut self.out, &mut self.calls);
     }
 
     /// Drops a stream and sends RST_STREAM.
@@ -300,7 +300,7 @@ impl Connection {
     /// Starts calls that waited for a free stream.
     pub(super) fn start_waiting(&mut self) {
         while self.calls.len() < self.max_streams && !self.going_away {
-            let Some(Waiting {
+            let Some(QueuedCall {
                 method,
                 tag,
                 end,

@@ -20,7 +20,7 @@ fn frames(bytes: &[u8]) -> Vec<(FrameHeader, Vec<u8>)> {
     out
 }
 
-fn peer(parts: &[(u8, u8, u32, &[u8])]) -> Vec<u8> {
+fn peer_frames(parts: &[(u8, u8, u32, &[u8])]) -> Vec<u8> {
     let mut out = Vec::new();
     for (kind, flags, stream, payload) in parts {
         frame::write(&mut out, *kind, *flags, *stream, payload);
@@ -50,7 +50,7 @@ fn trailers(status: &str, text: &str) -> Vec<u8> {
 
 fn connected() -> Connection {
     let mut connection = Connection::new(false, "host:1".into(), None);
-    let settings = peer(&[(frame::SETTINGS, 0, 0, &[])]);
+    let settings = peer_frames(&[(frame::SETTINGS, 0, 0, &[])]);
     let event = connection.next_event(&settings, &mut 0).unwrap();
     assert_eq!(event, Some(Event::Ready));
     connection.output().clear();
@@ -58,14 +58,14 @@ fn connected() -> Connection {
 }
 
 /// Feeds `bytes` in chunks of `step` bytes and returns the resulting events as text.
-fn drive(connection: &mut Connection, bytes: &[u8], step: usize) -> Vec<String> {
+fn feed(connection: &mut Connection, bytes: &[u8], step: usize) -> Vec<String> {
     let mut buffer = Vec::new();
-    let mut seen = Vec::new();
+    let mut events = Vec::new();
     for piece in bytes.chunks(step) {
         buffer.extend_from_slice(piece);
         let mut offset = 0;
         while let Some(event) = connection.next_event(&buffer, &mut offset).unwrap() {
-            seen.push(match event {
+            events.push(match event {
                 Event::Message { tag, payload } => format!("{tag}:{}", payload.escape_ascii()),
                 Event::Ended { tag, status } => format!("{tag} {status}"),
                 other => format!("{other:?}"),
@@ -74,7 +74,7 @@ fn drive(connection: &mut Connection, bytes: &[u8], step: usize) -> Vec<String> 
         buffer.drain(..offset);
     }
     assert!(buffer.is_empty(), "input was left unparsed");
-    seen
+    events
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn responses_are_parsed_at_any_chunk_size() {
     let ok = trailers("0", "");
     let refused = trailers("5", "etcdserver: 100%25 gone");
     let padded = [&[3u8][..], &message(b"padded"), &[0, 0, 0]].concat();
-    let response = peer(&[
+    let response = peer_frames(&[
         (frame::HEADERS, frame::END_HEADERS, 1, &[0x88]),
         (frame::PING, 0, 0, b"12345678"),
         (frame::DATA, 0, 1, cut),
@@ -107,7 +107,7 @@ fn responses_are_parsed_at_any_chunk_size() {
         });
         connection.call(Method::Put, 11, true, |_| {});
         connection.output().clear();
-        let seen = drive(&mut connection, &response, step);
+        let events = feed(&mut connection, &response, step);
         let want = [
             "10:one",
             "11:padded",
@@ -116,7 +116,7 @@ fn responses_are_parsed_at_any_chunk_size() {
             "11 NotFound: etcdserver: 100% gone",
         ];
         // A message is returned as soon as it is complete, so the chunk size affects the order.
-        let mut sorted = (seen.clone(), want.map(String::from).to_vec());
+        let mut sorted = (events.clone(), want.map(String::from).to_vec());
         sorted.0.sort();
         sorted.1.sort();
         assert_eq!(sorted.0, sorted.1, "step {step}");
@@ -189,14 +189,14 @@ fn a_new_token_replaces_the_old_one_within_the_table() {
             .iter()
             .filter(|(head, _)| head.kind == frame::HEADERS)
         {
-            let mut seen = Vec::new();
+            let mut events = Vec::new();
             let each = |name: &[u8], value: &[u8]| {
                 if name == b"token" {
-                    seen.push(String::from_utf8_lossy(value).into_owned());
+                    events.push(String::from_utf8_lossy(value).into_owned());
                 }
             };
             decoder.decode(block, each).unwrap();
-            assert_eq!(seen, [token]);
+            assert_eq!(events, [token]);
             lengths.push(block.len());
         }
         assert_eq!(lengths[2], 8, "indexing must resume with the new token");
@@ -207,7 +207,7 @@ fn a_new_token_replaces_the_old_one_within_the_table() {
 fn a_small_peer_table_disables_indexing() {
     let mut connection = connected();
     connection.call(Method::Put, 0, true, |_| {});
-    let settings = peer(&[(frame::SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 100])]);
+    let settings = peer_frames(&[(frame::SETTINGS, 0, 0, &[0, 1, 0, 0, 0, 100])]);
     connection.next_event(&settings, &mut 0).unwrap();
     connection.output().clear();
     connection.call(Method::Put, 1, true, |_| {});
@@ -241,7 +241,8 @@ fn sending_respects_windows_and_frame_size() {
         .sum();
     assert_eq!(sent, 65_535, "the data must fill the connection window");
     connection.output().clear();
-    let update = |stream, by: u32| peer(&[(frame::WINDOW_UPDATE, 0, stream, &by.to_be_bytes())]);
+    let update =
+        |stream, by: u32| peer_frames(&[(frame::WINDOW_UPDATE, 0, stream, &by.to_be_bytes())]);
     connection.next_event(&update(0, 50_000), &mut 0).unwrap();
     assert_eq!(
         data_lengths(connection.output()),
@@ -274,20 +275,20 @@ fn data_lengths(output: &[u8]) -> Vec<(u32, usize)> {
 #[test]
 fn a_stream_limit_makes_calls_wait() {
     let mut connection = connected();
-    let settings = peer(&[(frame::SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 1])]);
+    let settings = peer_frames(&[(frame::SETTINGS, 0, 0, &[0, 3, 0, 0, 0, 1])]);
     connection.next_event(&settings, &mut 0).unwrap();
     connection.output().clear();
     connection.call(Method::Put, 1, true, |_| {});
     connection.call(Method::Put, 2, true, |_| {});
     assert_eq!(data_lengths(connection.output()).len(), 1);
     connection.output().clear();
-    let end = peer(&[(
+    let end = peer_frames(&[(
         frame::HEADERS,
         frame::END_STREAM | frame::END_HEADERS,
         1,
         &trailers("0", ""),
     )]);
-    assert_eq!(drive(&mut connection, &end, 1000), ["1 OK: "]);
+    assert_eq!(feed(&mut connection, &end, 1000), ["1 OK: "]);
     assert_eq!(data_lengths(connection.output()), [(3, 5)]);
 }
 
@@ -300,15 +301,15 @@ fn goaway_and_reset_end_calls() {
     let mut goaway = 3u32.to_be_bytes().to_vec();
     goaway.extend_from_slice(&11u32.to_be_bytes());
     goaway.extend_from_slice(b"too_many_pings");
-    let bytes = peer(&[
+    let bytes = peer_frames(&[
         (frame::RST_STREAM, 0, 1, &8u32.to_be_bytes()),
         (frame::GOAWAY, 0, 0, &goaway),
     ]);
-    let seen = drive(&mut connection, &bytes, 1000);
-    assert_eq!(seen.len(), 3);
-    assert!(seen[0].starts_with("0 Unavailable: stream reset"));
-    assert!(seen[1].contains("too_many_pings"));
-    assert_eq!(seen[2], "2 Unavailable: the server is going away");
+    let events = feed(&mut connection, &bytes, 1000);
+    assert_eq!(events.len(), 3);
+    assert!(events[0].starts_with("0 Unavailable: stream reset"));
+    assert!(events[1].contains("too_many_pings"));
+    assert_eq!(events[2], "2 Unavailable: the server is going away");
     assert!(connection.is_going_away());
     assert_eq!(connection.abandon(), [1]);
 }
@@ -321,15 +322,15 @@ fn malformed_frames_are_rejected_without_panic() {
         .unwrap_err();
     assert!(matches!(error, ProtocolError::NotHttp2(text) if text.starts_with("HTTP/1.1")));
     for bad in [
-        peer(&[(frame::CONTINUATION, 0, 1, &[])]),
-        peer(&[(frame::HEADERS, 0, 1, &[]), (frame::DATA, 0, 1, &[])]),
-        peer(&[(frame::DATA, frame::PADDED, 1, &[9])]),
-        peer(&[(frame::SETTINGS, 0, 0, &[1])]),
-        peer(&[(frame::WINDOW_UPDATE, 0, 0, &[1])]),
-        peer(&[(frame::GOAWAY, 0, 0, &[1])]),
-        peer(&[(frame::PUSH_PROMISE, 0, 1, &[])]),
-        peer(&[(frame::HEADERS, frame::END_HEADERS, 1, &[0xff])]),
-        peer(&[(frame::DATA, 0, 1, &[1, 0, 0, 0, 0])]),
+        peer_frames(&[(frame::CONTINUATION, 0, 1, &[])]),
+        peer_frames(&[(frame::HEADERS, 0, 1, &[]), (frame::DATA, 0, 1, &[])]),
+        peer_frames(&[(frame::DATA, frame::PADDED, 1, &[9])]),
+        peer_frames(&[(frame::SETTINGS, 0, 0, &[1])]),
+        peer_frames(&[(frame::WINDOW_UPDATE, 0, 0, &[1])]),
+        peer_frames(&[(frame::GOAWAY, 0, 0, &[1])]),
+        peer_frames(&[(frame::PUSH_PROMISE, 0, 1, &[])]),
+        peer_frames(&[(frame::HEADERS, frame::END_HEADERS, 1, &[0xff])]),
+        peer_frames(&[(frame::DATA, 0, 1, &[1, 0, 0, 0, 0])]),
     ] {
         let mut connection = connected();
         connection.call(Method::Put, 0, true, |_| {});
@@ -365,7 +366,7 @@ fn a_response_without_grpc_status_is_an_error() {
     let mut connection = connected();
     connection.call(Method::Put, 0, true, |_| {});
     // :status 404 is entry 13 of the static table.
-    let bytes = peer(&[(
+    let bytes = peer_frames(&[(
         frame::HEADERS,
         frame::END_STREAM | frame::END_HEADERS,
         1,

@@ -6,7 +6,7 @@ use super::frame;
 use super::response::Calls;
 
 /// Message bytes that wait for the peer to open its window.
-struct Blocked {
+struct BlockedData {
     stream: u32,
     bytes: Vec<u8>,
     sent: usize,
@@ -21,7 +21,7 @@ pub(super) struct SendFlow {
     pub(super) initial: i64,
     /// Maximum frame size that the peer accepts.
     pub(super) frame_size: usize,
-    blocked: VecDeque<Blocked>,
+    blocked: VecDeque<BlockedData>,
 }
 
 impl Default for SendFlow {
@@ -38,7 +38,7 @@ impl Default for SendFlow {
 impl SendFlow {
     /// Queues bytes that did not fit.
     pub(super) fn queue(&mut self, stream: u32, bytes: Vec<u8>, end: bool) {
-        self.blocked.push_back(Blocked {
+        self.blocked.push_back(BlockedData {
             stream,
             bytes,
             sent: 0,
@@ -59,11 +59,11 @@ impl SendFlow {
     }
 
     /// Writes as much as the windows allow, oldest first. A stream whose own window is exhausted does not block the others.
-    pub(super) fn pump(&mut self, out: &mut Vec<u8>, calls: &mut Calls) {
-        let mut held: Vec<u32> = Vec::new();
+    pub(super) fn write_queued(&mut self, out: &mut Vec<u8>, calls: &mut Calls) {
+        let mut blocked_streams: Vec<u32> = Vec::new();
         let mut index = 0;
         while let Some(blocked) = self.blocked.get_mut(index) {
-            if held.contains(&blocked.stream) {
+            if blocked_streams.contains(&blocked.stream) {
                 index += 1;
                 continue;
             }
@@ -79,7 +79,7 @@ impl SendFlow {
             if self.window <= 0 {
                 break;
             }
-            held.push(blocked.stream);
+            blocked_streams.push(blocked.stream);
             index += 1;
         }
     }
@@ -88,7 +88,7 @@ impl SendFlow {
 /// Writes DATA frames from `blocked`. Returns true if all its data was written, or false if a window was exhausted first.
 fn write_some(
     out: &mut Vec<u8>,
-    blocked: &mut Blocked,
+    blocked: &mut BlockedData,
     connection_window: &mut i64,
     stream_window: &mut i64,
     frame_size: usize,

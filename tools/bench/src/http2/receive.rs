@@ -288,7 +288,7 @@ impl Connection {
             self.setting(u16::from_be_bytes([a, b]), u32::from_be_bytes([w, x, y, z]));
         }
         frame::write(&mut self.out, frame::SETTINGS, frame::ACK, 0, &[]);
-        self.pump();
+        self.write_queued();
         self.start_waiting();
         let first = !std::mem::replace(&mut self.ready, true);
         Ok(first.then_some(Event::Ready))
@@ -320,7 +320,7 @@ impl Connection {
         } else if let Some(call) = self.calls.get_mut(&head.stream) {
             call.send_window += increment;
         }
-        self.pump();
+        self.write_queued();
         Ok(())
     }
 

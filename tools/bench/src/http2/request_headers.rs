@@ -20,13 +20,13 @@ const STATIC_CONTENT_TYPE: usize = 31;
 const STATIC_USER_AGENT: usize = 58;
 
 /// The dynamic table size that this encoder needs, in bytes: HTTP/2's initial value.
-const TABLE_NEEDED: u32 = 4096;
+const REQUIRED_TABLE_BYTES: u32 = 4096;
 
 /// Size of an entry in addition to its name and value (RFC 7541, section 4.1).
 const ENTRY_OVERHEAD: usize = 32;
 
 /// Table space reserved for the fields common to all requests. The rest is for paths.
-const COMMON_LIMIT: usize = 1024;
+const COMMON_FIELDS_BYTES: usize = 1024;
 
 struct Block {
     bytes: Vec<u8>,
@@ -47,7 +47,7 @@ pub(super) struct RequestHeaders {
     path_bytes: usize,
     /// The peer's table is too small, so the encoder announces a table size of zero and sends literals.
     without_table: bool,
-    announce_zero: bool,
+    must_announce_zero_size: bool,
     /// The peer's table contains an old token and must be cleared.
     must_clear_table: bool,
 }
@@ -64,7 +64,7 @@ impl RequestHeaders {
             blocks: [const { None }; Method::COUNT],
             insertions: 0,
             without_table: false,
-            announce_zero: false,
+            must_announce_zero_size: false,
             must_clear_table: false,
         };
         headers.without_table = headers.is_oversize();
@@ -72,7 +72,7 @@ impl RequestHeaders {
     }
 
     fn is_oversize(&self) -> bool {
-        self.authority.len() + self.token.as_ref().map_or(0, String::len) > COMMON_LIMIT / 2
+        self.authority.len() + self.token.as_ref().map_or(0, String::len) > COMMON_FIELDS_BYTES / 2
     }
 
     /// Sets the token for subsequent requests. The next block clears the peer's table and refills it, so that the entries never
@@ -86,23 +86,23 @@ impl RequestHeaders {
         self.path_bytes = 0;
         if !self.without_table {
             self.without_table = self.is_oversize();
-            self.announce_zero = self.without_table;
+            self.must_announce_zero_size = self.without_table;
             self.must_clear_table = !self.without_table;
         }
     }
 
     /// Records the peer's table size. A size below the default disables indexing.
     pub(super) fn peer_table_size(&mut self, size: u32) {
-        if size < TABLE_NEEDED && !self.without_table {
+        if size < REQUIRED_TABLE_BYTES && !self.without_table {
             self.without_table = true;
-            self.announce_zero = true;
+            self.must_announce_zero_size = true;
         }
     }
 
     /// Appends the header block of a call of `method`.
     pub(super) fn write(&mut self, method: Method, out: &mut Vec<u8>) {
         if self.without_table {
-            if std::mem::take(&mut self.announce_zero) {
+            if std::mem::take(&mut self.must_announce_zero_size) {
                 write_integer(out, 0x20, 5, 0);
             }
             self.write_fields(method, out, 0x00, 4);
@@ -111,12 +111,14 @@ impl RequestHeaders {
         if std::mem::take(&mut self.must_clear_table) {
             // Send both size updates, the smaller one first (RFC 7541, section 4.2).
             write_integer(out, 0x20, 5, 0);
-            write_integer(out, 0x20, 5, TABLE_NEEDED as usize);
+            write_integer(out, 0x20, 5, REQUIRED_TABLE_BYTES as usize);
         }
         let slot = method as usize;
         let path_bytes = method.path().len() + ":path".len() + ENTRY_OVERHEAD;
         let unknown = self.paths[slot].is_none();
-        if unknown && self.path_bytes + path_bytes > TABLE_NEEDED as usize - COMMON_LIMIT {
+        if unknown
+            && self.path_bytes + path_bytes > REQUIRED_TABLE_BYTES as usize - COMMON_FIELDS_BYTES
+        {
             self.write_fields(method, out, 0x00, 4);
             return;
         }

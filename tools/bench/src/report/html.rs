@@ -51,9 +51,14 @@ pub fn campaign(campaign: &Campaign) -> String {
         let Some(operation) = result.operations.first() else {
             continue;
         };
-        let seen = operation.latency_us;
+        let latency_us = operation.latency_us;
         let _ = write!(body, "<tr><td>{rate:.0}<td>{:.0}", operation.rate);
-        for value in [seen.p50, seen.p99, seen.p999, seen.max] {
+        for value in [
+            latency_us.p50,
+            latency_us.p99,
+            latency_us.p999,
+            latency_us.max,
+        ] {
             let _ = write!(body, "<td>{}", latency(value));
         }
         let cpu = result
@@ -63,7 +68,7 @@ pub fn campaign(campaign: &Campaign) -> String {
         let _ = write!(body, "<td>{failures}<td>{cpu}</tr>");
     }
     body += "</table>";
-    let of = |name: &str, pick: fn(&OperationResult) -> f64| Line {
+    let line_of = |name: &str, pick: fn(&OperationResult) -> f64| Line {
         name: name.into(),
         points: runs
             .iter()
@@ -71,9 +76,9 @@ pub fn campaign(campaign: &Campaign) -> String {
             .collect(),
     };
     let all = [
-        of("p50", |operation| operation.latency_us.p50),
-        of("p99", |operation| operation.latency_us.p99),
-        of("p99.9", |operation| operation.latency_us.p999),
+        line_of("p50", |operation| operation.latency_us.p50),
+        line_of("p99", |operation| operation.latency_us.p99),
+        line_of("p99.9", |operation| operation.latency_us.p999),
     ];
     body += &lines("Latency over rate", &LATENCY_OVER_RATE, &all);
     page(&format!("{} at several rates", first.workload), &body)
@@ -136,7 +141,7 @@ fn operation_table(result: &RunResult) -> String {
                     <th>p99.9<th>p99.99<th>max<th>failed</tr>"
         .to_owned();
     for operation in &result.operations {
-        let seen = operation.latency_us;
+        let latency_us = operation.latency_us;
         let _ = write!(
             text,
             "<tr><td>{}<td>{}<td>{:.0}",
@@ -145,7 +150,13 @@ fn operation_table(result: &RunResult) -> String {
             operation.rate
         );
         let values = [
-            seen.mean, seen.p50, seen.p90, seen.p99, seen.p999, seen.p9999, seen.max,
+            latency_us.mean,
+            latency_us.p50,
+            latency_us.p90,
+            latency_us.p99,
+            latency_us.p999,
+            latency_us.p9999,
+            latency_us.max,
         ];
         for value in values {
             let displayed = match operation.count {

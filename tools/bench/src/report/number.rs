@@ -4,7 +4,7 @@
 #[must_use]
 pub fn number(value: f64) -> String {
     match value.abs() {
-        v if v >= 99.95 => grouped(value),
+        v if v >= 99.95 => with_separators(value),
         v if v >= 9.995 => format!("{value:.1}"),
         v if (1e-9..0.0995).contains(&v) => {
             // Keep two significant digits after the leading zeros.
@@ -22,7 +22,7 @@ pub fn spread(min: f64, max: f64) -> String {
 }
 
 /// Formats a value as an integer with thousands separators.
-fn grouped(value: f64) -> String {
+fn with_separators(value: f64) -> String {
     let digits = format!("{:.0}", value.abs());
     let mut text = String::from(if value < 0.0 { "-" } else { "" });
     for (index, digit) in digits.chars().enumerate() {

@@ -97,8 +97,10 @@ pub fn run(result: &RunResult) -> String {
         "failed",
     ]);
     for operation in &result.operations {
-        let seen = operation.latency_us;
-        let times = [seen.mean, seen.p50, seen.p90, seen.p99, seen.p999, seen.max];
+        let stats = operation.latency_us;
+        let times = [
+            stats.mean, stats.p50, stats.p90, stats.p99, stats.p999, stats.max,
+        ];
         let mut row = vec![
             operation.name.clone(),
             operation.count.to_string(),
@@ -178,14 +180,14 @@ pub fn step(rate: f64, result: &RunResult) -> String {
         .iter()
         .filter(|operation| operation.count > 0)
     {
-        let seen = operation.latency_us;
+        let stats = operation.latency_us;
         let _ = write!(
             line,
             "; {}: p50 {}, p99 {}, p99.9 {}",
             operation.name,
-            latency(seen.p50),
-            latency(seen.p99),
-            latency(seen.p999)
+            latency(stats.p50),
+            latency(stats.p99),
+            latency(stats.p999)
         );
     }
     if let Some(cpu) = result.server_cpu_us() {
@@ -211,9 +213,9 @@ pub fn campaign(campaign: &Campaign) -> String {
         let Some(operation) = result.operations.first() else {
             continue;
         };
-        let seen = operation.latency_us;
+        let stats = operation.latency_us;
         let mut row = vec![format!("{rate:.0}"), format!("{:.0}", operation.rate)];
-        row.extend([seen.p50, seen.p99, seen.p999, seen.max].map(latency));
+        row.extend([stats.p50, stats.p99, stats.p999, stats.max].map(latency));
         row.push(
             result
                 .operations

@@ -30,7 +30,7 @@ struct Client {
     stage: Stage,
     lease: i64,
     /// Ownership key of the lock, or the leader key of the election.
-    owned: Vec<u8>,
+    ownership_key: Vec<u8>,
 }
 
 /// The competing clients of one worker. Each acquisition and each release is measured as an operation, as is the one lease grant
@@ -78,13 +78,15 @@ impl Session for ContentionSession {
             return Self::GRANT;
         }
         let name = &self.names[client as usize % self.names.len()];
-        let (lease, owned) = (state.lease, &state.owned);
-        if state.stage == Stage::Acquiring && !owned.is_empty() {
+        let (lease, ownership_key) = (state.lease, &state.ownership_key);
+        if state.stage == Stage::Acquiring && !ownership_key.is_empty() {
             state.stage = Stage::Releasing;
             match self.contest {
-                Contest::Lock => caller.unary(Method::Unlock, |out| requests::unlock(out, owned)),
+                Contest::Lock => {
+                    caller.unary(Method::Unlock, |out| requests::unlock(out, ownership_key))
+                }
                 Contest::Election => {
-                    caller.unary(Method::Resign, |out| requests::resign(out, owned));
+                    caller.unary(Method::Resign, |out| requests::resign(out, ownership_key));
                 }
             }
             return Self::RELEASE;
@@ -107,8 +109,8 @@ impl Session for ContentionSession {
                 self.granted.push(state.lease);
             }
             // Field 2 is the lock's key, or the election's LeaderKey message.
-            Stage::Acquiring => state.owned = responses::bytes_of(payload, 2).to_vec(),
-            Stage::Releasing => state.owned.clear(),
+            Stage::Acquiring => state.ownership_key = responses::bytes_of(payload, 2).to_vec(),
+            Stage::Releasing => state.ownership_key.clear(),
         }
     }
 
@@ -116,7 +118,7 @@ impl Session for ContentionSession {
         let state = &self.clients[client as usize];
         let usable = match state.stage {
             Stage::Granting => state.lease != 0,
-            Stage::Acquiring => !state.owned.is_empty(),
+            Stage::Acquiring => !state.ownership_key.is_empty(),
             Stage::Releasing => true,
         };
         if status.is_ok() && usable {

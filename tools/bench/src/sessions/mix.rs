@@ -122,7 +122,7 @@ pub struct MixSession {
     keys_read: u64,
     missing: u64,
     /// Deletions that found nothing.
-    deleted_nothing: u64,
+    empty_deletes: u64,
     conflicts: u64,
 }
 
@@ -140,7 +140,7 @@ impl MixSession {
             key: Vec::new(),
             keys_read: 0,
             missing: 0,
-            deleted_nothing: 0,
+            empty_deletes: 0,
             conflicts: 0,
         }
     }
@@ -383,7 +383,7 @@ impl Session for MixSession {
         state.step += 1;
         match (&self.entries[state.entry].action, state.step) {
             (Action::Get, _) => self.missing += u64::from(!state.found),
-            (Action::Delete, _) => self.deleted_nothing += u64::from(!state.found),
+            (Action::Delete, _) => self.empty_deletes += u64::from(!state.found),
             (Action::CompareAndSwap, 1) => {
                 self.send_swap(client, caller);
                 return Next::Sent;
@@ -406,10 +406,12 @@ impl Session for MixSession {
         let counters = [
             ("keys read by ranges", self.keys_read),
             ("gets that found no key", self.missing),
-            ("deletions that found no key", self.deleted_nothing),
+            ("deletions that found no key", self.empty_deletes),
             ("transactions that lost the race", self.conflicts),
         ];
-        let seen = counters.into_iter().filter(|(_, count)| *count > 0);
-        seen.map(|(name, count)| (name.to_owned(), count)).collect()
+        let nonzero_counters = counters.into_iter().filter(|(_, count)| *count > 0);
+        nonzero_counters
+            .map(|(name, count)| (name.to_owned(), count))
+            .collect()
     }
 }

@@ -71,7 +71,7 @@ struct Search<'a> {
     unknown: Vec<usize>,
     linearized: Vec<bool>,
     /// Every completed operation below this index has been linearized.
-    low: usize,
+    first_remaining: usize,
     remaining_completed: usize,
     value: Option<&'a str>,
     visited: HashSet<(usize, Vec<u32>, Option<&'a str>)>,
@@ -88,7 +88,7 @@ impl<'a> Search<'a> {
                 .filter(|&index| operations[index].answer.is_none())
                 .collect(),
             linearized: vec![false; operations.len()],
-            low: 0,
+            first_remaining: 0,
             remaining_completed: answered.count(),
             value: None,
             visited: HashSet::new(),
@@ -101,7 +101,7 @@ impl<'a> Search<'a> {
         let mut path: Vec<SearchStep<'a>> = Vec::new();
         let mut candidate = 0;
         loop {
-            self.advance_low();
+            self.advance_first_remaining();
             if self.remaining_completed == 0 {
                 return Verdict::Linearizable;
             }
@@ -140,16 +140,16 @@ impl<'a> Search<'a> {
     /// the candidate's number, the operation and the resulting value. Completed operations are numbered before those with an
     /// unknown outcome, which are best tried last.
     fn next_step(&self, from: usize) -> Option<(usize, usize, Option<&'a str>)> {
-        let horizon = self.horizon();
+        let earliest_return = self.earliest_return();
         let count = self.operations.len();
-        for index in from.max(self.low)..count {
+        for index in from.max(self.first_remaining)..count {
             let operation = self.operations[index];
-            if operation.invoked > horizon {
+            if operation.invoked > earliest_return {
                 break;
             }
             if !self.linearized[index]
                 && operation.answer.is_some()
-                && let Some(value) = outcome(operation, self.value)
+                && let Some(value) = value_after(operation, self.value)
             {
                 return Some((index, index, value));
             }
@@ -162,8 +162,8 @@ impl<'a> Search<'a> {
         {
             let operation = self.operations[index];
             if !self.linearized[index]
-                && operation.invoked <= horizon
-                && let Some(value) = outcome(operation, self.value)
+                && operation.invoked <= earliest_return
+                && let Some(value) = value_after(operation, self.value)
                 && value != self.value
             {
                 return Some((count + position, index, value));
@@ -173,7 +173,7 @@ impl<'a> Search<'a> {
     }
 
     /// The earliest return time among the remaining operations. No operation invoked after it can be linearized next.
-    fn horizon(&self) -> Nanos {
+    fn earliest_return(&self) -> Nanos {
         let first = self.earliest_remaining();
         first
             .and_then(|index| self.operations[index].returned)
@@ -184,7 +184,12 @@ impl<'a> Search<'a> {
     /// history can be long.
     fn earliest_remaining(&self) -> Option<usize> {
         let mut first: Option<(usize, Nanos)> = None;
-        for (index, operation) in self.operations.iter().enumerate().skip(self.low) {
+        for (index, operation) in self
+            .operations
+            .iter()
+            .enumerate()
+            .skip(self.first_remaining)
+        {
             if first.is_some_and(|(_, returned)| operation.invoked > returned) {
                 break;
             }
@@ -203,21 +208,21 @@ impl<'a> Search<'a> {
         self.linearized[operation] = true;
         self.remaining_completed -= usize::from(self.operations[operation].answer.is_some());
         self.value = value;
-        self.advance_low();
+        self.advance_first_remaining();
     }
 
     fn backtrack(&mut self, operation: usize, value: Option<&'a str>) {
         self.linearized[operation] = false;
         self.remaining_completed += usize::from(self.operations[operation].answer.is_some());
         self.value = value;
-        self.low = self.low.min(operation);
+        self.first_remaining = self.first_remaining.min(operation);
     }
 
-    fn advance_low(&mut self) {
-        while let Some(operation) = self.operations.get(self.low)
-            && (self.linearized[self.low] || operation.answer.is_none())
+    fn advance_first_remaining(&mut self) {
+        while let Some(operation) = self.operations.get(self.first_remaining)
+            && (self.linearized[self.first_remaining] || operation.answer.is_none())
         {
-            self.low += 1;
+            self.first_remaining += 1;
         }
     }
 
@@ -230,8 +235,8 @@ impl<'a> Search<'a> {
                 .filter(|&&index| self.linearized[index])
                 .map(|&i| i as u32),
         );
-        let limit = self.horizon_hint();
-        for index in self.low..self.operations.len() {
+        let limit = self.first_remaining_return();
+        for index in self.first_remaining..self.operations.len() {
             if self.operations[index].invoked > limit {
                 break;
             }
@@ -239,12 +244,12 @@ impl<'a> Search<'a> {
                 linearized_indexes.push(index as u32);
             }
         }
-        (self.low, linearized_indexes, self.value)
+        (self.first_remaining, linearized_indexes, self.value)
     }
 
     /// No operation invoked after this time can have been linearized yet.
-    fn horizon_hint(&self) -> Nanos {
-        let first = self.operations.get(self.low);
+    fn first_remaining_return(&self) -> Nanos {
+        let first = self.operations.get(self.first_remaining);
         first
             .and_then(|operation| operation.returned)
             .unwrap_or(Nanos::MAX)
@@ -271,7 +276,7 @@ impl<'a> Search<'a> {
 /// The key's value after applying `operation` to `value`, or `None` if that contradicts the response. An operation with an unknown
 /// outcome is assumed to take effect.
 #[allow(clippy::option_option)]
-fn outcome<'a>(operation: &'a Operation, value: Option<&'a str>) -> Option<Option<&'a str>> {
+fn value_after<'a>(operation: &'a Operation, value: Option<&'a str>) -> Option<Option<&'a str>> {
     let found = |answer: &'a super::history::Answer| {
         answer.found.as_ref().map(|found| found.value.as_str())
     };
@@ -289,11 +294,11 @@ fn outcome<'a>(operation: &'a Operation, value: Option<&'a str>) -> Option<Optio
             },
             answer,
         ) => {
-            let holds = expected_value.as_deref() == value;
+            let compare_succeeds = expected_value.as_deref() == value;
             match answer {
-                Some(answer) if answer.wrote => holds.then_some(Some(new)),
-                Some(answer) => (!holds && found(answer) == value).then_some(value),
-                None if holds => Some(Some(new)),
+                Some(answer) if answer.wrote => compare_succeeds.then_some(Some(new)),
+                Some(answer) => (!compare_succeeds && found(answer) == value).then_some(value),
+                None if compare_succeeds => Some(Some(new)),
                 None => Some(value),
             }
         }

@@ -21,20 +21,20 @@ type Writes<'a> = BTreeMap<&'a str, BTreeMap<i64, Write<'a>>>;
 #[must_use]
 pub fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
-    one_revision_per_write(history, &mut violations);
-    real_time(history, &mut violations);
-    per_client(history, &mut violations);
-    watched(history, &mut violations);
+    check_unique_revisions(history, &mut violations);
+    check_real_time_order(history, &mut violations);
+    check_monotonic_revisions(history, &mut violations);
+    check_watch_events(history, &mut violations);
     let writes = writes(history);
     for operation in &history.operations {
-        reads_its_revision(operation, &writes, history.watch_complete, &mut violations);
+        check_read(operation, &writes, history.watch_complete, &mut violations);
     }
     violations.truncate(MAX_REPORTED);
     violations
 }
 
 /// Acknowledged operations, with the revisions of their responses.
-fn answered(history: &History) -> impl Iterator<Item = (&Operation, i64)> {
+fn acknowledged_operations(history: &History) -> impl Iterator<Item = (&Operation, i64)> {
     history.operations.iter().filter_map(|operation| {
         operation
             .answer
@@ -45,11 +45,11 @@ fn answered(history: &History) -> impl Iterator<Item = (&Operation, i64)> {
 
 /// Acknowledged operations that changed something, with the revision of the change.
 fn acknowledged_writes(history: &History) -> impl Iterator<Item = (&Operation, i64)> {
-    answered(history)
+    acknowledged_operations(history)
         .filter(|(operation, _)| operation.answer.as_ref().is_some_and(|answer| answer.wrote))
 }
 
-fn one_revision_per_write(history: &History, violations: &mut Vec<Violation>) {
+fn check_unique_revisions(history: &History, violations: &mut Vec<Violation>) {
     let mut seen: HashMap<i64, &Operation> = HashMap::new();
     for (operation, revision) in acknowledged_writes(history) {
         if let Some(other) = seen.insert(revision, operation) {
@@ -63,10 +63,10 @@ fn one_revision_per_write(history: &History, violations: &mut Vec<Violation>) {
 }
 
 /// An operation that completed before another was sent must not be ordered after it.
-fn real_time(history: &History, violations: &mut Vec<Violation>) {
-    let mut by_return: Vec<(&Operation, i64)> = answered(history).collect();
+fn check_real_time_order(history: &History, violations: &mut Vec<Violation>) {
+    let mut by_return: Vec<(&Operation, i64)> = acknowledged_operations(history).collect();
     by_return.sort_by_key(|(operation, _)| operation.returned);
-    let mut by_invocation: Vec<(&Operation, i64)> = answered(history)
+    let mut by_invocation: Vec<(&Operation, i64)> = acknowledged_operations(history)
         .filter(|(operation, _)| operation.is_linearizable())
         .collect();
     by_invocation.sort_by_key(|(operation, _)| operation.invoked);
@@ -103,9 +103,9 @@ fn real_time(history: &History, violations: &mut Vec<Violation>) {
 }
 
 /// The revisions that a client sees on one endpoint never decrease, even with serializable reads.
-fn per_client(history: &History, violations: &mut Vec<Violation>) {
+fn check_monotonic_revisions(history: &History, violations: &mut Vec<Violation>) {
     let mut newest: HashMap<(usize, &str), (&Operation, i64)> = HashMap::new();
-    for (operation, revision) in answered(history) {
+    for (operation, revision) in acknowledged_operations(history) {
         let slot = newest
             .entry((operation.client, &operation.endpoint))
             .or_insert((operation, revision));
@@ -122,7 +122,7 @@ fn per_client(history: &History, violations: &mut Vec<Violation>) {
 }
 
 /// Watch events arrive in revision order and include every acknowledged write, unchanged.
-fn watched(history: &History, violations: &mut Vec<Violation>) {
+fn check_watch_events(history: &History, violations: &mut Vec<Violation>) {
     let mut last = 0;
     for change in &history.changes {
         if change.revision <= last {
@@ -194,7 +194,7 @@ fn writes(history: &History) -> Writes<'_> {
 }
 
 /// A read returns exactly the key's state at the revision of its response.
-fn reads_its_revision(
+fn check_read(
     operation: &Operation,
     writes: &Writes<'_>,
     all_known: bool,
@@ -219,7 +219,7 @@ fn reads_its_revision(
             text,
         });
     };
-    let named = |write: &Write<'_>| match write.operation {
+    let describe_write = |write: &Write<'_>| match write.operation {
         Some(operation) => format!("\n  write: {operation}"),
         None => String::new(),
     };
@@ -237,7 +237,7 @@ fn reads_its_revision(
                 "found revision {}, but revision {revision} is newer and not after {}{}",
                 found.mod_revision,
                 answer.revision,
-                named(write)
+                describe_write(write)
             ),
         ),
         (None, Some((revision, write))) if write.value.is_some() => report(
@@ -245,7 +245,7 @@ fn reads_its_revision(
             format!(
                 "found no key, but it was put at revision {revision}, not after {}{}",
                 answer.revision,
-                named(write)
+                describe_write(write)
             ),
         ),
         (Some(found), _) => {
@@ -259,7 +259,7 @@ fn reads_its_revision(
                         "found {} of revision {}, which was not written there{}",
                         found.value,
                         found.mod_revision,
-                        at.map(named).unwrap_or_default()
+                        at.map(describe_write).unwrap_or_default()
                     ),
                 );
             } else if all_known {

@@ -39,7 +39,7 @@ fn lost_writes(history: &History) -> Vec<Option<usize>> {
     lost.map(|violation| violation.operation).collect()
 }
 
-/// A watcher never catches up if the server has lost the last write.
+/// A lost write can itself keep the watcher from catching up, so an incomplete watch must still be checked for gaps.
 #[test]
 fn a_lost_write_is_found_even_if_the_watcher_did_not_catch_up() {
     assert_eq!(lost_writes(&history(&[1, 3, 4], false)), [Some(2)]);

@@ -125,7 +125,7 @@ struct Shared<'a> {
 }
 
 impl Shared<'_> {
-    fn over(&self) -> bool {
+    fn is_over(&self) -> bool {
         now() >= self.end_time || self.stop.load(Ordering::Relaxed)
     }
 
@@ -301,7 +301,7 @@ impl<'a> Recorder<'a> {
 
 fn run_client(shared: &Shared<'_>, client: usize) {
     let mut recorder = Recorder::new(shared, client);
-    while !shared.over() {
+    while !shared.is_over() {
         let index = recorder.random.usize(..shared.options.keys);
         let key = recorder.key(index);
         let call = recorder.draw_call(&key);

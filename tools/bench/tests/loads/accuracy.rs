@@ -50,14 +50,14 @@ fn reported_rate_does_not_exceed_server_capacity() {
     let result: RunResult = read(&json);
     let put = &result.operations[0];
     // Puts are serialized, so no more than this many can have completed.
-    let possible = result.seconds / PUT_DURATION.as_secs_f64() + 1.0;
+    let max_puts = result.seconds / PUT_DURATION.as_secs_f64() + 1.0;
     assert!(
-        put.rate * result.seconds <= possible,
+        put.rate * result.seconds <= max_puts,
         "{} a second",
         put.rate
     );
     assert!(
-        put.count as f64 > possible,
+        put.count as f64 > max_puts,
         "late responses must count toward latency"
     );
     let busy = result.generator.busiest;

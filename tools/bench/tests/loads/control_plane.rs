@@ -34,8 +34,10 @@ fn every_write_is_watched_and_a_wrong_value_fails_the_check() {
     assert!(writes > 0.0 && figure(&output, "pods_checked") > 300.0);
     assert_eq!(figure(&output, "watch_events"), 3.0 * writes);
 
-    let again = bench(&etcd, "--duration=1s");
-    assert!(String::from_utf8_lossy(&again.stderr).contains("keys under bench/registry/ exist"));
+    let second_run = bench(&etcd, "--duration=1s");
+    assert!(
+        String::from_utf8_lossy(&second_run.stderr).contains("keys under bench/registry/ exist")
+    );
     assert!(figure(&bench(&etcd, "--no-load --list=stream"), "pods_checked") > 300.0);
 
     let timeout = Duration::from_secs(60);

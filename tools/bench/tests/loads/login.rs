@@ -46,12 +46,12 @@ fn an_expired_token_is_renewed_during_a_run() {
     let result = result.unwrap();
     let put = &result.operations[0];
     assert_eq!((put.count, put.failures), (2000, 0), "{:?}", result.errors);
-    let again = result.counters[RETRY_COUNTER];
+    let retries = result.counters[RETRY_COUNTER];
     // Expect about seven times the number of requests in flight. The bound is loose, because on a busy machine concurrent logins
     // can invalidate each other's tokens.
     assert!(
-        (1..2000).contains(&again),
-        "unexpected retry count: {again}"
+        (1..2000).contains(&retries),
+        "unexpected retry count: {retries}"
     );
     let open = [
         "put",
@@ -159,7 +159,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         return;
     };
     let endpoint = format!("https://{}", etcd.endpoint);
-    let reach = [
+    let connection_flags = [
         "--endpoints",
         &endpoint,
         "--cacert",
@@ -175,7 +175,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         &["user", "grant-role", "root", "root"],
         &["auth", "enable"],
     ] {
-        etcd.control(&[&reach[..], words].concat());
+        etcd.control(&[&connection_flags[..], words].concat());
     }
     let json = etcd.folder().join("run.json");
     let json_path = json.to_str().unwrap();
@@ -191,7 +191,7 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
         &["put", "--clients", "5", "--duration", "7s"][..],
         &["kubernetes", "--clients", "5", "--duration", "7s"],
     ] {
-        let output = bench(&[workload, &reach, &user].concat());
+        let output = bench(&[workload, &connection_flags, &user].concat());
         assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
         let result = read_result(&json);
         assert_eq!(result.errors.len(), 0, "{:?}", result.errors);
@@ -200,13 +200,13 @@ fn etcd_with_tls_certificates_and_short_tokens_is_served() {
     let output = bench(
         &[
             &["put"],
-            &reach[..],
+            &connection_flags[..],
             &["--target-leader", "--total", "50"],
             &user,
         ]
         .concat(),
     );
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
-    let output = bench(&[&["put"], &reach[..2], &user[..2]].concat());
+    let output = bench(&[&["put"], &connection_flags[..2], &user[..2]].concat());
     assert_eq!(output.status.code(), Some(2), "without certificates");
 }

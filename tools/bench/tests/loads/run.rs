@@ -162,9 +162,9 @@ fn open_loop_latency_counts_from_the_scheduled_time() {
     let put = &result.operations[0];
     assert_eq!(put.count, 400);
     // The median request is due after 500 ms and completes only after all earlier ones.
-    let waits = 200 * PUT_DURATION - Duration::from_millis(510);
+    let min_wait = 200 * PUT_DURATION - Duration::from_millis(510);
     let median = put.latency_us.p50;
-    assert!(median >= waits.as_secs_f64() * 1e6, "{median} us");
+    assert!(median >= min_wait.as_secs_f64() * 1e6, "{median} us");
     assert!(result.lateness_us.is_some());
 }
 
@@ -173,7 +173,7 @@ fn history_is_compacted_during_a_run() {
     let directory = tempfile::tempdir().unwrap();
     let json = directory.path().join("compacted.json");
     let server = Fake::start(Fault::None);
-    let begun = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     let output = bench(&[
         "put",
         "--endpoints",
@@ -190,10 +190,10 @@ fn history_is_compacted_during_a_run() {
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
     let result = read_result(&json);
     let compactions = result.counters["compactions"];
-    let most = begun.elapsed().as_millis() as u64 / 100 + 1;
+    let max_compactions = started_at.elapsed().as_millis() as u64 / 100 + 1;
     assert!(
-        (1..=most).contains(&compactions),
-        "{compactions} of at most {most}"
+        (1..=max_compactions).contains(&compactions),
+        "{compactions} of at most {max_compactions}"
     );
     assert!(server.compacted() > 1, "compacted an old revision");
 }
@@ -283,7 +283,8 @@ fn a_run_ends_when_every_request_is_rejected() {
 fn invalid_input_has_a_message_and_exit_code() {
     let server = Fake::start(Fault::None);
     let endpoint = server.endpoint();
-    let (second, ignorant) = (Fake::start(Fault::None), Fake::start(Fault::Unimplemented));
+    let (second, unimplemented_server) =
+        (Fake::start(Fault::None), Fake::start(Fault::Unimplemented));
     let other = second.endpoint();
     let cases: &[(&[&str], i32, &str)] = &[
         (
@@ -399,7 +400,7 @@ fn invalid_input_has_a_message_and_exit_code() {
             "different clusters",
         ),
         (
-            &["put", "--endpoints", &ignorant.endpoint()],
+            &["put", "--endpoints", &unimplemented_server.endpoint()],
             2,
             "not an etcd v3 server",
         ),

@@ -109,7 +109,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
         }
         UserCommand::GrantRole { args } => {
             let text = "user grant command requires user name and role name as its argument";
-            let [user, role] = two(&args, text)?;
+            let [user, role] = two_arguments(&args, text)?;
             let (client, display) = context.connect().await?;
             let done = format!("Role {role} is granted to user {user}");
             let request = pb::AuthUserGrantRoleRequest { user, role };
@@ -118,7 +118,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
         }
         UserCommand::RevokeRole { args } => {
             let text = "user revoke-role requires user name and role name as its argument";
-            let [name, role] = two(&args, text)?;
+            let [name, role] = two_arguments(&args, text)?;
             let (client, display) = context.connect().await?;
             let done = format!("Role {role} is revoked from user {name}");
             let request = pb::AuthUserRevokeRoleRequest { name, role };
@@ -130,7 +130,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
     }
 }
 
-fn two(args: &[String], message: &str) -> Result<[String; 2], Failure> {
+fn two_arguments(args: &[String], message: &str) -> Result<[String; 2], Failure> {
     let args = <[String; 2]>::try_from(args.to_vec());
     args.map_err(|_| Failure::arguments(message))
 }

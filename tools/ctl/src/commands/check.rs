@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep_until};
 type Load = (&'static [&'static str], usize, u32);
 
 /// The workloads of `check perf`, in writes per second.
-const RATES: [Load; 4] = [
+const PERF_LOADS: [Load; 4] = [
     (&["s", "small"], 50, 150),
     (&["m", "medium"], 200, 1_000),
     (&["l", "large"], 500, 8_000),
@@ -27,7 +27,7 @@ const RATES: [Load; 4] = [
 ];
 
 /// The workloads of `check datascale`, in total writes.
-const AMOUNTS: [Load; 4] = [
+const DATASCALE_LOADS: [Load; 4] = [
     (&["s", "small"], 50, 10_000),
     (&["m", "medium"], 200, 100_000),
     (&["l", "large"], 500, 1_000_000),
@@ -44,7 +44,7 @@ const MAX_STDDEV: f64 = 0.1;
 pub(super) async fn run(context: &Context, command: CheckCommand) -> Result<(), Failure> {
     match command {
         CheckCommand::Perf(check) => {
-            let (clients, rate) = load(&RATES, &check.load)?;
+            let (clients, rate) = load(&PERF_LOADS, &check.load)?;
             let check = with_prefix(check, "/etcdctl-check-perf/");
             let client =
                 connect_if_prefix_unused(context, &check, "'etcdctl del --prefix ", "'").await?;
@@ -59,7 +59,7 @@ pub(super) async fn run(context: &Context, command: CheckCommand) -> Result<(), 
             }
         }
         CheckCommand::Datascale(check) => {
-            let (clients, amount) = load(&AMOUNTS, &check.load)?;
+            let (clients, amount) = load(&DATASCALE_LOADS, &check.load)?;
             let check = with_prefix(check, "/etcdctl-check-datascale/");
             let client =
                 connect_if_prefix_unused(context, &check, "etcdctl del --prefix ", "").await?;
@@ -238,10 +238,10 @@ fn evaluate(outcome: &Outcome, rate: u32) -> (Vec<String>, bool) {
 }
 
 fn errors(outcome: &Outcome) -> Vec<String> {
-    let each = outcome.errors.iter();
-    let each = each.map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}"));
+    let error_lines = outcome.errors.iter();
+    let error_lines = error_lines.map(|(error, count)| format!("FAIL: ERROR({error}) -> {count}"));
     let first = (!outcome.errors.is_empty()).then(|| "FAIL: too many errors".to_owned());
-    first.into_iter().chain(each).collect()
+    first.into_iter().chain(error_lines).collect()
 }
 
 /// Writes `amount` keys and returns the growth of the server's resident memory.

@@ -127,8 +127,8 @@ fn batches(mut page: &[KeyValue]) -> impl Iterator<Item = &[KeyValue]> {
             bytes += size(kv);
             bytes <= BATCH_BYTES
         };
-        let fitting = page.iter().take(BATCH_KEYS).take_while(fits).count();
-        let (batch, rest) = page.split_at(fitting.max(1).min(page.len()));
+        let batch_length = page.iter().take(BATCH_KEYS).take_while(fits).count();
+        let (batch, rest) = page.split_at(batch_length.max(1).min(page.len()));
         page = rest;
         (!batch.is_empty()).then_some(batch)
     })
@@ -157,7 +157,7 @@ struct Transfer<'a> {
 enum Step {
     Put,
     /// The destination is up to date, as after an interrupted move; only delete the source.
-    OnlyRemove,
+    DeleteSource,
     Nothing,
     /// The destination has a different value; skip the key.
     Conflict,
@@ -195,7 +195,7 @@ impl BatchState {
 }
 
 impl Transfer<'_> {
-    fn renamed(&self, key: &[u8]) -> Bytes {
+    fn destination_key(&self, key: &[u8]) -> Bytes {
         let rest = key.get(self.copy.from.len()..).unwrap_or_default();
         [self.copy.to.as_bytes(), rest].concat().into()
     }
@@ -205,7 +205,7 @@ impl Transfer<'_> {
             None => Step::Put,
             Some(new) if is_copy(new, &found.old) => {
                 if self.is_move {
-                    Step::OnlyRemove
+                    Step::DeleteSource
                 } else {
                     Step::Nothing
                 }
@@ -217,11 +217,11 @@ impl Transfer<'_> {
 
     async fn batch(&self, kvs: &[KeyValue]) -> Result<(), Failure> {
         // Assume at first that the destination keys do not exist.
-        let free = |kv: &KeyValue| KeyState {
+        let without_destination = |kv: &KeyValue| KeyState {
             old: kv.clone(),
             new: None,
         };
-        let mut found: Vec<KeyState> = kvs.iter().map(free).collect();
+        let mut found: Vec<KeyState> = kvs.iter().map(without_destination).collect();
         if self.copy.dry_run {
             self.show(&self.read_again(&found).await?.remaining);
             return Ok(());
@@ -249,7 +249,12 @@ impl Transfer<'_> {
                 ..pb::RangeRequest::default()
             })),
         };
-        let both = |kv: &KeyState| [get(kv.old.key.clone()), get(self.renamed(&kv.old.key))];
+        let both = |kv: &KeyState| {
+            [
+                get(kv.old.key.clone()),
+                get(self.destination_key(&kv.old.key)),
+            ]
+        };
         let request = pb::TxnRequest {
             success: before.iter().flat_map(both).collect(),
             ..pb::TxnRequest::default()
@@ -273,7 +278,7 @@ impl Transfer<'_> {
         let (mut compare, mut success) = (Vec::new(), Vec::new());
         let (mut conflicts, mut same) = (Vec::new(), 0);
         for kv in found {
-            let new = self.renamed(&kv.old.key);
+            let new = self.destination_key(&kv.old.key);
             let step = self.step(kv);
             match step {
                 Step::Nothing => {
@@ -284,11 +289,11 @@ impl Transfer<'_> {
                     conflicts.push(kv.old.key.clone());
                     continue;
                 }
-                Step::Put | Step::OnlyRemove => {}
+                Step::Put | Step::DeleteSource => {}
             }
-            compare.push(unchanged(&kv.old.key, kv.old.mod_revision));
+            compare.push(mod_revision_equals(&kv.old.key, kv.old.mod_revision));
             let revision = kv.new.as_ref().map_or(0, |new| new.mod_revision);
-            compare.push(unchanged(&new, revision));
+            compare.push(mod_revision_equals(&new, revision));
             if step == Step::Put {
                 success.push(Request::RequestPut(pb::PutRequest {
                     key: new,
@@ -334,12 +339,12 @@ impl Transfer<'_> {
         let mut text = Text::default();
         let mut counts = self.counts.borrow_mut();
         for kv in found {
-            let (old, new) = (&kv.old.key, self.renamed(&kv.old.key));
+            let (old, new) = (&kv.old.key, self.destination_key(&kv.old.key));
             let (old, new) = (readable(old), readable(&new));
             match self.step(kv) {
                 Step::Put if kv.new.is_some() => text.line(format!("{old} -> {new} (replaced)")),
                 Step::Put => text.line(format!("{old} -> {new}")),
-                Step::OnlyRemove => text.line(format!("{old} -> {new} (already copied)")),
+                Step::DeleteSource => text.line(format!("{old} -> {new} (already copied)")),
                 Step::Nothing => {
                     counts.same += 1;
                     continue;
@@ -375,7 +380,7 @@ impl Transfer<'_> {
             return Ok(());
         }
         if let Some(first) = &counts.first_conflict {
-            let new = readable(&self.renamed(first));
+            let new = readable(&self.destination_key(first));
             print_stderr(&format!(
                 "{} skipped: {new} has a different value",
                 readable(first)
@@ -393,7 +398,7 @@ fn is_copy(destination: &KeyValue, source: &KeyValue) -> bool {
 }
 
 /// Compares a key's mod revision, where 0 means that the key does not exist.
-fn unchanged(key: &Bytes, revision: i64) -> pb::Compare {
+fn mod_revision_equals(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal as i32,
         target: CompareTarget::Mod as i32,

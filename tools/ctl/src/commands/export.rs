@@ -42,7 +42,7 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
         pages: Pages::new(&client, range, revision),
         leases: Leases {
             client: &client,
-            known: HashMap::new(),
+            cached_ttls: HashMap::new(),
         },
         progress,
     };
@@ -169,13 +169,13 @@ fn add_compaction_advice(failure: Failure) -> Failure {
 
 struct Leases<'a> {
     client: &'a Client,
-    known: HashMap<i64, i64>,
+    cached_ttls: HashMap<i64, i64>,
 }
 
 impl Leases<'_> {
     /// The granted TTL of a lease; zero or less if it has expired.
     async fn time_to_live(&mut self, id: i64) -> Result<i64, Failure> {
-        if let Some(ttl) = self.known.get(&id) {
+        if let Some(ttl) = self.cached_ttls.get(&id) {
             return Ok(*ttl);
         }
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
@@ -190,10 +190,10 @@ impl Leases<'_> {
         } else {
             response.granted_ttl
         };
-        if self.known.len() >= MAX_CACHED_LEASES {
-            self.known.clear();
+        if self.cached_ttls.len() >= MAX_CACHED_LEASES {
+            self.cached_ttls.clear();
         }
-        self.known.insert(id, ttl);
+        self.cached_ttls.insert(id, ttl);
         Ok(ttl)
     }
 }

@@ -148,7 +148,7 @@ impl Importer<'_> {
                     );
                     return Err(Failure::arguments(format!("--skip {skip}: {text}")));
                 }
-                self.close();
+                self.finish_batch();
                 return Ok(());
             };
             let size = put.key.len() + put.value.len();
@@ -156,7 +156,7 @@ impl Importer<'_> {
             let is_full =
                 self.batch.puts.len() >= self.max_txn_ops || self.batch.bytes + size > BATCH_BYTES;
             if is_duplicate || is_full && !self.batch.puts.is_empty() {
-                self.close();
+                self.finish_batch();
             }
             if is_duplicate || self.ready.len() >= CONCURRENT_TXNS {
                 self.send().await?;
@@ -246,7 +246,7 @@ impl Importer<'_> {
     }
 
     /// Completes the current batch, which ends before the current record.
-    fn close(&mut self) {
+    fn finish_batch(&mut self) {
         self.batch.last = self.records.number - 1;
         self.ready.push(std::mem::take(&mut self.batch));
     }

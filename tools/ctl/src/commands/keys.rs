@@ -14,16 +14,16 @@ use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use std::io::Read as _;
 use std::time::Duration;
 
-const PREFIX_OR_FROM: &str =
+const PREFIX_FROM_KEY_CONFLICT: &str =
     "`--prefix` and `--from-key` cannot be set at the same time, choose one";
-const TOO_MANY: &str =
+const TOO_MANY_ARGUMENTS: &str =
     "too many arguments, only accept one argument when `--prefix` or `--from-key` is set";
 
 pub(super) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
     let request = range(get)?;
     let (client, mut display) = context.connect().await?;
     let response = if get.stream {
-        streamed(&client, &request).await?
+        collect_range_stream(&client, &request).await?
     } else {
         client.call(kv_methods::RANGE, &request).await?
     };
@@ -42,7 +42,7 @@ pub(super) async fn get(context: &Context, get: &Get) -> Result<(), Failure> {
 }
 
 /// Collects a `RangeStream` into a single response.
-async fn streamed(
+async fn collect_range_stream(
     client: &crate::client::Client,
     request: &pb::RangeRequest,
 ) -> Result<RawResponse, Failure> {
@@ -72,7 +72,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
         return Err(Failure::arguments(text));
     };
     if get.prefix && get.from_key {
-        return Err(Failure::arguments(PREFIX_OR_FROM));
+        return Err(Failure::arguments(PREFIX_FROM_KEY_CONFLICT));
     }
     if get.keys_only && get.count_only {
         let text = "`--keys-only` and `--count-only` cannot be set at the same time, choose one";
@@ -82,7 +82,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
     let (key, mut range_end) = interval(key, get.prefix, get.from_key);
     if let Some(end) = get.args.get(1) {
         if get.prefix || get.from_key {
-            return Err(Failure::arguments(TOO_MANY));
+            return Err(Failure::arguments(TOO_MANY_ARGUMENTS));
         }
         range_end = argument_bytes(end);
     }
@@ -216,12 +216,12 @@ pub(super) fn delete_request(delete: &Delete) -> Result<pb::DeleteRangeRequest, 
         }
     };
     if delete.prefix && delete.from_key {
-        return Err(Failure::arguments(PREFIX_OR_FROM));
+        return Err(Failure::arguments(PREFIX_FROM_KEY_CONFLICT));
     }
     let (first, mut range_end) = interval(key, delete.prefix, delete.from_key);
     if let Some(end) = end {
         if delete.prefix || delete.from_key {
-            return Err(Failure::arguments(TOO_MANY));
+            return Err(Failure::arguments(TOO_MANY_ARGUMENTS));
         }
         if !delete.range && !delete.dry_run {
             print_stderr(&format!(

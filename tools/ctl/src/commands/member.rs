@@ -245,14 +245,14 @@ fn print_hex_json(response: &RawResponse) -> Result<(), Failure> {
         }
         shown.to_string()
     };
-    let mut whole = OrderedObject::default().with("header", shown);
+    let mut document = OrderedObject::default().with("header", shown);
     if let Some(added) = object.get("member") {
-        whole = whole.with("member", member(added));
+        document = document.with("member", member(added));
     }
     let members = object["members"].as_array().into_iter().flatten();
     let members: Vec<String> = members.map(member).collect();
     print(
-        whole
+        document
             .with("members", format!("[{}]", members.join(",")))
             .to_string(),
     );

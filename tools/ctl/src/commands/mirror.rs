@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Keys per range request.
-const BATCH: i64 = 1000;
+const PAGE_KEYS: i64 = 1000;
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
     let destination =
@@ -105,7 +105,7 @@ impl Replicator<'_> {
             let request = pb::RangeRequest {
                 key: from.clone().into(),
                 range_end: end.to_vec().into(),
-                limit: BATCH,
+                limit: PAGE_KEYS,
                 revision,
                 ..pb::RangeRequest::default()
             };
@@ -132,7 +132,7 @@ impl Replicator<'_> {
             let request = match event.r#type() {
                 EventType::Put => Request::RequestPut(self.put(&kv)),
                 EventType::Delete => Request::RequestDeleteRange(pb::DeleteRangeRequest {
-                    key: self.renamed(&kv.key),
+                    key: self.destination_key(&kv.key),
                     ..pb::DeleteRangeRequest::default()
                 }),
             };
@@ -151,14 +151,14 @@ impl Replicator<'_> {
 
     fn put(&self, kv: &KeyValue) -> pb::PutRequest {
         pb::PutRequest {
-            key: self.renamed(&kv.key),
+            key: self.destination_key(&kv.key),
             value: kv.value.clone(),
             ..pb::PutRequest::default()
         }
     }
 
     /// Maps a key to the destination prefix, which defaults to the source prefix.
-    fn renamed(&self, key: &Bytes) -> Bytes {
+    fn destination_key(&self, key: &Bytes) -> Bytes {
         let Mirror {
             prefix,
             dest_prefix,

@@ -83,8 +83,8 @@ impl<'a> Pages<'a> {
         }
         let bytes: usize = found.kvs.iter().map(size).sum();
         let mean = bytes / found.kvs.len().max(1) + 1;
-        let fitting = i64::try_from(TARGET_PAGE_BYTES / mean).unwrap_or(MAX_PAGE_KEYS);
-        self.limit = fitting.clamp(1, MAX_PAGE_KEYS);
+        let keys_per_page = i64::try_from(TARGET_PAGE_BYTES / mean).unwrap_or(MAX_PAGE_KEYS);
+        self.limit = keys_per_page.clamp(1, MAX_PAGE_KEYS);
         Ok(found.kvs)
     }
 }

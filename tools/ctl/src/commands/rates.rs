@@ -49,12 +49,12 @@ impl Writes {
 }
 
 #[derive(Default)]
-struct Round {
+struct IntervalWrites {
     writes: HashMap<Bytes, Writes>,
     others: Writes,
 }
 
-impl Round {
+impl IntervalWrites {
     fn add(&mut self, groups: &Groups, event: &Event) {
         let writes = Writes::of(event);
         let key = event.kv.as_ref().map_or(&[][..], |kv| &kv.key);
@@ -99,7 +99,7 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
     };
     let mut watcher = ResumingWatch::new(&client, request.clone());
     let groups = Groups::new(&top.grouping);
-    let (mut round, mut rounds) = (Round::default(), 0);
+    let (mut round, mut rounds) = (IntervalWrites::default(), 0);
     let mut started = Instant::now();
     let mut ticks = interval_at(started + every, every);
     loop {
@@ -112,7 +112,7 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
                     _ = ticks.tick() => {}
                 }
                 show(&round, started.elapsed(), top, display.format);
-                (round, started) = (Round::default(), Instant::now());
+                (round, started) = (IntervalWrites::default(), Instant::now());
                 rounds += 1;
                 if rounds == top.rounds {
                     return Ok(());
@@ -132,7 +132,7 @@ pub(super) async fn rates(context: &Context, top: &Top) -> Result<(), Failure> {
     }
 }
 
-fn show(round: &Round, time: Duration, top: &Top, format: Format) {
+fn show(round: &IntervalWrites, time: Duration, top: &Top, format: Format) {
     // Reserve lines for the header, the "others" row, the total and two blank lines.
     let max_rows = terminal().map_or(usize::MAX, |(lines, _)| lines.saturating_sub(5).max(1));
     let limit = usize::try_from(top.grouping.limit).unwrap_or(usize::MAX);
@@ -151,10 +151,10 @@ fn show(round: &Round, time: Duration, top: &Top, format: Format) {
             object(writes).with("prefix", prefix).to_string()
         };
         let rows: Vec<String> = rows.iter().map(row).collect();
-        let whole = OrderedObject::default()
+        let document = OrderedObject::default()
             .with("prefixes", format!("[{}]", rows.join(",")))
             .with("others", object(&others));
-        return crate::output::print(whole.to_string());
+        return crate::output::print(document.to_string());
     }
     let row = |writes: &Writes, name: String| {
         let bytes = human_bytes(per_second(writes.bytes) as u64);
@@ -196,7 +196,7 @@ mod tests {
             limit: 1,
             prefix: String::new(),
         });
-        let mut round = Round::default();
+        let mut round = IntervalWrites::default();
         for key in ["a/1", "b/1", "b/2", "c/1"] {
             let kv = Some(KeyValue {
                 key: key.into(),

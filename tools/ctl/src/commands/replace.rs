@@ -208,15 +208,19 @@ async fn progress(context: &Context, client: &Client, member: &pb::Member) -> St
     let id = member.id;
     let status = |response: crate::client::RawResponse| response.read::<pb::StatusResponse>();
     let request = pb::StatusRequest::default();
-    let ours = client.call(maintenance_methods::STATUS, &request).await;
-    let theirs = async {
+    let cluster_status = client.call(maintenance_methods::STATUS, &request).await;
+    let learner_status = async {
         let client = Client::new(&context.globals, &member.client_ur_ls).await?;
         client.call(maintenance_methods::STATUS, &request).await
     };
-    match (ours.and_then(status), theirs.await.and_then(status)) {
-        (Ok(ours), Ok(theirs)) => {
-            let (at, of) = (theirs.raft_applied_index, ours.raft_index);
-            format!("Member {id:x} has applied {at} of {of} entries")
+    match (
+        cluster_status.and_then(status),
+        learner_status.await.and_then(status),
+    ) {
+        (Ok(cluster_status), Ok(learner_status)) => {
+            let (applied_index, target_index) =
+                (learner_status.raft_applied_index, cluster_status.raft_index);
+            format!("Member {id:x} has applied {applied_index} of {target_index} entries")
         }
         _ => format!("Member {id:x} has started and is catching up"),
     }

@@ -114,16 +114,16 @@ pub(super) async fn lock(context: &Context, ttl: i64, args: Vec<String>) -> Resu
         let locked: LockResponse = locked?.read()?;
         if !command.is_empty() {
             let revision = locked.header.map_or(0, |header| header.revision);
-            let ran = run(command, &locked.key, revision);
-            tokio::pin!(ran);
-            let ran = tokio::select! {
-                ran = &mut ran => ran,
+            let running_command = run(command, &locked.key, revision);
+            tokio::pin!(running_command);
+            let command_result = tokio::select! {
+                result = &mut running_command => result,
                 // The command keeps running after the lock is lost, as with etcdctl.
-                _ = &mut expired => ran.await,
+                _ = &mut expired => running_command.await,
             };
             // The command's error takes precedence over an unlock error, because the lease would expire anyway.
             let unlocked = within_ttl(ttl, unlock(&client, locked.key.clone())).await;
-            return ran.and(unlocked);
+            return command_result.and(unlocked);
         }
         if !show_key(&client, &display, &locked.key).await? {
             return Err(Failure::error("lock lost on init"));

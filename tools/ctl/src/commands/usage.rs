@@ -71,7 +71,7 @@ impl UsageAggregator {
             if kv.key.starts_with(prefix) {
                 break;
             }
-            self.close();
+            self.finish_prefix();
         }
         let length = self.groups.length(&kv.key);
         match self.open.last_mut() {
@@ -85,7 +85,7 @@ impl UsageAggregator {
     }
 
     /// Turns the longest open prefix into a row.
-    fn close(&mut self) {
+    fn finish_prefix(&mut self) {
         let Some((prefix, usage)) = self.open.pop() else {
             return;
         };
@@ -101,7 +101,7 @@ impl UsageAggregator {
     /// Returns the rows, largest first.
     fn finish(mut self) -> Report {
         while !self.open.is_empty() {
-            self.close();
+            self.finish_prefix();
         }
         let rows = self.largest.into_sorted_vec().into_iter();
         Report {
@@ -153,8 +153,8 @@ impl Report {
             let [keys, bytes] = numbers;
             [keys, bytes, usage.versions.to_string(), name]
         };
-        let named = self.rows.iter();
-        let mut rows: Vec<_> = named
+        let prefix_rows = self.rows.iter();
+        let mut rows: Vec<_> = prefix_rows
             .map(|(usage, prefix)| row(usage, prefix_label(prefix)))
             .collect();
         if let (prefixes @ 1.., usage) = &self.others {
@@ -178,12 +178,12 @@ impl Report {
         };
         let rows: Vec<String> = self.rows.iter().map(row).collect();
         let others = object(&self.others.1).with("prefixes", self.others.0);
-        let whole = OrderedObject::default()
+        let document = OrderedObject::default()
             .with("prefixes", format!("[{}]", rows.join(",")))
             .with("others", others)
             .with("total", object(&self.total));
         let mut text = Text::default();
-        text.line(whole.to_string());
+        text.line(document.to_string());
         text
     }
 }

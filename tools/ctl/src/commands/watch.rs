@@ -237,8 +237,8 @@ async fn interactive(context: &Context, env_range: &[OsString]) -> Result<(), Fa
             continue;
         };
         let bytes = match request {
-            Requested::Progress => progress(),
-            Requested::Watch(mut request, command) => {
+            InteractiveRequest::Progress => progress(),
+            InteractiveRequest::Watch(mut request, command) => {
                 count += 1;
                 request.watch_id = count;
                 commands.insert(count, command);
@@ -265,12 +265,12 @@ fn input() -> UnboundedReceiver<String> {
     receiver
 }
 
-enum Requested {
+enum InteractiveRequest {
     Watch(Box<pb::WatchCreateRequest>, Vec<String>),
     Progress,
 }
 
-fn parse_line(line: &str, env_range: &[OsString]) -> Result<Option<Requested>, Failure> {
+fn parse_line(line: &str, env_range: &[OsString]) -> Result<Option<InteractiveRequest>, Failure> {
     let words = txn::words(line)?;
     match words.first().map(|word| word.to_string_lossy()).as_deref() {
         None => {
@@ -279,7 +279,7 @@ fn parse_line(line: &str, env_range: &[OsString]) -> Result<Option<Requested>, F
             ));
             Ok(None)
         }
-        Some("progress") => Ok(Some(Requested::Progress)),
+        Some("progress") => Ok(Some(InteractiveRequest::Progress)),
         Some("watch") if words.len() < 2 && env_range.is_empty() => {
             print_stderr(&format!(
                 "Invalid command {line} (command type or key is not provided)"
@@ -295,7 +295,7 @@ fn parse_line(line: &str, env_range: &[OsString]) -> Result<Option<Requested>, F
                 Failure::arguments(text)
             })?;
             match request(&parsed.watch, env_range) {
-                Ok(request) => Ok(Some(Requested::Watch(
+                Ok(request) => Ok(Some(InteractiveRequest::Watch(
                     Box::new(request),
                     parsed.watch.command,
                 ))),
@@ -400,14 +400,14 @@ fn run(command: &[String], revision: i64, event: &Event) -> Result<(), Failure> 
         EventType::Put => "\"PUT\"",
         EventType::Delete => "\"DELETE\"",
     };
-    let ran = std::process::Command::new(program)
+    let exit_status = std::process::Command::new(program)
         .args(arguments)
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", kind)
         .env("ETCD_WATCH_KEY", quoted(&kv.key))
         .env("ETCD_WATCH_VALUE", quoted(&kv.value))
         .status();
-    let reason = match ran {
+    let reason = match exit_status {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => super::session::exit_text(status),
         Err(error) => describe_io_error(&error),

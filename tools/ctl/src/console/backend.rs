@@ -161,7 +161,7 @@ impl Caller {
 impl Backend for Caller {
     async fn call(&self, method: &'static str, request: Bytes) -> Result<Bytes, ApiError> {
         let client = self.client(&self.cluster.globals.endpoints)?;
-        let request = Encoded(request);
+        let request = EncodedRequest(request);
         if method != kv_methods::RANGE {
             return client.call(method, &request).await.map_err(api_error);
         }
@@ -236,9 +236,9 @@ fn api_error(status: Status) -> ApiError {
 }
 
 /// A request that is already in protobuf form.
-struct Encoded(Bytes);
+struct EncodedRequest(Bytes);
 
-impl prost::Message for Encoded {
+impl prost::Message for EncodedRequest {
     fn encode_raw(&self, buffer: &mut impl bytes::BufMut) {
         buffer.put_slice(&self.0);
     }

@@ -41,8 +41,8 @@ fn archive(
     };
     add("report.txt", &report.0)?;
     add("report.json", json.as_bytes())?;
-    let own = format!("reevectl {}\n", env!("CARGO_PKG_VERSION"));
-    add("version.txt", own.as_bytes())?;
+    let client_version = format!("reevectl {}\n", env!("CARGO_PKG_VERSION"));
+    add("version.txt", client_version.as_bytes())?;
     for Member {
         id, http_responses, ..
     } in &cluster_state.members

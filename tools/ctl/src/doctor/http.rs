@@ -89,8 +89,8 @@ impl Http {
         let request = async move {
             if let Some(tls) = &self.tls {
                 let connector = TlsConnector::from(Arc::clone(tls));
-                let secured = connector.connect(self.server_name()?, stream).await;
-                stream = Box::new(secured.map_err(|error| reeve_tls::describe_io(&error))?);
+                let tls_stream = connector.connect(self.server_name()?, stream).await;
+                stream = Box::new(tls_stream.map_err(|error| reeve_tls::describe_io(&error))?);
             }
             http_get(stream, &self.address.authority, path, MAX_BODY_BYTES).await
         };

@@ -19,17 +19,17 @@ pub(super) async fn survey(context: &Context) -> Result<ClusterState, Failure> {
         response.map_err(|failure| failure.with_context("no endpoint returned the member list"))?;
     let list: pb::MemberListResponse = response.read()?;
     // Prefer the configured endpoints, because advertised URLs may be unreachable from here, as with containers.
-    let mut known = Vec::new();
+    let mut configured = Vec::new();
     for endpoint in &context.globals.endpoints {
         if let Ok(status) = status(context, endpoint).await {
             let id = status.header.map_or(0, |header| header.member_id);
-            known.push((id, endpoint.clone(), status));
+            configured.push((id, endpoint.clone(), status));
         }
     }
     let mut members = Vec::new();
     for member in list.members {
-        let known = known.iter().find(|(id, _, _)| *id == member.id);
-        members.push(query_member(context, member, known).await);
+        let configured = configured.iter().find(|(id, _, _)| *id == member.id);
+        members.push(query_member(context, member, configured).await);
     }
     // Query the followers again after the leader, so that entries committed in between do not count as lag.
     for member in &mut members {
@@ -65,11 +65,11 @@ async fn status(context: &Context, endpoint: &str) -> Result<pb::StatusResponse,
 async fn query_member(
     context: &Context,
     member: pb::Member,
-    known: Option<&(u64, String, pb::StatusResponse)>,
+    configured: Option<&(u64, String, pb::StatusResponse)>,
 ) -> Member {
     let mut observed = Member::new(member.id, &member.name, member.is_learner);
     observed.label = readable(member.name.as_bytes());
-    if let Some((_, endpoint, status)) = known {
+    if let Some((_, endpoint, status)) = configured {
         (observed.endpoint, observed.status) = (endpoint.clone(), Ok(status.clone()));
     } else {
         for url in member.client_ur_ls {

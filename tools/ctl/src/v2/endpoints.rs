@@ -52,7 +52,7 @@ impl Endpoints {
         path: &str,
         fields: &Fields,
     ) -> Result<Reply, ClientError> {
-        self.limit(self.send_without_timeout(method, path, fields))
+        self.with_timeout(self.send_without_timeout(method, path, fields))
             .await
     }
 
@@ -80,10 +80,10 @@ impl Endpoints {
             login: None,
             ..self.client.clone()
         };
-        self.limit(client.send("GET", url, &[])).await
+        self.with_timeout(client.send("GET", url, &[])).await
     }
 
-    async fn limit(
+    async fn with_timeout(
         &self,
         request: impl Future<Output = Result<Reply, ClientError>>,
     ) -> Result<Reply, ClientError> {

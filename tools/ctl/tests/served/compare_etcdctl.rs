@@ -37,7 +37,7 @@ struct Case {
     /// Setup commands that run before each of the two clients.
     before: Vec<String>,
     formats: Vec<&'static str>,
-    is_first: bool,
+    is_setup: bool,
     /// Whether the command runs until it is interrupted.
     runs_until_interrupted: bool,
 }
@@ -61,7 +61,7 @@ fn cases() -> Vec<Case> {
             };
             while let Some((mark, rest)) = case.words.split_once(' ') {
                 match mark {
-                    "first" => case.is_first = true,
+                    "first" => case.is_setup = true,
                     "stopped" => case.runs_until_interrupted = true,
                     "all" => case.formats.extend(FORMATS),
                     "hex" => case.formats.extend(HEXADECIMAL),
@@ -80,12 +80,12 @@ fn cases() -> Vec<Case> {
 fn words(line: &str) -> Vec<String> {
     let (mut words, mut rest) = (Vec::new(), line.trim());
     while !rest.is_empty() {
-        let (word, behind) = match rest.strip_prefix('"') {
+        let (word, remainder) = match rest.strip_prefix('"') {
             Some(quoted) => quoted.split_once('"').unwrap(),
             None => rest.split_once(' ').unwrap_or((rest, "")),
         };
         words.push(word.to_owned());
-        rest = behind.trim_start();
+        rest = remainder.trim_start();
     }
     words
 }
@@ -182,12 +182,12 @@ fn message(bytes: &[u8]) -> (ResponseHeader, usize) {
     (header, rest.len())
 }
 
-struct Pair<'a> {
+struct ClientComparison<'a> {
     server: &'a Server,
     etcdctl: &'a Path,
     mask: Mask,
     /// An address that is reserved for this test and has no listener.
-    closed: String,
+    unused_address: String,
     /// The last lease or member ID printed, and the pattern that finds it.
     id: String,
     ids: Regex,
@@ -197,7 +197,7 @@ struct Pair<'a> {
     min_lines: usize,
 }
 
-impl Pair<'_> {
+impl ClientComparison<'_> {
     fn run(&mut self, program: &Path, words: &[String], case: &Case) -> CommandOutput {
         let mut command = command(program);
         // Reduces the overhead of Go's runtime for these short runs.
@@ -215,7 +215,7 @@ impl Pair<'_> {
             let word = word.replace("$next", &self.number.to_string());
             let word = word.replace("$server", self.server.client.trim_start_matches("http://"));
             let word = word.replace("$port", self.server.client.rsplit(':').next().unwrap());
-            let word = word.replace("$closed", &self.closed);
+            let word = word.replace("$closed", &self.unused_address);
             command.arg(word.replace("$id", &self.id));
         }
         let response = if case.runs_until_interrupted {
@@ -234,7 +234,7 @@ impl Pair<'_> {
 
     /// Runs a setup step, which is not compared.
     fn prepare(&mut self, line: &str) -> CommandOutput {
-        let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
+        let reevectl = Path::new(env!("CARGO_BIN_EXE_reevectl"));
         if line == "no leases" {
             let leases = self.server.run(&["lease", "list"]);
             for lease in leases.stdout.lines().skip(1) {
@@ -244,7 +244,7 @@ impl Pair<'_> {
             return leases;
         }
         if line != "no learners" {
-            return self.run(own, &words(line), &Case::default());
+            return self.run(reevectl, &words(line), &Case::default());
         }
         let members = self.server.run(&["member", "list"]);
         let learners = members
@@ -260,7 +260,7 @@ impl Pair<'_> {
 
     fn compare_all(&mut self, differences: &mut Vec<String>) {
         for case in cases() {
-            if case.is_first {
+            if case.is_setup {
                 let response = self.prepare(&case.words);
                 assert_eq!(response.code, Some(0), "{}: {response:?}", case.words);
                 continue;
@@ -279,35 +279,47 @@ impl Pair<'_> {
 
     fn compare(&mut self, case: &Case, format: &str, differences: &mut Vec<String>) {
         let all = [words(&case.words), words(format)].concat();
-        let own = Path::new(env!("CARGO_BIN_EXE_reevectl"));
-        let run = |kv: &mut Self, program: &Path, min_lines: usize| {
+        let reevectl = Path::new(env!("CARGO_BIN_EXE_reevectl"));
+        let run = |comparison: &mut Self, program: &Path, min_lines: usize| {
             for step in &case.before {
-                kv.prepare(step);
+                comparison.prepare(step);
             }
-            kv.min_lines = min_lines;
-            kv.run(program, &all, case)
+            comparison.min_lines = min_lines;
+            comparison.run(program, &all, case)
         };
         // On a busy machine, a pause does not mean that the output is complete, so each client must print as many lines as the
         // other.
         let etcdctl = self.etcdctl;
-        let mut theirs = run(self, etcdctl, 0);
-        let ours = run(self, own, line_count(&theirs.bytes));
-        if case.runs_until_interrupted && line_count(&ours.bytes) > line_count(&theirs.bytes) {
-            theirs = run(self, etcdctl, line_count(&ours.bytes));
+        let mut etcdctl_output = run(self, etcdctl, 0);
+        let reevectl_output = run(self, reevectl, line_count(&etcdctl_output.bytes));
+        if case.runs_until_interrupted
+            && line_count(&reevectl_output.bytes) > line_count(&etcdctl_output.bytes)
+        {
+            etcdctl_output = run(self, etcdctl, line_count(&reevectl_output.bytes));
         }
-        if (&theirs.bytes, &theirs.stderr, theirs.code) == (&ours.bytes, &ours.stderr, ours.code) {
+        if (
+            &etcdctl_output.bytes,
+            &etcdctl_output.stderr,
+            etcdctl_output.code,
+        ) == (
+            &reevectl_output.bytes,
+            &reevectl_output.stderr,
+            reevectl_output.code,
+        ) {
             return;
         }
-        let (mut theirs_shown, mut ours_shown) = (
-            MaskedOutput::new(&theirs, &self.mask),
-            MaskedOutput::new(&ours, &self.mask),
+        let (mut etcdctl_masked, mut reevectl_masked) = (
+            MaskedOutput::new(&etcdctl_output, &self.mask),
+            MaskedOutput::new(&reevectl_output, &self.mask),
         );
-        if format.contains("protobuf") && protobufs_match(&theirs.bytes, &ours.bytes) {
-            (theirs_shown.stdout, ours_shown.stdout) = Default::default();
+        if format.contains("protobuf")
+            && protobufs_match(&etcdctl_output.bytes, &reevectl_output.bytes)
+        {
+            (etcdctl_masked.stdout, reevectl_masked.stdout) = Default::default();
         }
-        if theirs_shown != ours_shown {
+        if etcdctl_masked != reevectl_masked {
             differences.push(format!(
-                "{} {format}\n- {theirs_shown:?}\n+ {ours_shown:?}",
+                "{} {format}\n- {etcdctl_masked:?}\n+ {reevectl_masked:?}",
                 case.words
             ));
         }
@@ -327,7 +339,7 @@ fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> Comm
     let mut process = piped.spawn().unwrap();
     let mut stdout = process.stdout.take().unwrap();
     let (sender, chunks) = std::sync::mpsc::channel();
-    let reading = std::thread::spawn(move || {
+    let reader = std::thread::spawn(move || {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = stdout.read(&mut buffer) {
             let _ = sender.send(buffer[..length].to_vec());
@@ -348,7 +360,7 @@ fn run_until_quiet(mut command: std::process::Command, min_lines: usize) -> Comm
     let id = rustix::process::Pid::from_raw(id).unwrap();
     let _ = rustix::process::kill_process(id, rustix::process::Signal::TERM);
     let output = wait_with_output(process, &command);
-    reading.join().unwrap();
+    reader.join().unwrap();
     bytes.extend(chunks.try_iter().flatten());
     CommandOutput {
         stdout: String::from_utf8_lossy(&bytes).into_owned(),
@@ -370,11 +382,11 @@ fn every_command_matches_etcdctl() {
         return;
     };
     let server = Server::start(&reeve, &[]);
-    let mut kv = Pair {
+    let mut comparison = ClientComparison {
         server: &server,
         etcdctl: &etcdctl,
         mask: Mask::new(),
-        closed: format!("127.0.0.1:{}", ports::free()),
+        unused_address: format!("127.0.0.1:{}", ports::free()),
         id: String::new(),
         ids: Regex::new(r"^(?:lease|Member) +([0-9a-f]{8,16}) (?:granted|added)").unwrap(),
         number: 10,
@@ -382,7 +394,9 @@ fn every_command_matches_etcdctl() {
     };
     let mut differences = Vec::new();
     // A timeout must not hide the differences that were found before it.
-    let outcome = catch_unwind(AssertUnwindSafe(|| kv.compare_all(&mut differences)));
+    let outcome = catch_unwind(AssertUnwindSafe(|| {
+        comparison.compare_all(&mut differences)
+    }));
     let count = differences.len();
     assert_eq!(
         count,

@@ -181,8 +181,8 @@ fn a_failed_import_reports_where_to_resume() {
         let done = server.run_with_stdin(&["import", "--skip=200"], rest.as_bytes());
         assert_eq!(done.stdout, "101 keys imported\n", "{done:?}");
         assert_eq!(server.ctl("export").lines().count(), 300);
-        let beyond = server.run_with_stdin(&["import", "--skip=9"], lines[0].as_bytes());
-        assert_eq!(beyond.code, Some(128), "{beyond:?}");
+        let skip_past_end = server.run_with_stdin(&["import", "--skip=9"], lines[0].as_bytes());
+        assert_eq!(skip_past_end.code, Some(128), "{skip_past_end:?}");
     });
 }
 
@@ -210,13 +210,14 @@ fn cp_and_mv_copy_and_rename_keys() {
         );
         // An existing destination key is not overwritten.
         server.ctl("put b/005 theirs");
-        let kept = server.run(&["mv", "a/", "b/", "--prefix"]);
-        assert_eq!(kept.code, Some(1), "{kept:?}");
-        assert_eq!(kept.stdout, "149 keys moved\n");
+        let conflicting_move = server.run(&["mv", "a/", "b/", "--prefix"]);
+        assert_eq!(conflicting_move.code, Some(1), "{conflicting_move:?}");
+        assert_eq!(conflicting_move.stdout, "149 keys moved\n");
         assert!(
-            kept.stderr
+            conflicting_move
+                .stderr
                 .contains("a/005 skipped: b/005 has a different value"),
-            "{kept:?}"
+            "{conflicting_move:?}"
         );
         assert_eq!(server.ctl("get b/005"), "b/005\ntheirs\n");
         assert_eq!(server.ctl("mv a/ b/ --prefix --overwrite"), "1 key moved\n");

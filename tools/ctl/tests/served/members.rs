@@ -15,8 +15,8 @@ fn check_replacement(program: &Program) {
     let cluster = first.find_line(|line| line.contains("ETCD_INITIAL_CLUSTER="));
     // Kill the command before the new member starts.
     drop(first);
-    let again = Background::spawn(old.command(&args));
-    again.find_line(|line| line.contains("was already added"));
+    let second_run = Background::spawn(old.command(&args));
+    second_run.find_line(|line| line.contains("was already added"));
     let cluster = cluster.split('"').nth(1).unwrap();
     let new = Server::spawn(
         program,
@@ -25,9 +25,9 @@ fn check_replacement(program: &Program) {
         cluster,
         &["--initial-cluster-state=existing"],
     );
-    again.find_line(|line| line.contains("was promoted"));
-    again.find_line(|line| line.contains("replacement complete"));
-    assert!(again.finish().success());
+    second_run.find_line(|line| line.contains("was promoted"));
+    second_run.find_line(|line| line.contains("replacement complete"));
+    assert!(second_run.finish().success());
     new.wait();
     let members = new.ctl("member list");
     assert!(
@@ -119,14 +119,17 @@ fn doctor_reports_expiring_certificates() {
         path
     };
     let key = KeyPair::generate().unwrap();
-    let mut about = CertificateParams::default();
-    about.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca = write("authority", about.self_signed(&key).unwrap().pem());
-    let issuer = Issuer::new(about, key);
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca = write("authority", params.self_signed(&key).unwrap().pem());
+    let issuer = Issuer::new(params, key);
     let key = KeyPair::generate().unwrap();
-    let mut about = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-    about.not_after = (SystemTime::now() + Duration::from_secs(10 * 86_400 + 3600)).into();
-    let certificate = write("certificate", about.signed_by(&key, &issuer).unwrap().pem());
+    let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
+    params.not_after = (SystemTime::now() + Duration::from_secs(10 * 86_400 + 3600)).into();
+    let certificate = write(
+        "certificate",
+        params.signed_by(&key, &issuer).unwrap().pem(),
+    );
     let key = write("key", key.serialize_pem());
     for program in programs() {
         let server = Server::start_with_tls(&program, &ca, &certificate, &key);

@@ -82,11 +82,11 @@ fn summary(program: &Path, path: &str) -> String {
     first.trim_end_matches('.').to_owned()
 }
 
-/// The commands and flags of `etcd_commands` that `ours` lacks.
-fn missing(etcd_commands: &Commands, ours: &Commands) -> Vec<String> {
+/// The commands and flags of `etcd_commands` that `reeve_commands` lacks.
+fn missing(etcd_commands: &Commands, reeve_commands: &Commands) -> Vec<String> {
     let mut missing = Vec::new();
     for (path, flags) in etcd_commands {
-        match ours.get(path) {
+        match reeve_commands.get(path) {
             Some(own) => {
                 let lacking = flags.difference(own);
                 missing.extend(lacking.map(|flag| format!("{path} --{flag}")));
@@ -98,23 +98,23 @@ fn missing(etcd_commands: &Commands, ours: &Commands) -> Vec<String> {
 }
 
 /// One row per command. Commands and flags that etcd's tool does not have are bold.
-fn table(program: &Path, etcd_commands: &Commands, ours: &Commands) -> String {
+fn table(program: &Path, etcd_commands: &Commands, reeve_commands: &Commands) -> String {
     let marked = |name: &str, is_in_etcd: bool| {
         let bold = if is_in_etcd { "" } else { "**" };
         format!("{bold}`{name}`{bold}")
     };
     let mut text = "\n| Command | Description | Flags |\n| --- | --- | --- |\n".to_owned();
-    for (path, flags) in ours {
-        let known = etcd_commands.get(path);
+    for (path, flags) in reeve_commands {
+        let etcd_flags = etcd_commands.get(path);
         let flags = flags.iter().map(|flag| {
-            let is_in_etcd = known.is_some_and(|known| known.contains(flag));
+            let is_in_etcd = etcd_flags.is_some_and(|etcd_flags| etcd_flags.contains(flag));
             marked(&format!("--{flag}"), is_in_etcd)
         });
         let flags = flags.collect::<Vec<_>>().join(", ");
         let (name, summary) = if path.is_empty() {
             ("all".to_owned(), "Global flags".to_owned())
         } else {
-            (marked(path, known.is_some()), summary(program, path))
+            (marked(path, etcd_flags.is_some()), summary(program, path))
         };
         writeln!(text, "| {name} | {summary} | {flags} |").unwrap();
     }
@@ -128,13 +128,13 @@ fn the_tools_have_all_commands_and_flags_of_etcds_tools() {
         else {
             return;
         };
-        let (etcd_commands, ours) = (commands(&etcd_program), commands(&program));
+        let (etcd_commands, reeve_commands) = (commands(&etcd_program), commands(&program));
         assert_eq!(
-            missing(&etcd_commands, &ours),
+            missing(&etcd_commands, &reeve_commands),
             Vec::<String>::new(),
             "{tool}"
         );
-        let table = table(&program, &etcd_commands, &ours);
+        let table = table(&program, &etcd_commands, &reeve_commands);
         let name = format!("docs/reference/{tool}.md");
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../..")

@@ -96,7 +96,7 @@ fn line(found: Inspected, from: u64) -> Option<Line> {
         group,
         finding,
     } = found;
-    let located = |kind| {
+    let line_with_offset = |kind| {
         Line::new(kind)
             .number("offset", offset)
             .number("group", group)
@@ -111,20 +111,22 @@ fn line(found: Inspected, from: u64) -> Option<Line> {
             if index < from {
                 return None;
             }
-            let line = located("entry").number("index", index).number("term", term);
+            let line = line_with_offset("entry")
+                .number("index", index)
+                .number("term", term);
             match kind {
                 COMMAND => command::describe(line, &data),
                 kind => line.number("entry_kind", kind).number("bytes", data.len()),
             }
         }
-        Finding::Record(Record::HardState(state)) => located("hard_state")
+        Finding::Record(Record::HardState(state)) => line_with_offset("hard_state")
             .number("term", state.term)
             .with("vote", Field::Id(state.vote.cast_signed()))
             .number("commit", state.commit),
         Finding::Record(Record::Configuration(bytes)) => {
-            located("configuration").number("bytes", bytes.len())
+            line_with_offset("configuration").number("bytes", bytes.len())
         }
-        Finding::Record(Record::SnapshotPoint(point)) => located("snapshot_point")
+        Finding::Record(Record::SnapshotPoint(point)) => line_with_offset("snapshot_point")
             .number("index", point.index)
             .number("term", point.term),
         Finding::Head {
@@ -132,13 +134,13 @@ fn line(found: Inspected, from: u64) -> Option<Line> {
             last,
             snapshot,
             ..
-        } => located("head")
+        } => line_with_offset("head")
             .number("term", hard_state.term)
             .number("commit", hard_state.commit)
             .number("last_index", last.0)
             .number("snapshot_index", snapshot.index),
-        Finding::Seal { last_group } => located("seal").number("last_group", last_group),
-        Finding::Copy { offset } => located("copy").number("of_offset", offset),
-        Finding::Damaged { what } => located("damage").text("what", what),
+        Finding::Seal { last_group } => line_with_offset("seal").number("last_group", last_group),
+        Finding::Copy { offset } => line_with_offset("copy").number("of_offset", offset),
+        Finding::Damaged { what } => line_with_offset("damage").text("what", what),
     })
 }

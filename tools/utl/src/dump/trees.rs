@@ -69,7 +69,7 @@ fn with_store(
 fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, detail: Detail) {
     let mut inspector = TreeInspector::new(store, tree);
     while !lines.is_closed {
-        let seen = inspector.next(store, &mut |entry, space| {
+        let inspected_page = inspector.next(store, &mut |entry, space| {
             if detail == Detail::Pages {
                 return;
             }
@@ -78,13 +78,13 @@ fn walk(store: &mut Store, tree: TreeId, lines: &mut Lines, detail: Detail) {
                 Err(corruption) => lines.write(&corruption_line(&corruption)),
             }
         });
-        let Some(seen) = seen else {
+        let Some(inspected_page) = inspected_page else {
             return;
         };
         if detail == Detail::Pages {
-            lines.write(&page(tree, &seen));
+            lines.write(&page(tree, &inspected_page));
         }
-        if let Some(corruption) = &seen.damage {
+        if let Some(corruption) = &inspected_page.damage {
             lines.write(&corruption_line(corruption));
         }
     }

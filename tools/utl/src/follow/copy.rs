@@ -136,7 +136,7 @@ impl<'a> CopiedStore<'a> {
     }
 
     /// Whether the last revision may be incomplete.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn has_partial_revision(&self) -> bool {
         self.open.is_some()
     }
 

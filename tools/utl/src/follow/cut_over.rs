@@ -61,10 +61,12 @@ impl Replication<'_, '_> {
     /// Returns the hash that etcd and the copy share at `revision`, or `None` if etcd has moved past that revision.
     async fn compare(&mut self, revision: i64) -> Result<Option<u32>, FollowError> {
         match self.source.hash(revision).await {
-            Ok(theirs) => {
-                let own = self.own_hash(theirs.compact_revision)?;
-                if (own.hash, own.compact_revision) == (theirs.hash, theirs.compact_revision) {
-                    return Ok(Some(own.hash));
+            Ok(etcd_hash) => {
+                let local_hash = self.compact_and_hash(etcd_hash.compact_revision)?;
+                if (local_hash.hash, local_hash.compact_revision)
+                    == (etcd_hash.hash, etcd_hash.compact_revision)
+                {
+                    return Ok(Some(local_hash.hash));
                 }
             }
             Err(status) if is_compacted_error(&status) => {}
@@ -74,25 +76,30 @@ impl Replication<'_, '_> {
         self.report
             .info("etcd's hash differs or is stale: comparing with a snapshot");
         let file = self.staging.fetch(self.source, self.report).await?;
-        let theirs = hash(&file.path, 0)?;
+        let etcd_hash = hash(&file.path, 0)?;
         self.staging.remove_snapshot()?;
-        if theirs.hash_revision != revision {
+        if etcd_hash.hash_revision != revision {
             return Ok(None);
         }
-        let own = self.own_hash(theirs.compact_revision)?;
-        if (own.hash, own.compact_revision) == (theirs.hash, theirs.compact_revision) {
-            return Ok(Some(own.hash));
+        let local_hash = self.compact_and_hash(etcd_hash.compact_revision)?;
+        if (local_hash.hash, local_hash.compact_revision)
+            == (etcd_hash.hash, etcd_hash.compact_revision)
+        {
+            return Ok(Some(local_hash.hash));
         }
         let what = format!(
             "the copy differs from etcd at revision {revision}: hash {} and {}, compacted revision {} and {}. Remove this directory \
              to start over, and please report this as a bug",
-            own.hash, theirs.hash, own.compact_revision, theirs.compact_revision
+            local_hash.hash,
+            etcd_hash.hash,
+            local_hash.compact_revision,
+            etcd_hash.compact_revision
         );
         Err(Failure::at(self.staging.directory.staging(), what).into())
     }
 
     /// Compacts the copy to etcd's compaction revision, and returns its hash.
-    fn own_hash(&mut self, compacted: i64) -> Result<KvHash, Failure> {
+    fn compact_and_hash(&mut self, compacted: i64) -> Result<KvHash, Failure> {
         self.copy.compact(compacted)?;
         self.copy.hash()
     }

@@ -49,13 +49,13 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why replication stopped.
 #[derive(Debug)]
-enum End {
+enum StopReason {
     /// The user sent a signal.
     Interrupted,
     /// etcd has compacted the next revision.
     Compacted,
     /// The cut-over verified that the copy equals etcd.
-    Equal(VerifiedState),
+    Verified(VerifiedState),
 }
 
 /// An error during replication.
@@ -111,7 +111,7 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
             last_save: Instant::now(),
         };
         match replication.run().await? {
-            End::Interrupted => {
+            StopReason::Interrupted => {
                 let directory = staging.directory.staging().display();
                 let state = format!("{directory} is complete up to revision {}", copy.saved());
                 if options.cut_over {
@@ -123,7 +123,7 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
                     "{state}. Run the same command to resume; with --cut-over it finishes once etcd receives no more writes\n"
                 ));
             }
-            End::Compacted => {
+            StopReason::Compacted => {
                 let revision = copy.revision();
                 copy.discard_unsaved()?;
                 report.info(&format!(
@@ -132,7 +132,7 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
                 // The old copy is removed only after the new snapshot has arrived.
                 staging.fetch(&source, &mut report).await?;
             }
-            End::Equal(verified) => {
+            StopReason::Verified(verified) => {
                 copy.finish(&staging.initial_cluster)?;
                 break verified;
             }
@@ -303,8 +303,8 @@ async fn membership(options: &Membership, source: &Source) -> Result<Membership,
 fn stop_flag() -> Result<Arc<AtomicBool>, Failure> {
     let is_stopped = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        let again = Arc::clone(&is_stopped);
-        signal_hook::flag::register_conditional_default(signal, again)
+        let stop_requested = Arc::clone(&is_stopped);
+        signal_hook::flag::register_conditional_default(signal, stop_requested)
             .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&is_stopped)))
             .map_err(|error| Failure::Arguments(error.to_string()))?;
     }
@@ -324,17 +324,17 @@ struct Replication<'a, 'd> {
 }
 
 impl Replication<'_, '_> {
-    async fn run(mut self) -> Result<End, Failure> {
+    async fn run(mut self) -> Result<StopReason, Failure> {
         loop {
             let is_stopped = Arc::clone(&self.is_stopped);
             let end = tokio::select! {
                 end = self.follow() => end,
-                () = stop(&is_stopped) => Ok(End::Interrupted),
+                () = stop(&is_stopped) => Ok(StopReason::Interrupted),
             };
             match end {
-                Ok(End::Interrupted) => {
+                Ok(StopReason::Interrupted) => {
                     self.copy.save()?;
-                    return Ok(End::Interrupted);
+                    return Ok(StopReason::Interrupted);
                 }
                 Ok(end) => return Ok(end),
                 Err(FollowError::Failed(failure)) => return Err(failure),
@@ -350,10 +350,10 @@ impl Replication<'_, '_> {
         tokio::time::sleep(TICK).await;
     }
 
-    async fn follow(&mut self) -> Result<End, FollowError> {
+    async fn follow(&mut self) -> Result<StopReason, FollowError> {
         self.check_identity().await?;
         if self.source.is_compacted(self.copy.revision()).await? {
-            return Ok(End::Compacted);
+            return Ok(StopReason::Compacted);
         }
         let mut changes = Changes::from(self.source, self.copy.revision() + 1).await?;
         self.copy.begin_watch();
@@ -365,10 +365,10 @@ impl Replication<'_, '_> {
             if let Ok(update) = update
                 && !self.apply(update?)?
             {
-                return Ok(End::Compacted);
+                return Ok(StopReason::Compacted);
             }
             // A partial revision cannot be saved, and the rest of it is about to arrive.
-            if last_check.elapsed() < TICK || (self.copy.is_open() && !is_idle) {
+            if last_check.elapsed() < TICK || (self.copy.has_partial_revision() && !is_idle) {
                 continue;
             }
             let head = self.source.head().await?.revision;
@@ -381,7 +381,7 @@ impl Replication<'_, '_> {
                 && self.copy.revision() >= head
                 && let Some(verified) = self.cut_over().await?
             {
-                return Ok(End::Equal(verified));
+                return Ok(StopReason::Verified(verified));
             }
             (last_check, last) = (Instant::now(), head);
         }
@@ -395,9 +395,9 @@ impl Replication<'_, '_> {
             "the endpoints now belong to a different cluster than the one that was copied"
                 .to_owned()
         } else if head.revision < revision {
-            let theirs = head.revision;
+            let etcd_revision = head.revision;
             format!(
-                "etcd is at revision {theirs} and was at {revision} before: it has lost data, or was restored"
+                "etcd is at revision {etcd_revision} and was at {revision} before: it has lost data, or was restored"
             )
         } else {
             return Ok(());
@@ -430,7 +430,7 @@ impl Replication<'_, '_> {
 
     /// Periodically compacts the copy to etcd's compaction revision, and saves it.
     async fn save_if_due(&mut self) -> Result<(), FollowError> {
-        if self.last_save.elapsed() < SAVE_INTERVAL || self.copy.is_open() {
+        if self.last_save.elapsed() < SAVE_INTERVAL || self.copy.has_partial_revision() {
             return Ok(());
         }
         let (before, revision) = (self.copy.compacted(), self.copy.revision());

@@ -12,7 +12,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 pub(super) struct Report {
     is_terminal: bool,
     /// Whether the cursor is at the end of a progress line.
-    is_open: bool,
+    has_unfinished_line: bool,
     /// The time and revision of the last progress report.
     last: Option<(Instant, i64)>,
     /// The time and text of the last warning.
@@ -23,7 +23,7 @@ impl Report {
     pub(super) fn new() -> Self {
         Report {
             is_terminal: stderr().is_terminal(),
-            is_open: false,
+            has_unfinished_line: false,
             last: None,
             last_warning: None,
         }
@@ -31,8 +31,8 @@ impl Report {
 
     /// Prints a message.
     pub(super) fn info(&mut self, text: &str) {
-        let before = if self.is_open { "\n" } else { "" };
-        self.is_open = false;
+        let before = if self.has_unfinished_line { "\n" } else { "" };
+        self.has_unfinished_line = false;
         // Write errors are ignored.
         let _ = writeln!(stderr(), "{before}{}", escape_controls(text));
     }
@@ -48,7 +48,7 @@ impl Report {
     }
 
     /// Reports the copy's revision and its lag behind etcd.
-    pub(super) fn progress(&mut self, revision: i64, theirs: i64) {
+    pub(super) fn progress(&mut self, revision: i64, etcd_revision: i64) {
         let now = Instant::now();
         let rate = match self.last {
             Some((printed, _)) if !self.is_terminal && now - printed < INTERVAL => return,
@@ -59,9 +59,9 @@ impl Report {
             None => None,
         };
         self.last = Some((now, revision));
-        let text = progress(revision, theirs, rate);
+        let text = progress(revision, etcd_revision, rate);
         if self.is_terminal {
-            self.is_open = true;
+            self.has_unfinished_line = true;
             let _ = write!(stderr(), "\r{text}\x1b[K");
             let _ = stderr().flush();
         } else {
@@ -70,13 +70,13 @@ impl Report {
     }
 }
 
-fn progress(revision: i64, theirs: i64, rate: Option<f64>) -> String {
-    let behind = match theirs - revision {
+fn progress(revision: i64, etcd_revision: i64, rate: Option<f64>) -> String {
+    let lag = match etcd_revision - revision {
         ..=0 => "up to date with etcd".to_owned(),
-        behind => format!("{behind} behind etcd"),
+        lag => format!("{lag} behind etcd"),
     };
     let rate = rate.map_or_else(String::new, |rate| format!(", {rate:.0} revisions/s"));
-    format!("revision {revision}, {behind}{rate}")
+    format!("revision {revision}, {lag}{rate}")
 }
 
 #[cfg(test)]

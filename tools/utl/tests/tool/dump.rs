@@ -66,7 +66,7 @@ fn dump_reports_and_skips_corruption() {
     let pages = dump(&data, &["pages"]).stdout;
     assert!(!(log + &revisions + &auth).contains("secret"));
 
-    // Corrupt the WAL group with the first put, and the leaf page with the keys.
+    // Corrupt the WAL group that contains the first put, and a leaf of the `revisions` tree.
     let corrupt = |path: &Path, offset: u64| {
         let file = OpenOptions::new().write(true).open(path).unwrap();
         file.write_all_at(&[0x55; 100], offset).unwrap();

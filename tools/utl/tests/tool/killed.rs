@@ -14,11 +14,11 @@ fn the_wal_of_a_killed_etcd_is_replayed() {
     let mut etcd = Server::start(&oracle, Program::Etcd, &path("etcd"));
     populate(&etcd);
     // With these flags, etcd no longer commits to its database.
-    let lazy = [
+    let no_commit_flags = [
         "--backend-batch-interval=1h",
         "--backend-batch-limit=1000000000",
     ];
-    etcd.restart(&lazy);
+    etcd.restart(&no_commit_flags);
     let url = etcd.url().to_owned();
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     scope(|scope| {

@@ -152,8 +152,8 @@ fn restore_and_migrate_preserve_etcds_state() {
     };
     let restored = restore("restored", &[]);
     assert_eq!(restored.code, Some(0), "{}", restored.stderr);
-    let again = restore("restored", &[]);
-    assert!(again.stderr.contains("not empty"), "{}", again.stderr);
+    let rerun = restore("restored", &[]);
+    assert!(rerun.stderr.contains("not empty"), "{}", rerun.stderr);
     let mut reeve = Server::start(&oracle, Program::Reeve, &path("restored"));
     assert_eq!(contents(&reeve), expected);
     reeve.ctl("put after 1");
@@ -224,7 +224,7 @@ fn the_wal_directory_can_be_anywhere() {
         ("d", "log"),
     ] {
         let path = |name: &str| directory.path().join(name).display().to_string();
-        let places = [
+        let directory_flags = [
             format!("--data-dir={}", path(data)),
             format!("--wal-dir={}", path(log)),
         ];
@@ -232,7 +232,9 @@ fn the_wal_directory_can_be_anywhere() {
         let restore = ["snapshot", "restore", snapshot, "--skip-hash-check"];
         for command in [&restore[..], &["verify"]] {
             let arguments = command.iter().copied();
-            let arguments: Vec<&str> = arguments.chain(places.iter().map(String::as_str)).collect();
+            let arguments: Vec<&str> = arguments
+                .chain(directory_flags.iter().map(String::as_str))
+                .collect();
             let response = reeveutl(&arguments);
             assert_eq!(response.code, Some(0), "{arguments:?}: {}", response.stderr);
         }

@@ -55,11 +55,14 @@ fn a_restore_with_a_bumped_revision_has_the_same_hash_as_etcd() {
     assert_eq!(hash(&reeve), hash(&etcd));
     // A Reeve snapshot of the bumped store must also have the same hash as etcd's.
     reeve.ctl(&format!("snapshot save {}", text("back")));
-    let theirs = oracle
+    let etcdutl_output = oracle
         .utl(&["hashkv", &text("back"), "-w", "fields"])
         .stdout;
     let number = |line: &str| line.rsplit(' ').next().unwrap().to_owned();
-    assert!(theirs.contains(&number(&hash(&etcd))), "{theirs}");
+    assert!(
+        etcdutl_output.contains(&number(&hash(&etcd))),
+        "{etcdutl_output}"
+    );
 }
 
 #[test]

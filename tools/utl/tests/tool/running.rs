@@ -92,10 +92,10 @@ async fn write(url: &str, writer: u64, ttl: i64, stop: &AtomicBool, written: &At
             2 => {
                 let puts =
                     (0..4).map(|index| Request::RequestPut(put(key(index * 60), value.clone(), 0)));
-                let gone = Request::RequestDeleteRange(delete(key(7), key(11)));
+                let deletion = Request::RequestDeleteRange(delete(key(7), key(11)));
                 let request = pb::TxnRequest {
                     success: puts
-                        .chain([gone])
+                        .chain([deletion])
                         .map(|request| pb::RequestOp {
                             request: Some(request),
                         })
@@ -265,8 +265,12 @@ fn a_running_etcd_is_followed_until_the_cut_over() {
     let ended = reeveutl(&[&migrate[..], &["--cut-over"]].concat());
     assert_eq!(ended.code, Some(0), "{}", ended.stderr);
     assert!(ended.stdout.contains("both sides have"), "{}", ended.stdout);
-    let again = reeveutl(&migrate);
-    assert!(again.stderr.contains("not empty"), "{}", again.stderr);
+    let second_run = reeveutl(&migrate);
+    assert!(
+        second_run.stderr.contains("not empty"),
+        "{}",
+        second_run.stderr
+    );
 
     let reeve = Server::start(&oracle, Program::Reeve, &path("reeve"));
     compare(&etcd, &reeve);

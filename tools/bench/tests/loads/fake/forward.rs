@@ -23,7 +23,7 @@ const FAULT_PERIOD: u64 = 50;
 pub(crate) struct Upstream {
     target: Target,
     /// The latest responses to each read request, oldest first.
-    answered: Mutex<HashMap<Vec<u8>, VecDeque<Vec<u8>>>>,
+    past_responses: Mutex<HashMap<Vec<u8>, VecDeque<Vec<u8>>>>,
 }
 
 impl Upstream {
@@ -32,7 +32,7 @@ impl Upstream {
         let timeout = Duration::from_secs(5);
         Self {
             target: Target::new(&endpoints, &TlsFiles::default(), timeout).unwrap(),
-            answered: Mutex::new(HashMap::new()),
+            past_responses: Mutex::new(HashMap::new()),
         }
     }
 
@@ -105,12 +105,13 @@ fn maybe_stale_response(body: &[u8], response: Vec<u8>, shared: &Shared) -> Vec<
         return response;
     }
     let upstream = shared.upstream.as_ref().unwrap();
-    let mut answered = upstream.answered.lock().unwrap();
-    let known = answered.entry(body.to_vec()).or_default();
-    known.push_back(response.clone());
-    let old = (known.len() > STALE_BY).then(|| known.pop_front().unwrap());
-    let due = shared.reads.fetch_add(1, Ordering::Relaxed) % FAULT_PERIOD == FAULT_PERIOD - 1;
-    old.filter(|_| due).unwrap_or(response)
+    let mut past_responses = upstream.past_responses.lock().unwrap();
+    let history = past_responses.entry(body.to_vec()).or_default();
+    history.push_back(response.clone());
+    let old = (history.len() > STALE_BY).then(|| history.pop_front().unwrap());
+    let is_fault_due =
+        shared.reads.fetch_add(1, Ordering::Relaxed) % FAULT_PERIOD == FAULT_PERIOD - 1;
+    old.filter(|_| is_fault_due).unwrap_or(response)
 }
 
 fn watch(stream: u32, create: Vec<u8>, out: SharedWriter, shared: Arc<Shared>) {

@@ -187,7 +187,7 @@ impl Write for TlsStream {
 }
 
 fn serve(socket: TcpStream, tls: Option<Arc<rustls::ServerConfig>>, shared: &Arc<Shared>) {
-    let whole = socket.try_clone().unwrap();
+    let shutdown_handle = socket.try_clone().unwrap();
     match tls {
         None => {
             let out: SharedWriter = Arc::new(Mutex::new(Box::new(socket.try_clone().unwrap())));
@@ -202,7 +202,7 @@ fn serve(socket: TcpStream, tls: Option<Arc<rustls::ServerConfig>>, shared: &Arc
         }
     }
     // Other handles to the socket exist, so dropping this one would not close it.
-    let _ = whole.shutdown(Shutdown::Both);
+    let _ = shutdown_handle.shutdown(Shutdown::Both);
 }
 
 #[derive(Default)]
@@ -371,20 +371,24 @@ fn check_token(token: &str, shared: &Shared) -> Result<(), (u32, &'static str)> 
     }
     let newest = shared.logins.load(Ordering::Relaxed);
     let expires_tokens = matches!(shared.fault, Fault::ExpiresTokens | Fault::ChangesPassword);
-    let made = shared.since_login.fetch_add(1, Ordering::Relaxed);
-    if token != format!("let-me-in-{newest}") || (expires_tokens && made >= REQUESTS_PER_TOKEN) {
+    let token_uses = shared.since_login.fetch_add(1, Ordering::Relaxed);
+    if token != format!("let-me-in-{newest}")
+        || (expires_tokens && token_uses >= REQUESTS_PER_TOKEN)
+    {
         return Err((16, "etcdserver: invalid auth token"));
     }
     Ok(())
 }
 
 fn authenticate(body: &[u8], shared: &Shared) -> Result<Vec<u8>, (u32, &'static str)> {
-    let given = (bytes_of(body, 1), bytes_of(body, 2));
-    let right = shared
+    let credentials = (bytes_of(body, 1), bytes_of(body, 2));
+    let expected_credentials = shared
         .user
         .map(|(name, password)| (name.as_bytes(), password.as_bytes()));
-    let again = shared.logins.load(Ordering::Relaxed) > 0;
-    if Some(given) != right || (again && shared.fault == Fault::ChangesPassword) {
+    let has_logged_in = shared.logins.load(Ordering::Relaxed) > 0;
+    if Some(credentials) != expected_credentials
+        || (has_logged_in && shared.fault == Fault::ChangesPassword)
+    {
         return Err((
             3,
             "etcdserver: authentication failed, invalid user ID or password",

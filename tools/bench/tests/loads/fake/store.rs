@@ -74,7 +74,7 @@ pub(super) fn compact(body: &[u8], shared: &Shared) -> Vec<u8> {
     header(store.revision)
 }
 
-fn within(key: &[u8], from: &[u8], end: &[u8]) -> bool {
+fn is_in_range(key: &[u8], from: &[u8], end: &[u8]) -> bool {
     match end {
         [] => key == from,
         [0] => key >= from,
@@ -92,14 +92,18 @@ fn write_key_value(out: &mut Vec<u8>, number: u32, key: &[u8], version: &Version
     });
 }
 
-/// A range response with the state at `revision` and the header revision `shown`.
-fn range_at(body: &[u8], store: &Store, revision: i64, shown: i64) -> Vec<u8> {
+/// A range response with the state at `revision` and `header_revision` in its header.
+fn range_at(body: &[u8], store: &Store, revision: i64, header_revision: i64) -> Vec<u8> {
     let (from, end) = (bytes_of(body, 1), bytes_of(body, 2));
     let limit = number_of(body, 3);
     let count_only = number_of(body, 9) != 0;
-    let mut response = header(shown);
+    let mut response = header(header_revision);
     let mut count = 0;
-    for (key, versions) in store.keys.iter().filter(|(key, _)| within(key, from, end)) {
+    for (key, versions) in store
+        .keys
+        .iter()
+        .filter(|(key, _)| is_in_range(key, from, end))
+    {
         let seen = versions
             .iter()
             .rev()
@@ -128,15 +132,24 @@ pub(super) fn range(body: &[u8], shared: &Shared) -> Vec<u8> {
         && shared.reads.fetch_add(1, Ordering::Relaxed) % 50 == 49;
     if stale {
         let old = (now - 40).max(1);
-        let shown = if shared.fault == Fault::StaleRead {
+        let header_revision = if shared.fault == Fault::StaleRead {
             old
         } else {
             now
         };
-        return range_at(body, &store, old, shown);
+        return range_at(body, &store, old, header_revision);
     }
-    let wanted = number_of(body, 4);
-    range_at(body, &store, if wanted > 0 { wanted } else { now }, now)
+    let requested_revision = number_of(body, 4);
+    range_at(
+        body,
+        &store,
+        if requested_revision > 0 {
+            requested_revision
+        } else {
+            now
+        },
+        now,
+    )
 }
 
 pub(super) fn put(body: &[u8], shared: &Shared) -> Vec<u8> {
@@ -171,7 +184,10 @@ fn past_events(store: &Store, create: &[u8]) -> Vec<Vec<u8>> {
         number_of(create, 3),
     );
     let mut missed = BTreeMap::new();
-    let watched = store.keys.iter().filter(|(key, _)| within(key, from, end));
+    let watched = store
+        .keys
+        .iter()
+        .filter(|(key, _)| is_in_range(key, from, end));
     for (key, versions) in watched.filter(|_| start > 0) {
         let versions = versions.iter().filter(|one| one.revision >= start);
         missed.extend(versions.map(|one| (one.revision, event(key, one))));
@@ -193,7 +209,7 @@ fn apply(store: &mut Store, key: &[u8], value: Option<&[u8]>) {
     versions.push(version.clone());
     let message = event(key, &version);
     for watcher in &store.watchers {
-        if within(key, &watcher.key, &watcher.end) {
+        if is_in_range(key, &watcher.key, &watcher.end) {
             let mut bytes = Vec::new();
             write_message(&mut bytes, watcher.stream, &message);
             let _ = watcher.connection.lock().unwrap().write_all(&bytes);
@@ -207,7 +223,7 @@ pub(super) fn delete(body: &[u8], store: &mut Store) -> Vec<u8> {
         .keys
         .iter()
         .filter(|(key, versions)| {
-            within(key, from, end) && versions.last().is_some_and(|last| last.value.is_some())
+            is_in_range(key, from, end) && versions.last().is_some_and(|last| last.value.is_some())
         })
         .map(|(key, _)| key.clone())
         .collect();
@@ -233,9 +249,9 @@ pub(super) fn txn(body: &[u8], shared: &Shared) -> Vec<u8> {
     let revision = last
         .filter(|version| version.value.is_some())
         .map_or(0, |version| version.revision);
-    let holds = compare.is_empty() || revision == number_of(compare, 6);
+    let compare_succeeds = compare.is_empty() || revision == number_of(compare, 6);
     let operations: Vec<Vec<u8>> = Fields(body)
-        .filter(|(number, _)| *number == if holds { 2 } else { 3 })
+        .filter(|(number, _)| *number == if compare_succeeds { 2 } else { 3 })
         .map(|(_, operation)| operation.bytes().to_vec())
         .collect();
     let mut responses = Vec::new();
@@ -252,7 +268,7 @@ pub(super) fn txn(body: &[u8], shared: &Shared) -> Vec<u8> {
         }
     }
     let mut response = header(store.revision);
-    messages::boolean(&mut response, 2, holds);
+    messages::boolean(&mut response, 2, compare_succeeds);
     response.extend_from_slice(&responses);
     response
 }
