@@ -28,8 +28,8 @@ impl BackgroundClient {
     /// Starts putting and getting one key on a new connection.
     pub fn start(endpoint: String) -> BackgroundClient {
         let stop = Arc::new(AtomicBool::new(false));
-        let stopped = stop.clone();
-        let work = thread::spawn(move || run(work(&endpoint, &stopped)));
+        let thread_stop = stop.clone();
+        let work = thread::spawn(move || run(work(&endpoint, &thread_stop)));
         BackgroundClient { stop, work }
     }
 

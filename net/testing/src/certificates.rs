@@ -107,11 +107,11 @@ impl CertificateAuthority {
         let mut parameters = CertificateParams::new(hosts).unwrap();
         parameters.distinguished_name = common_name(subject.name);
         if let Some(earlier) = subject.earlier_name {
-            let mut both = common_name(earlier);
+            let mut two_common_names = common_name(earlier);
             // rcgen keeps one value per attribute type, so the second common name is added by its OID.
             let number = DnType::CustomDnType(vec![2, 5, 4, 3]);
-            both.push(number, subject.name);
-            parameters.distinguished_name = both;
+            two_common_names.push(number, subject.name);
+            parameters.distinguished_name = two_common_names;
         }
         parameters.serial_number = Some(SerialNumber::from(subject.serial));
         let now = OffsetDateTime::now_utc();
@@ -158,7 +158,7 @@ impl CertificateAuthority {
 }
 
 fn common_name(name: &str) -> DistinguishedName {
-    let mut distinguished = DistinguishedName::new();
-    distinguished.push(DnType::CommonName, name);
-    distinguished
+    let mut distinguished_name = DistinguishedName::new();
+    distinguished_name.push(DnType::CommonName, name);
+    distinguished_name
 }

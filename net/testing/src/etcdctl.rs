@@ -145,12 +145,12 @@ fn reader(from: Option<impl std::io::Read + Send + 'static>) -> thread::JoinHand
 
 /// Waits for the process to exit. On timeout, kills it and returns `None`.
 pub fn wait(child: &mut Child, timeout: Duration) -> Option<ExitStatus> {
-    let end = Instant::now() + timeout;
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(status) = child.try_wait().expect("wait failed") {
             return Some(status);
         }
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             let _ = child.kill();
             let _ = child.wait();
             return None;

@@ -89,7 +89,7 @@ impl Http {
         } else if let Some(length) = length {
             self.take(length.parse().expect("invalid length"))
         } else {
-            while self.more() {}
+            while self.fill_buffer() {}
             std::mem::take(&mut self.buffer)
         };
         response.body = String::from_utf8(bytes).expect("invalid UTF-8");
@@ -130,7 +130,7 @@ impl Http {
                     .to_owned();
             }
             assert!(
-                self.more(),
+                self.fill_buffer(),
                 "the connection ended within a line: {:?}",
                 self.buffer
             );
@@ -140,14 +140,14 @@ impl Http {
     /// Reads exactly `length` bytes.
     pub fn take(&mut self, length: usize) -> Vec<u8> {
         while self.buffer.len() < length {
-            assert!(self.more(), "the connection ended");
+            assert!(self.fill_buffer(), "the connection ended");
         }
         let rest = self.buffer.split_off(length);
         std::mem::replace(&mut self.buffer, rest)
     }
 
     /// Reads more bytes into the buffer. Returns `false` at end of stream.
-    pub fn more(&mut self) -> bool {
+    pub fn fill_buffer(&mut self) -> bool {
         let mut piece = [0; 65_536];
         let count = self
             .socket

@@ -134,15 +134,15 @@ impl Connection {
 
     /// Discards incoming bytes until the server closes the connection or the timeout expires.
     pub fn drain(&mut self, timeout: Duration) -> End {
-        let end = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         let mut buffer = vec![0; 65536];
         loop {
-            let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if time_left.is_zero() {
                 return End::Open;
             }
             self.stream
-                .set_read_timeout(Some(left))
+                .set_read_timeout(Some(time_left))
                 .expect("failed to set the read timeout");
             match self.stream.read(&mut buffer) {
                 Ok(0) => return End::Closed,

@@ -16,14 +16,14 @@ const PORT_COUNT: u32 = 18_000;
 const BLOCK_PORTS: u16 = 100;
 const KEPT_BLOCKS: usize = 30;
 
-static NEXT: AtomicU32 = AtomicU32::new(0);
+static NEXT_OFFSET: AtomicU32 = AtomicU32::new(0);
 
 /// Returns a free port on 127.0.0.1 that this process has not returned recently.
 pub fn free() -> u16 {
     // Concurrent test processes start at different offsets.
     let start = std::process::id().wrapping_mul(97);
     for _ in 0..PORT_COUNT {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
+        let step = NEXT_OFFSET.fetch_add(1, Ordering::Relaxed);
         let port = (FIRST_PORT + start.wrapping_add(step) % PORT_COUNT) as u16;
         if claim_block(port / BLOCK_PORTS) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;

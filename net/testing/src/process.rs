@@ -64,14 +64,15 @@ pub fn raise_open_file_limit() -> u64 {
 /// Lowers the open file limit of process `pid`, so that it can open only `more` additional files.
 pub fn limit_open_files(pid: u32, more: u64) {
     use rustix::process::{Resource, Rlimit, prlimit};
-    let open = fs::read_dir(format!("/proc/{pid}/fd")).expect("/proc/PID/fd must be readable");
-    let numbers = open.flatten().map(|file| file.file_name());
-    let open: HashSet<u64> = numbers
+    let open_descriptors =
+        fs::read_dir(format!("/proc/{pid}/fd")).expect("/proc/PID/fd must be readable");
+    let numbers = open_descriptors.flatten().map(|file| file.file_name());
+    let open_descriptors: HashSet<u64> = numbers
         .filter_map(|name| name.to_str()?.parse().ok())
         .collect();
     // The limit applies to descriptor numbers, not to their count. The process may have inherited a high descriptor, with free
     // numbers below it.
-    let free = |number: &u64| !open.contains(number);
+    let free = |number: &u64| !open_descriptors.contains(number);
     let limit = (0..).filter(free).nth(more as usize);
     let limit = Rlimit {
         current: limit,

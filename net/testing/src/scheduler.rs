@@ -22,7 +22,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 static EXCLUSIVE: RwLock<()> = RwLock::new(());
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 /// Held by the test that is next in line.
-static NEXT: Mutex<()> = Mutex::new(());
+static NEXT_IN_LINE: Mutex<()> = Mutex::new(());
 
 /// A permit to run concurrently with other tests.
 pub struct Shared {
@@ -32,7 +32,7 @@ pub struct Shared {
 /// Waits until there is capacity for another test.
 pub fn shared() -> Shared {
     let guard = EXCLUSIVE.read().unwrap_or_else(PoisonError::into_inner);
-    let _next = NEXT.lock().unwrap_or_else(PoisonError::into_inner);
+    let _next = NEXT_IN_LINE.lock().unwrap_or_else(PoisonError::into_inner);
     while RUNNING.load(Ordering::Relaxed) >= MIN_CONCURRENCY && !has_idle_cpu() {}
     RUNNING.fetch_add(1, Ordering::Relaxed);
     Shared { _guard: guard }
@@ -69,6 +69,6 @@ fn ticks() -> [u64; 2] {
     };
     // Niced processes yield to these tests, so their time counts as available, unless the tests are niced too.
     let has_priority = getpriority_process(None).is_ok_and(|own| own <= 0);
-    let yielded = if has_priority { nice } else { 0 };
-    [ticks.iter().sum(), idle + waiting + yielded]
+    let preemptible_ticks = if has_priority { nice } else { 0 };
+    [ticks.iter().sum(), idle + waiting + preemptible_ticks]
 }

@@ -56,18 +56,18 @@ impl Log {
     /// Waits until `done` returns `true` for the lines. Returns `false` on timeout or at end of file.
     pub fn wait(&self, timeout: Duration, done: impl Fn(&[String]) -> bool) -> bool {
         let (lines, changed) = &*self.0;
-        let end = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         let mut lines = lines.lock().expect("the log mutex must not be poisoned");
         loop {
             if done(&lines.text) {
                 return true;
             }
-            let left = end.saturating_duration_since(Instant::now());
-            if lines.ended || left.is_zero() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if lines.ended || time_left.is_zero() {
                 return false;
             }
             lines = changed
-                .wait_timeout(lines, left)
+                .wait_timeout(lines, time_left)
                 .expect("the log mutex must not be poisoned")
                 .0;
         }

@@ -27,7 +27,7 @@ use reeve_testing::{ports, run, scheduler};
 /// Time limit for a member to report that there is no leader.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-const UNARY: [&str; 20] = [
+const UNARY_METHODS: [&str; 20] = [
     kv_methods::RANGE,
     kv_methods::PUT,
     kv_methods::DELETE_RANGE,
@@ -181,7 +181,7 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
         let lease: LeaseGrantResponse = granted.expect("lease grant failed");
         let mut requiring_leader = plain.clone().require_leader();
         let before = ["an existing watch", "an existing keepalive"];
-        let open = streams(&mut requiring_leader, before, lease.id).await;
+        let open_streams = streams(&mut requiring_leader, before, lease.id).await;
         for path in [kv_methods::RANGE, kv_methods::PUT] {
             let put = PutRequest {
                 key: Bytes::from_static(b"key"),
@@ -201,13 +201,13 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
         lose_leader(&mut plain).await;
 
         let mut outcomes = Vec::new();
-        for path in UNARY {
+        for path in UNARY_METHODS {
             let response = requiring_leader.call_raw(path, Bytes::new()).await;
             outcomes.push(describe(path, response.as_ref().map(drop)));
         }
         let now = ["a new watch", "a new keepalive"];
         let new = streams(&mut requiring_leader, now, lease.id).await;
-        for stream in new.into_iter().chain(open) {
+        for stream in new.into_iter().chain(open_streams) {
             outcomes.push(stream.end().await);
         }
         outcomes.extend(without_require_leader(&mut plain).await);
@@ -226,7 +226,7 @@ fn require_leader_requests_fail_without_a_leader() {
     let ports: Vec<(u16, u16)> = (0..3).map(|_| (ports::free(), ports::free())).collect();
     let actual = outcomes(programs::under_test(), &ports);
     let refusal = "Unavailable etcdserver: no leader";
-    let requiring_leader = &actual[..UNARY.len() + 4];
+    let requiring_leader = &actual[..UNARY_METHODS.len() + 4];
     let answered: Vec<&String> = requiring_leader
         .iter()
         .filter(|outcome| !outcome.ends_with(refusal))

@@ -115,14 +115,14 @@ impl Plan {
 
     /// Starts all members, after `change` has adjusted each launch.
     pub fn start_with(self, change: impl Fn(usize, Launch) -> Launch) -> Cluster {
-        let listening: Vec<u16> = self.ports.iter().map(|(_, peer)| *peer).collect();
-        let network = self.through_network.then(|| Network::new(&listening));
+        let peer_ports: Vec<u16> = self.ports.iter().map(|(_, peer)| *peer).collect();
+        let network = self.through_network.then(|| Network::new(&peer_ports));
         if let Some(network) = &network {
             network.set_latency(self.latency);
         }
         let advertised_port = |member: usize| match &network {
             Some(network) => network.port(member),
-            None => listening[member],
+            None => peer_ports[member],
         };
         let initial_cluster = (0..self.members)
             .map(|member| format!("{}={}", name(member), url(advertised_port(member))))
@@ -132,7 +132,7 @@ impl Plan {
             let mut launch = Launch::program(self.program.clone())
                 .io_of_member(member)
                 .client_port(self.ports[member].0)
-                .peer_port(listening[member])
+                .peer_port(peer_ports[member])
                 .membership(Membership {
                     name: name(member),
                     peer_url: url(advertised_port(member)),
@@ -261,8 +261,9 @@ impl Cluster {
 
     /// Panics if a member has exited.
     pub fn assert_all_running(&mut self) {
-        let ended = (0..self.members.len()).find(|member| !self.members[*member].is_running());
-        if let Some(member) = ended {
+        let exited_member =
+            (0..self.members.len()).find(|member| !self.members[*member].is_running());
+        if let Some(member) = exited_member {
             panic!("{} exited:\n{}", name(member), self.printed());
         }
     }
@@ -274,7 +275,7 @@ impl Cluster {
 
     /// Waits until a majority agrees on a leader other than `old`, and returns its index.
     pub fn leader_other_than(&mut self, old: Option<usize>) -> usize {
-        let end = Instant::now() + LEADER_TIMEOUT;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let endpoints = self.endpoints();
             let statuses = run(statuses(&endpoints));
@@ -283,7 +284,7 @@ impl Cluster {
                 return leader;
             }
             assert!(
-                Instant::now() < end,
+                Instant::now() < deadline,
                 "no leader in {LEADER_TIMEOUT:?}: {statuses:?}\n{}",
                 self.printed()
             );
@@ -293,14 +294,14 @@ impl Cluster {
 
     /// Transfers leadership to this member.
     pub fn make_leader(&mut self, member: usize) {
-        let end = Instant::now() + LEADER_TIMEOUT;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let leader = self.leader();
             if leader == member {
                 return;
             }
             assert!(
-                Instant::now() < end,
+                Instant::now() < deadline,
                 "leadership was not transferred:\n{}",
                 self.printed()
             );
@@ -311,14 +312,14 @@ impl Cluster {
 
     /// Waits until every member serves a linearizable read, and has therefore applied all entries committed so far.
     pub fn await_caught_up(&self) {
-        let end = Instant::now() + LEADER_TIMEOUT;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         for endpoint in self.endpoints() {
             while let Err(error) = run(linearizable_read(&endpoint)) {
                 let is_retryable = error.code() == Code::Unavailable
                     || timeouts::is_timeout_error(error.message())
                     || error.message().contains("not supported for learner");
                 assert!(is_retryable, "{endpoint}: {error}");
-                assert!(Instant::now() < end, "timed out: {endpoint}: {error}");
+                assert!(Instant::now() < deadline, "timed out: {endpoint}: {error}");
                 std::thread::sleep(POLL_INTERVAL);
             }
         }
@@ -332,10 +333,11 @@ impl Cluster {
 
 /// The launch settings of a member that has been added to the cluster and is about to join.
 pub fn new_member(cluster: &Cluster, name: &str, client_port: u16, peer_port: u16) -> Launch {
-    let present = cluster.members.iter();
-    let present = present.map(|server| format!("{}={}", server.name(), url(server.peer_port())));
+    let existing_members = cluster.members.iter();
+    let existing_members =
+        existing_members.map(|server| format!("{}={}", server.name(), url(server.peer_port())));
     let own_entry = format!("{name}={}", url(peer_port));
-    let initial_cluster: Vec<String> = present.chain([own_entry]).collect();
+    let initial_cluster: Vec<String> = existing_members.chain([own_entry]).collect();
     Launch::program(cluster.program.clone())
         .client_port(client_port)
         .peer_port(peer_port)
@@ -403,8 +405,8 @@ fn agreed_leader(statuses: &[Option<StatusResponse>]) -> Option<usize> {
         .map(|status| status.raft_term)
         .max()?;
     let in_term = || {
-        let known = statuses.iter().flatten();
-        known.filter(|status| status.raft_term == term && status.leader != 0)
+        let known_statuses = statuses.iter().flatten();
+        known_statuses.filter(|status| status.raft_term == term && status.leader != 0)
     };
     let leader = in_term().next()?.leader;
     let followers = in_term().filter(|status| status.leader == leader).count();

@@ -12,7 +12,7 @@ use reeve_testing::{ports, scheduler};
 /// Time limit for one response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The headers that are compared. The others, such as dates and lengths, vary or are derived.
-const FIELDS: [&str; 4] = [
+const COMPARED_HEADERS: [&str; 4] = [
     "content-type",
     "x-etcd-cluster-id",
     "allow",
@@ -64,7 +64,7 @@ fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
     let mut compared = vec![lines.next().unwrap_or_default().to_owned()];
     let is_compared = |line: &&str| {
         let name = line.split(':').next().unwrap_or_default();
-        FIELDS.contains(&name.to_ascii_lowercase().as_str())
+        COMPARED_HEADERS.contains(&name.to_ascii_lowercase().as_str())
     };
     let mut fields: Vec<String> = lines.filter(is_compared).map(str::to_owned).collect();
     fields.sort();
@@ -75,13 +75,13 @@ fn fetch(port: u16, (method, path, body): (&str, &str, &str)) -> String {
 
 /// Waits for the cluster and storage versions, which etcd sets in the background.
 fn await_versions(port: u16) {
-    let end = Instant::now() + RESPONSE_TIMEOUT;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
         let versions = fetch(port, ("GET", "/version", ""));
         if !versions.contains("not_decided") && !versions.contains("unknown") {
             return;
         }
-        assert!(Instant::now() < end, "timed out: {versions}");
+        assert!(Instant::now() < deadline, "timed out: {versions}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

@@ -23,27 +23,32 @@ fn url(port: u16) -> String {
 /// An adjustment to every member's launch.
 type Change = fn(Launch) -> Launch;
 
-/// Adds a member through the server `by`, and starts it. `members` holds the names and peer ports of the existing members.
-fn join(by: &Server, members: &[(String, u16)], own: &(String, u16), change: Change) -> Server {
+/// Adds a member through the server `via`, and starts it. `members` holds the names and peer ports of the existing members.
+fn join(
+    via: &Server,
+    members: &[(String, u16)],
+    name_and_port: &(String, u16),
+    change: Change,
+) -> Server {
     run(async {
-        let mut client = Client::connect(&by.endpoint()).await;
+        let mut client = Client::connect(&via.endpoint()).await;
         let request = MemberAddRequest {
-            peer_ur_ls: vec![url(own.1)],
+            peer_ur_ls: vec![url(name_and_port.1)],
             is_learner: false,
         };
         let added: Result<MemberAddResponse, _> =
             client.call(cluster_methods::MEMBER_ADD, &request).await;
         added.expect("member add failed");
     });
-    let all = members.iter().chain([own]);
+    let all = members.iter().chain([name_and_port]);
     let pairs: Vec<String> = all
         .map(|(name, port)| format!("{name}={}", url(*port)))
         .collect();
     let launch = Launch::under_test()
-        .peer_port(own.1)
+        .peer_port(name_and_port.1)
         .membership(Membership {
-            name: own.0.clone(),
-            peer_url: url(own.1),
+            name: name_and_port.0.clone(),
+            peer_url: url(name_and_port.1),
             initial_cluster: pairs.join(","),
         })
         .argument("--initial-cluster-state=existing");
@@ -51,15 +56,15 @@ fn join(by: &Server, members: &[(String, u16)], own: &(String, u16), change: Cha
     assert!(
         server.wait_until_ready(),
         "{} did not become ready:\n{}",
-        own.0,
+        name_and_port.0,
         server.stderr.lines_so_far().concat()
     );
     server
 }
 
-fn remove(by: &Server, id: u64) {
+fn remove(via: &Server, id: u64) {
     run(async {
-        let mut client = Client::connect(&by.endpoint()).await;
+        let mut client = Client::connect(&via.endpoint()).await;
         let request = MemberRemoveRequest { id };
         let removed: Result<MemberRemoveResponse, _> =
             client.call(cluster_methods::MEMBER_REMOVE, &request).await;
@@ -67,21 +72,21 @@ fn remove(by: &Server, id: u64) {
     });
 }
 
-/// Puts a key through the server `by`, retrying until it succeeds.
-fn put(by: &Server, value: &str) {
-    let end = Instant::now() + WAIT_TIMEOUT;
+/// Puts a key through the server `via`, retrying until it succeeds.
+fn put(via: &Server, value: &str) {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let done = run(async {
-            let mut client = Client::connect(&by.endpoint()).await;
+        let result = run(async {
+            let mut client = Client::connect(&via.endpoint()).await;
             let put = client.put(b"key", value.as_bytes());
             tokio::time::timeout(Duration::from_secs(10), put).await
         });
-        match done {
+        match result {
             Ok(Ok(_)) => return,
             other => assert!(
-                Instant::now() < end,
+                Instant::now() < deadline,
                 "timed out: {other:?}\n{}",
-                by.stderr.lines_so_far().concat()
+                via.stderr.lines_so_far().concat()
             ),
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -116,9 +121,9 @@ fn a_member_far_behind_while_all_others_were_replaced() {
             .argument("--snapshot-catchup-entries=10")
             .argument("--strict-reconfig-check=false")
     };
-    let mut rejoined = rejoin_after_replacement(short_log, |by| {
+    let mut rejoined = rejoin_after_replacement(short_log, |via| {
         run(async {
-            let mut client = Client::connect(&by.endpoint()).await;
+            let mut client = Client::connect(&via.endpoint()).await;
             for number in 0..400 {
                 let key = format!("large {number}");
                 let put = client.put(key.as_bytes(), &incompressible(16 << 10)).await;
@@ -166,9 +171,9 @@ fn rejoin_after_replacement(change: Change, meanwhile: impl Fn(&Server)) -> Rejo
     cluster.leader_other_than(Some(2));
     let mut new_members: Vec<Server> = Vec::new();
     for old in [0, 1] {
-        let own = (name(3 + old), ports::free());
-        let new_member = join(&cluster.members[1], &members, &own, change);
-        members.push(own);
+        let name_and_port = (name(3 + old), ports::free());
+        let new_member = join(&cluster.members[1], &members, &name_and_port, change);
+        members.push(name_and_port);
         remove(&new_member, ids[old]);
         members.retain(|(known, _)| *known != name(old));
         new_members.push(new_member);

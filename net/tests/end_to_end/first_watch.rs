@@ -66,8 +66,8 @@ async fn watch_for_a_while(mut client: Client) {
         .expect("failed to open the watch");
     // The first response confirms the watch and gives its start revision.
     let mut expected: Option<i64> = None;
-    let mut seen = 0;
-    while seen < EVENTS {
+    let mut event_count = 0;
+    while event_count < EVENTS {
         let message = responses.message().await.expect("the watch must stay open");
         let response: WatchResponse = decode(watch_methods::WATCH, message.expect("no message"));
         let created = response.header.expect("missing header").revision;
@@ -76,7 +76,7 @@ async fn watch_for_a_while(mut client: Client) {
             let revision = event.kv.expect("missing key-value").mod_revision;
             assert_eq!(revision, *expected, "an event is missing");
             *expected += 1;
-            seen += 1;
+            event_count += 1;
         }
     }
 }

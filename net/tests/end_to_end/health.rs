@@ -34,9 +34,9 @@ fn grpc_health_matches_etcd() {
             results
         })
     };
-    let own = fetch(Launch::under_test());
-    assert!(own[2].contains("\"\": "), "{own:?}");
+    let actual = fetch(Launch::under_test());
+    assert!(actual[2].contains("\"\": "), "{actual:?}");
     if let Some(oracle) = Oracle::find("grpc_health_matches_etcd") {
-        assert_eq!(own, fetch(Launch::program(oracle.etcd())));
+        assert_eq!(actual, fetch(Launch::program(oracle.etcd())));
     }
 }

@@ -26,11 +26,14 @@ fn programs(test: &str) -> Vec<PathBuf> {
 /// Asserts that all servers gave the same response, and returns it.
 fn assert_same<T: PartialEq + std::fmt::Debug>(what: &str, responses: Vec<T>) -> T {
     let mut responses = responses.into_iter().rev();
-    let own = responses.next().expect("no valid response");
+    let actual = responses.next().expect("no valid response");
     if let Some(etcd) = responses.next() {
-        assert_eq!(own, etcd, "{what} differs (left: under test, right: etcd)");
+        assert_eq!(
+            actual, etcd,
+            "{what} differs (left: under test, right: etcd)"
+        );
     }
-    own
+    actual
 }
 
 fn endpoint(port: u16) -> String {
@@ -39,9 +42,9 @@ fn endpoint(port: u16) -> String {
 
 /// Waits until the port is open, then sends a request.
 fn fetch(port: u16, method: &str, path: &str) -> HttpResponse {
-    let end = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(20);
     while TcpStream::connect(endpoint(port)).is_err() {
-        assert!(Instant::now() < end, "nothing listens on port {port}");
+        assert!(Instant::now() < deadline, "nothing listens on port {port}");
         std::thread::sleep(Duration::from_millis(20));
     }
     Http::connect(&endpoint(port)).request(method, path, &[], "")
@@ -96,8 +99,8 @@ fn metrics_can_be_served_on_a_separate_port() {
         let responses = servers
             .iter()
             .map(|(_, port)| masked_response(*port, method, path));
-        let own = assert_same(&format!("{method} {path}"), responses.collect());
-        assert_eq!(own.0, status, "{method} {path}: {own:?}");
+        let actual = assert_same(&format!("{method} {path}"), responses.collect());
+        assert_eq!(actual.0, status, "{method} {path}: {actual:?}");
     }
     for (server, port) in &mut servers {
         let metrics = fetch(*port, "GET", "/metrics");
@@ -243,11 +246,11 @@ fn http_and_grpc_can_use_separate_ports() {
         let http = ports::free();
         let url = format!("--listen-client-http-urls=http://127.0.0.1:{http}");
         let server = Launch::program(program.clone()).argument(url).start();
-        let calls = server.client_port();
+        let grpc_port = server.client_port();
         // A port may ignore a protocol that it does not serve.
         let (long, short) = (Duration::from_secs(60), Duration::from_secs(10));
-        assert!(speaks_grpc(calls, long), "{name}");
-        assert!(!speaks_http(calls, short), "{name}");
+        assert!(speaks_grpc(grpc_port, long), "{name}");
+        assert!(!speaks_http(grpc_port, short), "{name}");
         assert!(!speaks_grpc(http, short), "{name}");
         assert!(speaks_http(http, long), "{name}");
         // The gateway is served on the HTTP port.

@@ -18,12 +18,12 @@ fn nested(levels: usize) -> TxnRequest {
     };
     let mut operation = Request::RequestPut(put);
     for _ in 1..levels {
-        operation = Request::RequestTxn(containing(operation));
+        operation = Request::RequestTxn(txn_with(operation));
     }
-    containing(operation)
+    txn_with(operation)
 }
 
-fn containing(operation: Request) -> TxnRequest {
+fn txn_with(operation: Request) -> TxnRequest {
     TxnRequest {
         success: vec![RequestOp {
             request: Some(operation),
@@ -58,9 +58,9 @@ fn the_nesting_limit_matches_etcd() {
             responses
         })
     };
-    let own = fetch(Launch::under_test());
-    assert_eq!(own[4], "1 put");
+    let actual = fetch(Launch::under_test());
+    assert_eq!(actual[4], "1 put");
     if let Some(oracle) = Oracle::find("the_nesting_limit_matches_etcd") {
-        assert_eq!(own, fetch(Launch::program(oracle.etcd())));
+        assert_eq!(actual, fetch(Launch::program(oracle.etcd())));
     }
 }

@@ -282,9 +282,9 @@ fn defragmentation_shrinks_the_file_while_writes_continue() {
     let server = launch.start();
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let end = Instant::now() + WAIT_TIMEOUT;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while status(&mut client).await.db_size > full / 2 {
-            assert!(Instant::now() < end, "the file still has {full} bytes");
+            assert!(Instant::now() < deadline, "the file still has {full} bytes");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
@@ -320,7 +320,7 @@ fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
             key: key.into(),
             ..Default::default()
         };
-        let only = |request| {
+        let branch_with = |request| {
             vec![pb::RequestOp {
                 request: Some(request),
             }]
@@ -331,8 +331,8 @@ fn kubernetes_can_compact_a_store_that_is_over_its_quota() {
                 target_union: Some(TargetUnion::Version(0)),
                 ..Default::default()
             }],
-            success: only(Request::RequestPut(put)),
-            failure: only(Request::RequestRange(get)),
+            success: branch_with(Request::RequestPut(put)),
+            failure: branch_with(Request::RequestRange(get)),
         }
     };
     run(async {

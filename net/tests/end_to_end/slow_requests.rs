@@ -54,14 +54,14 @@ fn slow_request_lines(launch: Launch) -> Vec<Value> {
 #[test]
 fn slow_requests_are_logged_as_in_etcd() {
     let _permit = scheduler::shared();
-    let own = slow_request_lines(Launch::under_test());
-    assert_eq!(own.len(), 4);
+    let actual = slow_request_lines(Launch::under_test());
+    assert_eq!(actual.len(), 4);
     let Some(oracle) = Oracle::find("slow_requests_are_logged_as_in_etcd") else {
         return;
     };
     let expected = slow_request_lines(Launch::program(oracle.etcd()));
-    assert_eq!(own.len(), expected.len());
-    for (own, expected) in own.iter().zip(&expected) {
+    assert_eq!(actual.len(), expected.len());
+    for (actual, expected) in actual.iter().zip(&expected) {
         for name in [
             "level",
             "response type",
@@ -69,18 +69,21 @@ fn slow_requests_are_logged_as_in_etcd() {
             "request size",
             "response count",
         ] {
-            assert_eq!(own[name], expected[name], "{name} in {own} and {expected}");
+            assert_eq!(
+                actual[name], expected[name],
+                "{name} in {actual} and {expected}"
+            );
         }
         // Go's protobuf text format has one or two spaces between fields.
         let content = |line: &Value| {
             let text = line["request content"].as_str().expect("not a string");
             text.split_whitespace().collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(content(own), content(expected));
+        assert_eq!(content(actual), content(expected));
         let fields = |line: &Value| {
             let fields = line.as_object().expect("not a JSON object");
             fields.keys().cloned().collect::<Vec<_>>()
         };
-        assert_eq!(fields(own), fields(expected));
+        assert_eq!(fields(actual), fields(expected));
     }
 }

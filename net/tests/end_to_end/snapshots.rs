@@ -204,25 +204,25 @@ fn etcd_restores_a_reeve_snapshot() {
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let server = Launch::under_test().argument("--bcrypt-cost=4").start();
     run(fill(&server));
-    let own = etcdctl(&oracle, &server);
-    populate(&own);
-    let snapshot = saved(&own, directory.path());
+    let reeve_client = etcdctl(&oracle, &server);
+    populate(&reeve_client);
+    let snapshot = saved(&reeve_client, directory.path());
     // `snapshot status` verifies every page.
     let arguments = ["snapshot", "status", "-w", "json"].map(str::to_owned);
     let path = snapshot.display().to_string();
     let status = etcdutl(&oracle, &[&arguments[..], &[path]].concat());
     let status: Value = serde_json::from_str(&status).expect("invalid JSON");
-    let expected = contents(&own);
+    let expected = contents(&reeve_client);
     let revision = expected[0].split(' ').next().expect("missing revision");
     assert_eq!(status["revision"].to_string(), revision);
     assert_eq!(status["version"], "3.7.0");
-    let theirs = restored(&oracle, &snapshot);
-    let found = contents(&etcdctl(&oracle, &theirs));
+    let restored_etcd = restored(&oracle, &snapshot);
+    let found = contents(&etcdctl(&oracle, &restored_etcd));
     for (expected, found) in expected.iter().zip(&found) {
         assert_eq!(expected, found);
     }
     // Reeve's bbolt reader also accepts the database file of a running etcd.
-    let written = records_per_bucket(&theirs.data_dir().join("member/snap/db"))
+    let written = records_per_bucket(&restored_etcd.data_dir().join("member/snap/db"))
         .expect("invalid etcd database");
     let key = |records_per_bucket: &[(String, usize)]| {
         let found = records_per_bucket
@@ -230,10 +230,10 @@ fn etcd_restores_a_reeve_snapshot() {
             .find(|(name, _)| name == schema::KEY);
         found.map(|(_, count)| *count)
     };
-    let ours = records_per_bucket(&snapshot).expect("invalid snapshot");
-    assert_eq!(key(&written), key(&ours));
-    assert_eq!(ours.len(), 10, "{ours:?}");
-    theirs.assert_log_is_clean();
+    let reeve_counts = records_per_bucket(&snapshot).expect("invalid snapshot");
+    assert_eq!(key(&written), key(&reeve_counts));
+    assert_eq!(reeve_counts.len(), 10, "{reeve_counts:?}");
+    restored_etcd.assert_log_is_clean();
 }
 
 /// The gateway sends each message as one line.
@@ -273,12 +273,18 @@ fn a_snapshot_is_consistent_under_concurrent_writes() {
         let mut client = Client::connect(&server.endpoint()).await;
         let path = reeve_api::etcdserverpb::maintenance_methods::SNAPSHOT;
         let fetch = || tokio_stream::once(Bytes::new());
-        let mut left = client
+        let mut abandoned_stream = client
             .stream_raw(path, fetch())
             .await
             .expect("failed to open the stream");
-        assert!(left.message().await.expect("no message").is_some());
-        drop(left);
+        assert!(
+            abandoned_stream
+                .message()
+                .await
+                .expect("no message")
+                .is_some()
+        );
+        drop(abandoned_stream);
         let mut slow = client
             .stream_raw(path, fetch())
             .await

@@ -139,9 +139,9 @@ fn api_section(server: &Server, metrics_port: u16) -> String {
 /// The start of the line that lists the metrics that only etcd exports.
 const ETCD_ONLY: &str = "etcd metrics that Reeve does not export: ";
 
-fn metrics_section(own: &Metrics, missing: &BTreeSet<String>) -> String {
+fn metrics_section(reeve_metrics: &Metrics, missing: &BTreeSet<String>) -> String {
     let mut out = "\n| Metric | Type | Description |\n| --- | --- | --- |\n".to_owned();
-    for (name, (kind, help)) in own {
+    for (name, (kind, help)) in reeve_metrics {
         let _ = writeln!(out, "| `{name}` | {kind} | {help} |");
     }
     let missing: Vec<String> = missing.iter().map(|name| format!("`{name}`")).collect();
@@ -159,7 +159,7 @@ fn listed_as_missing(section: &str) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-fn regenerates() -> bool {
+fn should_regenerate() -> bool {
     std::env::var_os("REEVE_WRITE_DOCS").is_some()
 }
 
@@ -188,7 +188,7 @@ impl Page {
 
     /// Asserts that the page has this section. With `REEVE_WRITE_DOCS` set, writes the section to the page instead.
     fn expect_section(&self, section: &str) {
-        if regenerates() {
+        if should_regenerate() {
             let text = format!("{}{BEGIN}{section}{END}{}", self.before, self.after);
             std::fs::write(&self.path, text).expect("failed to write the file");
             return;
@@ -214,26 +214,26 @@ fn the_reference_pages_match_the_server() {
         .argument("--enable-pprof")
         .start();
     let page = Page::read("metrics.md");
-    let own = metrics(&server);
+    let reeve_metrics = metrics(&server);
     let mut missing = listed_as_missing(&page.section);
     if let Some(oracle) = Oracle::find("the_reference_pages_match_the_server") {
         let etcd = Launch::program(oracle.etcd())
             .argument("--metrics=extensive")
             .start();
-        let lacking = metrics(&etcd).into_keys();
-        let lacking = lacking.filter(|name| !own.contains_key(name));
-        let lacking: BTreeSet<String> = lacking.map(collapse_go_metrics).collect();
-        if regenerates() {
-            missing = lacking;
+        let etcd_only = metrics(&etcd).into_keys();
+        let etcd_only = etcd_only.filter(|name| !reeve_metrics.contains_key(name));
+        let etcd_only: BTreeSet<String> = etcd_only.map(collapse_go_metrics).collect();
+        if should_regenerate() {
+            missing = etcd_only;
         } else {
-            let unlisted: Vec<_> = lacking.difference(&missing).collect();
+            let unlisted: Vec<_> = etcd_only.difference(&missing).collect();
             assert!(
                 unlisted.is_empty(),
                 "the page does not say that these are missing: {unlisted:?}"
             );
         }
     }
-    missing.retain(|name| !own.contains_key(name));
+    missing.retain(|name| !reeve_metrics.contains_key(name));
     Page::read("api.md").expect_section(&api_section(&server, port));
     page.expect_section(&metrics_section(&metrics(&server), &missing));
 }

@@ -13,7 +13,7 @@ use reeve_testing::server::Launch;
 use reeve_testing::{run, scheduler};
 
 /// The ID of a trace that the client started.
-const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
+const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
 
 /// A fake collector that records what one gRPC client sends, and responds to each request with an empty message.
 fn collect(listener: &TcpListener, received_bytes: &Mutex<Vec<u8>>) -> std::io::Result<()> {
@@ -62,8 +62,8 @@ fn sampled_calls_reach_the_collector() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind failed");
     let address = listener.local_addr().expect("getsockname failed");
     let received_bytes = Arc::new(Mutex::new(Vec::new()));
-    let theirs = Arc::clone(&received_bytes);
-    let collector = std::thread::spawn(move || collect(&listener, &theirs));
+    let collector_bytes = Arc::clone(&received_bytes);
+    let collector = std::thread::spawn(move || collect(&listener, &collector_bytes));
     let mut server = Launch::under_test()
         .argument("--enable-distributed-tracing")
         .argument(format!("--distributed-tracing-address={address}"))
@@ -75,7 +75,7 @@ fn sampled_calls_reach_the_collector() {
         let client = Client::connect(&server.endpoint()).await;
         client.clone().put(b"a", b"b").await.expect("put failed");
         for flags in ["00", "01"] {
-            let parent = format!("00-{TRACE}-b7ad6b7169203331-{flags}");
+            let parent = format!("00-{TRACE_ID}-b7ad6b7169203331-{flags}");
             let mut traced = client.clone().with("traceparent", parent);
             traced.put(b"a", b"b").await.expect("put failed");
         }
@@ -97,9 +97,9 @@ fn sampled_calls_reach_the_collector() {
     };
     assert_eq!(count(b"etcdserverpb.KV/Put"), 2);
     assert!(count(b"ours") > 0 && count(b"the-first") > 0);
-    let trace: Vec<u8> = (0..TRACE.len())
+    let trace: Vec<u8> = (0..TRACE_ID.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&TRACE[at..at + 2], 16).expect("invalid hex number"))
+        .map(|at| u8::from_str_radix(&TRACE_ID[at..at + 2], 16).expect("invalid hex number"))
         .collect();
     assert_eq!(count(&trace), 1);
 }

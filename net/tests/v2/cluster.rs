@@ -31,7 +31,7 @@ fn concurrently<T: Send>(
     })
 }
 
-fn modified(node: &Value) -> u64 {
+fn modified_index(node: &Value) -> u64 {
     node["modifiedIndex"].as_u64().unwrap()
 }
 
@@ -54,7 +54,7 @@ fn no_increment_is_lost(members: &[Server]) {
             assert!(values.last().is_none_or(|last| *last <= old));
             let conditions = [
                 format!("prevValue={old}"),
-                format!("prevIndex={}", modified(&node)),
+                format!("prevIndex={}", modified_index(&node)),
             ];
             let form = format!("value={}&{}", old + 1, conditions[number % 2]);
             match client.keys("PUT", "/counter", &form).status {
@@ -73,7 +73,7 @@ fn in_order_keys_are_named_in_commit_order(members: &[Server]) {
         let post = |_| client.ok("POST", "/queue", "value=x")["node"].clone();
         (0..ROUNDS).map(post).collect()
     });
-    nodes.sort_by_key(modified);
+    nodes.sort_by_key(modified_index);
     let listing = Client::new(&members[1]).ok("GET", "/queue?quorum=true&sorted=true", "");
     assert_eq!(listing["node"]["nodes"], Value::from(nodes));
 }
@@ -141,7 +141,7 @@ fn keys_expire_after_the_leader_has_failed() {
     let mut leader = members.remove(leader.unwrap());
     let created = Client::new(&members[0]).ok("PUT", "/lock", "value=x&ttl=2");
     leader.kill();
-    let query = format!("waitIndex={}", modified(&created["node"]) + 1);
+    let query = format!("waitIndex={}", modified_index(&created["node"]) + 1);
     for member in &members {
         let mut waiter = Client::new(member).wait("/lock", &query);
         assert_eq!(waiter.next_summary(), "expire /lock");
@@ -228,6 +228,6 @@ fn members_and_stats_respond_as_in_etcd() {
     let Some(etcd) = etcd.into_iter().collect() else {
         return;
     };
-    let ours = members_and_stats(vec![lenient(reeve()), lenient(reeve())]);
-    assert_eq!(ours, members_and_stats(etcd));
+    let actual = members_and_stats(vec![lenient(reeve()), lenient(reeve())]);
+    assert_eq!(actual, members_and_stats(etcd));
 }

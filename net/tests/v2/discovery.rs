@@ -4,7 +4,7 @@ use crate::client::{Client, eventually};
 use crate::servers::{self, name_members, reeve, start_all};
 use reeve_testing::server::{Launch, Server};
 
-fn discovering(service: &Server, token: &str, launches: Vec<Launch>) -> Vec<Launch> {
+fn with_discovery(service: &Server, token: &str, launches: Vec<Launch>) -> Vec<Launch> {
     let flag = format!("--discovery=http://{}/v2/keys/{token}", service.endpoint());
     let named = name_members(launches, false).into_iter();
     named.map(|launch| launch.argument(&flag)).collect()
@@ -13,7 +13,7 @@ fn discovering(service: &Server, token: &str, launches: Vec<Launch>) -> Vec<Laun
 fn bootstrap(service: &Server, token: &str, launches: Vec<Launch>) -> Vec<Server> {
     let size = format!("value={}", launches.len());
     Client::new(service).ok("PUT", &format!("/{token}/_config/size"), &size);
-    let members = start_all(discovering(service, token, launches));
+    let members = start_all(with_discovery(service, token, launches));
     Client::new(&members[0]).ok("PUT", "/key", "value=x");
     for member in &members {
         Client::new(member).ok("GET", "/key?quorum=true", "");
@@ -29,7 +29,7 @@ fn members_find_each_other_through_reeve() {
         ("token", "cluster is full"),
         ("unknown", "size key not found"),
     ] {
-        let exit = discovering(&service, token, vec![reeve()])
+        let exit = with_discovery(&service, token, vec![reeve()])
             .remove(0)
             .run_until_exit();
         assert!(exit.stderr.contains(error), "{}", exit.stderr);

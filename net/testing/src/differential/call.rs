@@ -110,12 +110,14 @@ impl Call {
             let first = responses.message().await?;
             return Ok(self.reply(path, first.expect("the stream ended without a response")));
         }
-        let mut whole = RangeStreamResponse::default();
+        let mut merged_response = RangeStreamResponse::default();
         while let Some(piece) = responses.message().await? {
             let _known: RangeStreamResponse = decode(path, piece.clone());
-            whole.merge(piece).expect("invalid protobuf");
+            merged_response.merge(piece).expect("invalid protobuf");
         }
-        Ok(Reply::Range(whole.range_response.unwrap_or_default()))
+        Ok(Reply::Range(
+            merged_response.range_response.unwrap_or_default(),
+        ))
     }
 
     /// Sends the request over the JSON gateway, or over gRPC if the gateway has no route for it.

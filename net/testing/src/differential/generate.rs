@@ -118,7 +118,7 @@ impl Generator {
 
     /// A watch whose start revision is not in the future. A watch with a future start revision would never report progress.
     pub(super) fn watch(&mut self) -> WatchCreateRequest {
-        let (key, range_end) = self.interval();
+        let (key, range_end) = self.key_range();
         let filters = match self.random.below(10) {
             0 => vec![0],
             1 => vec![1],
@@ -162,7 +162,7 @@ impl Generator {
     }
 
     /// A key and a range end, covering every form of range end.
-    fn interval(&mut self) -> (Bytes, Bytes) {
+    fn key_range(&mut self) -> (Bytes, Bytes) {
         let key = self.key();
         match self.random.below(10) {
             0..4 => (key, Bytes::new()),
@@ -229,7 +229,7 @@ impl Generator {
     }
 
     fn range(&mut self) -> RangeRequest {
-        let (key, range_end) = self.interval();
+        let (key, range_end) = self.key_range();
         let mut request = RangeRequest {
             key,
             range_end,
@@ -292,7 +292,7 @@ impl Generator {
     }
 
     fn delete(&mut self) -> DeleteRangeRequest {
-        let (mut key, mut range_end) = self.interval();
+        let (mut key, mut range_end) = self.key_range();
         if self.random.chance(70) {
             (key, range_end) = (self.key(), Bytes::new());
         }
@@ -340,14 +340,14 @@ impl Generator {
             _ if oldest <= self.revision => self.random.between(oldest, self.revision),
             _ => 0,
         };
-        let hashed = if revision == 0 {
+        let hash_revision = if revision == 0 {
             self.revision
         } else {
             revision
         };
         // Avoid compaction revisions. Until it restarts, etcd returns cached hashes for its recent compaction revisions, computed
         // before the compaction. After a compaction at revision 0, it returns that cached hash for the latest revision.
-        if self.compactions.contains(&hashed) || self.compactions.contains(&revision) {
+        if self.compactions.contains(&hash_revision) || self.compactions.contains(&revision) {
             return Call::Leases;
         }
         Call::HashKv(HashKvRequest { revision })
@@ -383,7 +383,7 @@ impl Generator {
     }
 
     fn compare(&mut self) -> Compare {
-        let (key, mut range_end) = self.interval();
+        let (key, mut range_end) = self.key_range();
         if self.random.chance(70) {
             range_end = Bytes::new();
         }
@@ -414,8 +414,8 @@ impl Generator {
 /// deleted, etcd panics, and panics again on every restart. Also, if a key is deleted and put in one revision, etcd's index treats
 /// the key as deleted, so a compaction at that revision drops it.
 fn has_unbounded_delete(transaction: &TxnRequest) -> bool {
-    let both = || transaction.success.iter().chain(&transaction.failure);
-    both().any(|operation| match &operation.request {
+    let all_operations = || transaction.success.iter().chain(&transaction.failure);
+    all_operations().any(|operation| match &operation.request {
         Some(Request::RequestDeleteRange(delete)) => delete.range_end[..] == *b"\0",
         Some(Request::RequestTxn(inner)) => has_unbounded_delete(inner),
         _ => false,

@@ -17,13 +17,13 @@ use super::generate::Generator;
 use super::normalize;
 use super::servers::Servers;
 use super::tally::Tally;
-use super::watches::{Tail, WatchResult, catch_up};
+use super::watches::{LiveWatch, WatchResult, catch_up};
 
 /// One in this many requests goes over the JSON gateway.
 const JSON_ONE_IN: u64 = 8;
 
 /// The errors that key-value and lease requests can return, except authorization errors.
-const ERRORS: &[&str] = &[
+const EXPECTED_ERRORS: &[&str] = &[
     "key is not provided",
     "key not found",
     "value is provided",
@@ -43,7 +43,7 @@ struct Side {
     servers: Servers,
     /// A connection to each member, and that member's IDs.
     members: Vec<(Client, Identity)>,
-    tail: Tail,
+    live_watch: LiveWatch,
 }
 
 impl Side {
@@ -62,7 +62,7 @@ impl Side {
         // Watch through the last member, which is a follower unless it is the only member.
         let (client, _) = members.last_mut().expect("no members");
         Side {
-            tail: Tail::open(client).await,
+            live_watch: LiveWatch::open(client).await,
             servers,
             members,
         }
@@ -98,7 +98,7 @@ impl Side {
 /// The two clusters being compared, and a record of recent requests.
 struct ClusterPair {
     etcd: Side,
-    own: Side,
+    reeve: Side,
     /// Chooses the member for each request.
     random: Random,
     sent: u64,
@@ -110,7 +110,7 @@ impl ClusterPair {
     async fn new(setup: &Setup, oracle: &Oracle, seed: u64) -> ClusterPair {
         ClusterPair {
             etcd: Side::new(setup, oracle.etcd()).await,
-            own: Side::new(setup, under_test()).await,
+            reeve: Side::new(setup, under_test()).await,
             random: Random::new(seed),
             sent: 0,
             tally: Tally::new("differential::keys"),
@@ -119,7 +119,7 @@ impl ClusterPair {
     }
 
     fn any_member(&mut self) -> usize {
-        self.random.below(self.own.members.len() as u64) as usize
+        self.random.below(self.reeve.members.len() as u64) as usize
     }
 
     /// Sends a request to both clusters, counts it, asserts that the responses are equal, and returns the response.
@@ -142,7 +142,7 @@ impl ClusterPair {
         }
         let (expected, actual) = tokio::join!(
             self.etcd.response(member, call, as_json),
-            self.own.response(member, call, as_json)
+            self.reeve.response(member, call, as_json)
         );
         super::assert_not_timed_out([&expected, &actual]);
         assert!(
@@ -151,7 +151,7 @@ impl ClusterPair {
             self.sent,
             self.last.make_contiguous().join("\n"),
             self.etcd.servers.printed(),
-            self.own.servers.printed(),
+            self.reeve.servers.printed(),
         );
         expected
     }
@@ -159,8 +159,8 @@ impl ClusterPair {
     /// Asserts that both live watches deliver the same events up to `revision`.
     async fn drain(&mut self, revision: i64) {
         let (expected, actual) = tokio::join!(
-            self.etcd.tail.drain(revision),
-            self.own.tail.drain(revision)
+            self.etcd.live_watch.drain(revision),
+            self.reeve.live_watch.drain(revision)
         );
         for (expected, actual) in expected.iter().zip(&actual) {
             assert_eq!(expected, actual, "events up to revision {revision} differ");
@@ -175,7 +175,7 @@ impl ClusterPair {
         let member = self.any_member();
         let (expected, actual) = tokio::join!(
             self.etcd.catch_up(member, &create, until),
-            self.own.catch_up(member, &create, until)
+            self.reeve.catch_up(member, &create, until)
         );
         assert_eq!(expected, actual, "{create:?} until {until} differs");
     }
@@ -184,7 +184,7 @@ impl ClusterPair {
     async fn restart(self, is_clean: bool) -> ClusterPair {
         ClusterPair {
             etcd: self.etcd.restart(is_clean).await,
-            own: self.own.restart(is_clean).await,
+            reeve: self.reeve.restart(is_clean).await,
             ..self
         }
     }
@@ -239,5 +239,5 @@ async fn compare(setup: &Setup, oracle: &Oracle, seed: u64, requests: u64) {
         "differential::keys: {watches} historical watches matched, revision {} reached",
         generator.revision
     ));
-    pair.tally.finish(ERRORS);
+    pair.tally.finish(EXPECTED_ERRORS);
 }

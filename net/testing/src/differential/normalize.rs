@@ -84,9 +84,9 @@ fn members(response: &mut MemberListResponse, identity: &Identity) {
 
 fn time_to_live(response: &mut LeaseTimeToLiveResponse) {
     response.keys.sort();
-    let left = response.ttl;
+    let remaining_ttl = response.ttl;
     let granted = response.granted_ttl;
-    if granted > 0 && (granted - LEASE_SLACK..=granted + ELECTION_SLACK).contains(&left) {
+    if granted > 0 && (granted - LEASE_SLACK..=granted + ELECTION_SLACK).contains(&remaining_ttl) {
         response.ttl = granted;
     }
 }
@@ -139,7 +139,7 @@ fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
         return;
     }
     let by_value = target == SortTarget::Value;
-    let same = |a: &KeyValue, b: &KeyValue| match target {
+    let is_tie = |a: &KeyValue, b: &KeyValue| match target {
         // The values determined the order but are not in the response, so treat all results as ties.
         SortTarget::Value if request.keys_only => true,
         SortTarget::Value => a.value == b.value,
@@ -147,19 +147,19 @@ fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
         SortTarget::Create => a.create_revision == b.create_revision,
         _ => a.mod_revision == b.mod_revision,
     };
-    let cut = response.more;
-    let groups = response.kvs.chunk_by_mut(same).count();
-    for (index, group) in response.kvs.chunk_by_mut(same).enumerate() {
+    let is_truncated = response.more;
+    let groups = response.kvs.chunk_by_mut(is_tie).count();
+    for (index, group) in response.kvs.chunk_by_mut(is_tie).enumerate() {
         group.sort_by(|a, b| a.key.cmp(&b.key));
-        if cut && index + 1 == groups {
+        if is_truncated && index + 1 == groups {
             group
                 .iter_mut()
-                .for_each(|pair| *pair = hidden(pair, by_value));
+                .for_each(|pair| *pair = masked_key_value(pair, by_value));
         }
     }
 }
 
-fn hidden(pair: &KeyValue, by_value: bool) -> KeyValue {
+fn masked_key_value(pair: &KeyValue, by_value: bool) -> KeyValue {
     KeyValue {
         value: if by_value {
             pair.value.clone()

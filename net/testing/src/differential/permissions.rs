@@ -123,7 +123,7 @@ fn initial_changes() -> Vec<(&'static str, Bytes)> {
 }
 
 /// A random change to roles or permissions.
-fn any_change(random: &mut Random) -> (&'static str, Bytes) {
+fn random_change(random: &mut Random) -> (&'static str, Bytes) {
     let role = (*random.pick(&ROLES)).to_owned();
     let user = (*random.pick(&USERS[2..])).to_owned();
     // These ranges cover the generator's keys. No two start at the same key, because Reeve intentionally differs from etcd in that
@@ -248,10 +248,10 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
             }
         }
         if random.chance(5) {
-            let change = any_change(random);
-            let [etcd, own] = &mut sides;
+            let change = random_change(random);
+            let [etcd, reeve] = &mut sides;
             let expected = etcd.change(member, &change).await;
-            let actual = own.change(member, &change).await;
+            let actual = reeve.change(member, &change).await;
             assert_eq!(expected, actual, "request {number}: {change:?}");
         }
         let user = random.below(USERS.len() as u64) as usize;

@@ -17,7 +17,7 @@ pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
         let field = field.unwrap_or_else(|| panic!("{} has no field {number}", message.name));
         let varint = |from: &mut Bytes| decode_varint(from).expect("invalid varint");
         if wire_type == WireType::Varint {
-            add(
+            add_field(
                 &mut object,
                 field,
                 number_to_json(field.kind, varint(&mut wire)),
@@ -30,15 +30,15 @@ pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
         match field.kind {
             Kind::Text => {
                 let text = String::from_utf8(content.to_vec()).expect("invalid UTF-8");
-                add(&mut object, field, json!(text));
+                add_field(&mut object, field, json!(text));
             }
-            Kind::Bytes => add(&mut object, field, json!(STANDARD.encode(&content))),
-            Kind::Message(inner) => add(&mut object, field, to_json(inner, content)),
+            Kind::Bytes => add_field(&mut object, field, json!(STANDARD.encode(&content))),
+            Kind::Message(inner) => add_field(&mut object, field, to_json(inner, content)),
             // A packed repeated field.
             kind => {
                 while content.has_remaining() {
                     let number = varint(&mut content);
-                    add(&mut object, field, number_to_json(kind, number));
+                    add_field(&mut object, field, number_to_json(kind, number));
                 }
             }
         }
@@ -46,7 +46,7 @@ pub(super) fn to_json(message: &Message, mut wire: Bytes) -> Value {
     Value::Object(object)
 }
 
-fn add(object: &mut Map<String, Value>, field: &Field, value: Value) {
+fn add_field(object: &mut Map<String, Value>, field: &Field, value: Value) {
     if !field.is_list {
         object.insert(field.name.to_owned(), value);
         return;

@@ -29,13 +29,13 @@ pub(super) struct WatchResult {
 }
 
 /// A long-lived watch on all keys.
-pub(super) struct Tail {
+pub(super) struct LiveWatch {
     stream: Stream,
 }
 
-impl Tail {
+impl LiveWatch {
     /// Watches from now on.
-    pub(super) async fn open(client: &mut Client) -> Tail {
+    pub(super) async fn open(client: &mut Client) -> LiveWatch {
         let create = WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -45,7 +45,7 @@ impl Tail {
         let mut stream = Stream::open(client, &create).await;
         let created = stream.next().await;
         assert!(created.created && !created.canceled, "{created:?}");
-        Tail { stream }
+        LiveWatch { stream }
     }
 
     /// Returns the events since the last call, up to `revision`.
@@ -121,11 +121,15 @@ impl Stream {
         };
         tokio::select! {
             () = request_progress => unreachable!("the progress request loop ended"),
-            canceled = self.gather(until, events) => canceled,
+            canceled = self.collect_events(until, events) => canceled,
         }
     }
 
-    async fn gather(&mut self, until: i64, events: &mut Vec<Event>) -> Option<(i64, String)> {
+    async fn collect_events(
+        &mut self,
+        until: i64,
+        events: &mut Vec<Event>,
+    ) -> Option<(i64, String)> {
         let mut split = false;
         loop {
             let response = self.next().await;

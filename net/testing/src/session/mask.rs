@@ -145,8 +145,11 @@ impl Mask {
         };
         let mut text = escaped(&output);
         if self.hides_client_log {
-            let own = |line: &&str| !line.starts_with(r#"{"level":"warn""#);
-            let mut lines: Vec<&str> = text.split_inclusive('\n').filter(own).collect();
+            let is_not_client_log = |line: &&str| !line.starts_with(r#"{"level":"warn""#);
+            let mut lines: Vec<&str> = text
+                .split_inclusive('\n')
+                .filter(is_not_client_log)
+                .collect();
             if text.contains(" is healthy") || text.contains("HEALTH") {
                 // etcdctl queries the endpoints concurrently and prints them in the order in which they respond.
                 lines.sort_unstable();
@@ -156,7 +159,7 @@ impl Mask {
         for (value, name) in &self.values {
             text = text.replace(value, name);
         }
-        text = narrow(&unpadded(&text));
+        text = compact_tables(&unpadded(&text));
         for (pattern, name) in &self.patterns {
             text = pattern.replace_all(&text, *name).into_owned();
         }
@@ -182,7 +185,7 @@ fn unpadded(text: &str) -> String {
 }
 
 /// Removes the padding of table cells and shortens the borders, because column widths depend on masked values.
-fn narrow(text: &str) -> String {
+fn compact_tables(text: &str) -> String {
     let rule = Regex::new(r"[-─]{3,}").expect("invalid regex");
     let padding = Regex::new(r" {2,}").expect("invalid regex");
     let mut out = String::new();

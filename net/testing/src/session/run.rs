@@ -58,7 +58,7 @@ impl Transcript {
     /// connection logs and usage texts may differ.
     pub fn differences_of_clients(&self, other: &Transcript) -> Vec<String> {
         let pairs = self.steps.iter().zip(&other.steps);
-        let differing = |(expected, actual): (&StepOutput, &StepOutput)| {
+        let describe_difference = |(expected, actual): (&StepOutput, &StepOutput)| {
             let mut out = String::new();
             difference(&mut out, "stdout", &expected.stdout, &actual.stdout);
             let [error_lines, own] = [expected, actual].map(|output| errors(&output.stderr));
@@ -67,7 +67,7 @@ impl Transcript {
             let line = expected.line;
             (!out.is_empty()).then(|| format!("line {line}: {}\n{out}", expected.text))
         };
-        pairs.filter_map(differing).collect()
+        pairs.filter_map(describe_difference).collect()
     }
 }
 
@@ -220,21 +220,23 @@ impl<S: Subject> Run<S> {
     fn step(&mut self, step: &Step) -> Option<CommandOutput> {
         match &step.action {
             Action::Run { words, input } => {
-                let words = self.filled(words);
+                let words = self.expand_all(words);
                 let mut response = self
                     .etcdctl
-                    .run(&self.with_flags(&words), &self.fill(input));
+                    .run(&self.with_flags(&words), &self.expand(input));
                 response.stdout = order::normalized(&words, response.stdout);
                 self.last = String::from_utf8_lossy(&response.stdout).into_owned();
                 return Some(response);
             }
             Action::Name { name, pattern } => self.name(step.line, name, pattern),
             Action::Start { name, words } => {
-                let started = self.etcdctl.start(&self.with_flags(&self.filled(words)));
+                let started = self
+                    .etcdctl
+                    .start(&self.with_flags(&self.expand_all(words)));
                 self.background.insert(name.clone(), started);
             }
             Action::Feed { name, input } => {
-                let input = self.fill(input);
+                let input = self.expand(input);
                 self.running(step.line, name).feed(&input);
             }
             Action::Await { name, lines } => {
@@ -315,11 +317,11 @@ impl<S: Subject> Run<S> {
             .unwrap_or_else(|| panic!("line {line}: no background command named {name}"))
     }
 
-    fn fill(&self, text: &str) -> String {
-        let fill = |text: String, (name, value): (&String, &String)| {
+    fn expand(&self, text: &str) -> String {
+        let expand = |text: String, (name, value): (&String, &String)| {
             text.replace(&format!("{{{name}}}"), value)
         };
-        self.names.iter().fold(text.to_string(), fill)
+        self.names.iter().fold(text.to_string(), expand)
     }
 
     fn with_flags(&self, words: &[String]) -> Vec<String> {
@@ -329,7 +331,7 @@ impl<S: Subject> Run<S> {
         all
     }
 
-    fn filled(&self, words: &[String]) -> Vec<String> {
-        words.iter().map(|word| self.fill(word)).collect()
+    fn expand_all(&self, words: &[String]) -> Vec<String> {
+        words.iter().map(|word| self.expand(word)).collect()
     }
 }

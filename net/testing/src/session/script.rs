@@ -61,35 +61,35 @@ impl Script {
 }
 
 fn action(mark: &str, rest: &str) -> Option<Action> {
-    let named = || rest.split_once(' ').unwrap_or((rest, ""));
+    let split_name = || rest.split_once(' ').unwrap_or((rest, ""));
     Some(match mark {
         "$" => Action::Run {
             words: words(rest)?,
             input: String::new(),
         },
         ">" => {
-            let (name, pattern) = named();
+            let (name, pattern) = split_name();
             Action::Name {
                 name: name.to_string(),
                 pattern: pattern.to_string(),
             }
         }
         "&" => {
-            let (name, command) = named();
+            let (name, command) = split_name();
             Action::Start {
                 name: name.to_string(),
                 words: words(command)?,
             }
         }
         "<" => {
-            let (name, input) = named();
+            let (name, input) = split_name();
             Action::Feed {
                 name: name.to_string(),
                 input: format!("{input}\n"),
             }
         }
         "@" => {
-            let (name, lines) = named();
+            let (name, lines) = split_name();
             Action::Await {
                 name: name.to_string(),
                 lines: lines.parse().ok()?,

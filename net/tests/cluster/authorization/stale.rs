@@ -24,7 +24,7 @@ use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, run, scheduler};
 
 /// The follower that falls behind.
-const STALE: usize = 0;
+const STALE_FOLLOWER: usize = 0;
 const LEADER: usize = 1;
 const LEASE: i64 = 7;
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -161,7 +161,7 @@ fn send_all(
         let mut caller = caller.clone();
         attempts.spawn(async move { caller.call_raw(path, request).await.ok().map(|_| path) });
     }
-    let member = &cluster.members[STALE];
+    let member = &cluster.members[STALE_FOLLOWER];
     let peer_port = format!("127.0.0.1:{}", member.peer_port());
     for (endpoint, path, body) in [
         (member.endpoint(), "/v3/kv/compaction", r#"{"revision":2}"#),
@@ -181,7 +181,7 @@ fn send_all(
 /// Returns a root client, the client that will lose its permissions, and that client's token.
 async fn set_up(cluster: &Cluster, change: Change) -> (Client, Client, Option<String>) {
     let mut root = Client::connect(&cluster.members[LEADER].endpoint()).await;
-    let mut caller = Client::connect(&cluster.members[STALE].endpoint()).await;
+    let mut caller = Client::connect(&cluster.members[STALE_FOLLOWER].endpoint()).await;
     add_user(&mut root, "root", true).await;
     add_user(&mut root, "admin", true).await;
     root.put(b"key", b"value").await.expect("put failed");
@@ -228,7 +228,7 @@ async fn revoke_permissions(mut root: Client, change: Change) -> Client {
 fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
     let mut cluster = Plan::new(3).start_with(|member, launch| {
         let launch = launch.argument("--strict-reconfig-check=false");
-        match disk.filter(|_| member == STALE) {
+        match disk.filter(|_| member == STALE_FOLLOWER) {
             Some(disk) => launch.data_dir(disk.path().join("data")),
             None => launch,
         }
@@ -246,7 +246,7 @@ fn stale_member_grants_nothing(change: Change, disk: Option<&SmallDisk>) {
             requests.push((maintenance_methods::HASH_KV, Bytes::new()));
             requests.push((maintenance_methods::DEFRAGMENT, Bytes::new()));
         } else {
-            (1..3).for_each(|from| cluster.network().set(from, STALE, Rule::Held));
+            (1..3).for_each(|from| cluster.network().set(from, STALE_FOLLOWER, Rule::Held));
         }
         let mut root = revoke_permissions(root, change).await;
         let mut watch = watch_secret(&mut caller).await;
@@ -310,13 +310,13 @@ fn the_proxy_does_not_share_a_watch_with_a_deleted_user() {
     }
     let mut cluster = Plan::new(3).start();
     cluster.make_leader(LEADER);
-    let (_proxy, endpoint) = Proxy::start(&cluster.members[STALE].endpoint());
+    let (_proxy, endpoint) = Proxy::start(&cluster.members[STALE_FOLLOWER].endpoint());
     run(async {
         let (root, _, token) = set_up(&cluster, Change::AdminDeleted).await;
         let mut proxied = Client::connect(&endpoint).await;
         let root_token = log_in(&mut proxied, "root").await;
         let mut authorized = watch_secret(&mut proxied.clone().with("token", root_token)).await;
-        (1..3).for_each(|from| cluster.network().set(from, STALE, Rule::Held));
+        (1..3).for_each(|from| cluster.network().set(from, STALE_FOLLOWER, Rule::Held));
         let mut root = revoke_permissions(root, Change::AdminDeleted).await;
         let token = token.expect("missing token");
         let mut denied = watch_secret(&mut proxied.with("token", token)).await;

@@ -89,9 +89,9 @@ fn a_member_that_lost_its_data_cannot_restart_with_its_old_id() {
     // With a new ID, the member can join with the same flags. The ID is derived from the time of the add, in whole seconds.
     remove(&cluster, added);
     thread::sleep(Duration::from_secs(1));
-    let again = add(&cluster, cluster.members[new_member].peer_port());
-    assert_ne!(again, added);
+    let new_id = add(&cluster, cluster.members[new_member].peer_port());
+    assert_ne!(new_id, added);
     cluster.restart(new_member);
-    assert_eq!(identifiers(&cluster).1[new_member], again);
+    assert_eq!(identifiers(&cluster).1[new_member], new_id);
     assert_cannot_rejoin(&mut cluster, 2);
 }

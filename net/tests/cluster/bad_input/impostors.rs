@@ -170,29 +170,29 @@ fn invalid_handshakes_are_rejected() {
     cluster.leader();
     let (id, members) = identifiers(&cluster);
     let before = LeaderView::of(&cluster, &[0, 1, 2]);
-    let right = hello(id, members[1], members[0]);
-    let mut wrong = Vec::new();
-    let mut other = right.clone();
+    let valid_hello = hello(id, members[1], members[0]);
+    let mut invalid_hellos = Vec::new();
+    let mut other = valid_hello.clone();
     other.from.cluster ^= 1;
-    wrong.push((other, "cluster ID mismatch"));
-    let mut other = right.clone();
+    invalid_hellos.push((other, "cluster ID mismatch"));
+    let mut other = valid_hello.clone();
     other.to = members[2];
-    wrong.push((other, "member ID mismatch"));
-    let mut other = right.clone();
+    invalid_hellos.push((other, "member ID mismatch"));
+    let mut other = valid_hello.clone();
     other.from.member ^= 1;
-    wrong.push((other.clone(), "is not in the cluster"));
+    invalid_hellos.push((other.clone(), "is not in the cluster"));
     // An unknown ID with peer URLs is not mistaken for a recently added member, because the leader would know about that member.
     let url = vec!["http://127.0.0.1:1".to_string()];
-    wrong.push((other.with_peer_urls(url), "is not in the cluster"));
-    let mut other = right.clone();
+    invalid_hellos.push((other.with_peer_urls(url), "is not in the cluster"));
+    let mut other = valid_hello.clone();
     other.from.member = members[0];
-    wrong.push((other, "the same member runs twice"));
+    invalid_hellos.push((other, "the same member runs twice"));
     // The real member is already connected.
-    wrong.push((right.clone(), "the same member runs twice"));
-    let mut other = right;
+    invalid_hellos.push((valid_hello.clone(), "the same member runs twice"));
+    let mut other = valid_hello;
     (other.protocol_oldest, other.protocol_newest) = (900, 901);
-    wrong.push((other, "no common version of the peer protocol"));
-    for (hello, text) in wrong {
+    invalid_hellos.push((other, "no common version of the peer protocol"));
+    for (hello, text) in invalid_hellos {
         let port = cluster.members[0].peer_port();
         let (mut raw_peer, response) = RawPeer::handshake(port, &hello);
         let refusal: Refusal = response.expect_err(text);
@@ -212,11 +212,11 @@ fn two_members_with_one_name_or_url() {
         return;
     }
     let launch = |launch: Launch, other: &str| {
-        let own = "http://127.0.0.1:1";
+        let advertised_url = "http://127.0.0.1:1";
         launch.membership(Membership {
             name: "m1".to_string(),
-            peer_url: own.to_string(),
-            initial_cluster: format!("m1={own},{other}"),
+            peer_url: advertised_url.to_string(),
+            initial_cluster: format!("m1={advertised_url},{other}"),
         })
     };
     for (other, text) in [
@@ -234,7 +234,7 @@ fn two_members_with_one_name_or_url() {
 
 /// Removes a member through the first one, once the others have been connected long enough to pass the quorum check.
 fn remove(cluster: &Cluster, id: u64) {
-    let end = Instant::now() + super::LOG_TIMEOUT;
+    let deadline = Instant::now() + super::LOG_TIMEOUT;
     loop {
         let removed: Result<MemberRemoveResponse, _> = run(async {
             let mut client = Client::connect(&cluster.members[0].endpoint()).await;
@@ -246,7 +246,7 @@ fn remove(cluster: &Cluster, id: u64) {
             Err(status) => {
                 let is_early = status.message() == "etcdserver: unhealthy cluster";
                 assert!(is_early, "{status}");
-                assert!(Instant::now() < end, "timed out: {status}");
+                assert!(Instant::now() < deadline, "timed out: {status}");
             }
         }
         std::thread::sleep(Duration::from_millis(100));
@@ -268,12 +268,12 @@ fn a_removed_member_that_returns() {
     let text = "permanently removed from the cluster";
     assert_logs(&cluster.members[2], &[text]);
     // The removed member exits after the first peer rejects it, possibly before it has dialed the second peer.
-    let sends = |member: usize| {
+    let has_logged = |member: usize| {
         let lines = cluster.members[member].stderr.lines_so_far();
         lines.iter().any(|line| line.contains(text))
     };
     let deadline = Instant::now() + super::LOG_TIMEOUT;
-    while !sends(0) && !sends(1) {
+    while !has_logged(0) && !has_logged(1) {
         assert!(Instant::now() < deadline, "no peer logged the removal");
         std::thread::sleep(Duration::from_millis(10));
     }

@@ -54,7 +54,7 @@ impl LeaderView {
 
 /// The status of each endpoint. Retries, because a busy member may be slow to respond.
 fn responses(queried_endpoints: &[String]) -> Vec<StatusResponse> {
-    let end = Instant::now() + LOG_TIMEOUT;
+    let deadline = Instant::now() + LOG_TIMEOUT;
     loop {
         let responses = run(statuses(queried_endpoints));
         let all: Option<Vec<StatusResponse>> = responses.iter().cloned().collect();
@@ -62,7 +62,7 @@ fn responses(queried_endpoints: &[String]) -> Vec<StatusResponse> {
             return all;
         }
         assert!(
-            Instant::now() < end,
+            Instant::now() < deadline,
             "no status from some of {queried_endpoints:?}: {responses:?}"
         );
     }

@@ -71,8 +71,8 @@ fn garbage_at_the_peer_port() {
                 // A handshake with one bit flipped.
                 2 => {
                     let mut bytes = handshake_bytes.clone();
-                    let at = random.below(bytes.len() as u64) as usize;
-                    bytes[at] ^= 1 << random.below(8);
+                    let offset = random.below(bytes.len() as u64) as usize;
+                    bytes[offset] ^= 1 << random.below(8);
                     bytes
                 }
                 // A truncated handshake.
@@ -98,9 +98,9 @@ fn idle_peer_connections() {
     });
 }
 
-/// Opens more connections than a member serves concurrently. Each connection sends one element of `sends`. A restarting member must
-/// still reach the others.
-fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8]]) {
+/// Opens more connections than a member serves concurrently. Each connection sends one element of `payloads`. A restarting member
+/// must still reach the others.
+fn assert_member_connects_during_flood(test: &str, payloads: &'static [&'static [u8]]) {
     let _permit = scheduler::exclusive();
     if !server_supports_clustering(test) || !only_for_reeve(test) {
         return;
@@ -123,7 +123,7 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
             let Ok(mut one) = TcpStream::connect(("127.0.0.1", ports[number % 2])) else {
                 continue;
             };
-            let _ = one.write_all(sends[number / 2 % sends.len()]);
+            let _ = one.write_all(payloads[number / 2 % payloads.len()]);
             flood.push_back(one);
             if flood.len() == IDLE_CONNECTIONS {
                 let _ = complete.send(());
@@ -148,15 +148,15 @@ fn assert_member_connects_during_flood(test: &str, sends: &'static [&'static [u8
 
 #[test]
 fn idle_connections_do_not_lock_out_a_member() {
-    let sends: &[&[u8]] = &[b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n", b""];
-    assert_member_connects_during_flood("idle_connections_do_not_lock_out_a_member", sends);
+    let payloads: &[&[u8]] = &[b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n", b""];
+    assert_member_connects_during_flood("idle_connections_do_not_lock_out_a_member", payloads);
 }
 
 /// A connection that sends only the start of a handshake does not count as a member.
 #[test]
 fn partial_handshakes_do_not_lock_out_a_member() {
-    let sends: &[&[u8]] = &[MAGIC];
-    assert_member_connects_during_flood("partial_handshakes_do_not_lock_out_a_member", sends);
+    let payloads: &[&[u8]] = &[MAGIC];
+    assert_member_connects_during_flood("partial_handshakes_do_not_lock_out_a_member", payloads);
 }
 
 type Misbehaviour = Box<dyn Fn(&mut RawPeer, &mut Random)>;
@@ -179,7 +179,7 @@ fn protocol_violations_close_the_peer_connection() {
     std::thread::sleep(Duration::from_secs(3));
     let before = LeaderView::of(&cluster, &[0, 1]);
     let huge = [&[0xff; 4][..], &[1, 4, 0, 0], &[0; 8]].concat();
-    let later = [&[4, 0, 0, 0][..], &[200, 4, 0, 0], &[0; 8]].concat();
+    let unknown_frame = [&[4, 0, 0, 0][..], &[200, 4, 0, 0], &[0; 8]].concat();
     let cases: Vec<(&str, Misbehaviour)> = vec![
         (
             "frame of 4294967295 bytes",
@@ -190,7 +190,7 @@ fn protocol_violations_close_the_peer_connection() {
         (
             "frame of version 200",
             Box::new(move |link, _| {
-                link.send(&later);
+                link.send(&unknown_frame);
             }),
         ),
         (

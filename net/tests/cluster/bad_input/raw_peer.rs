@@ -99,15 +99,15 @@ impl RawPeer {
 
     /// Whether the member closes the connection within the timeout. Incoming bytes are discarded.
     pub fn is_closed_within(&mut self, timeout: Duration) -> bool {
-        let end = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         let mut buffer = [0; 4096];
         loop {
-            let left = end.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            if time_left.is_zero() {
                 return false;
             }
             self.stream
-                .set_read_timeout(Some(left))
+                .set_read_timeout(Some(time_left))
                 .expect("failed to set the read timeout");
             match self.stream.read(&mut buffer) {
                 Ok(0) => return true,

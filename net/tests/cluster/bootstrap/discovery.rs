@@ -67,9 +67,9 @@ fn discovering_member(
     registry: &Server,
     token: &str,
     member: usize,
-    at: (u16, u16),
+    member_ports: (u16, u16),
 ) -> Launch {
-    without_initial_cluster(program.to_owned(), &name(member), at, "127.0.0.1")
+    without_initial_cluster(program.to_owned(), &name(member), member_ports, "127.0.0.1")
         .argument(format!("--discovery-token={token}"))
         .argument(format!(
             "--discovery-endpoints=http://{}",
@@ -82,7 +82,7 @@ fn bootstrap_cluster(
     program: &Path,
     registry: &Server,
     token: &str,
-    at: &[(u16, u16)],
+    member_ports: &[(u16, u16)],
 ) -> Vec<(String, String)> {
     run(async {
         let mut client = Client::connect(&registry.endpoint()).await;
@@ -91,8 +91,8 @@ fn bootstrap_cluster(
             .await
             .expect("put failed");
     });
-    let launches =
-        (0..3).map(|member| discovering_member(program, registry, token, member, at[member]));
+    let launches = (0..3)
+        .map(|member| discovering_member(program, registry, token, member, member_ports[member]));
     let mut cluster = Cluster::start(program.to_owned(), launches.collect(), None);
     let leader = cluster.leader();
     let endpoints = cluster.endpoints();
@@ -105,8 +105,8 @@ fn bootstrap_cluster(
     let other = cluster.leader_other_than(Some(leader));
     run(async {
         let mut client = Client::connect(&endpoints[other]).await;
-        let met = client.get(b"met").await.expect("get failed");
-        assert_eq!(met.kvs[0].value, "yes");
+        let stored = client.get(b"met").await.expect("get failed");
+        assert_eq!(stored.kvs[0].value, "yes");
     });
     cluster.restart(leader);
     run(registered(registry, token))
@@ -116,14 +116,14 @@ fn bootstrap_cluster(
 fn discovery_works_through_etcd_and_reeve() {
     let _permit = scheduler::shared();
     let test = "discovery_works_through_etcd_and_reeve";
-    let at = ports_for(3);
+    let member_ports = ports_for(3);
     let mut all = Vec::new();
     for registry in programs_for(test) {
         let registry = Launch::program(registry).start();
         for (number, program) in programs_for(test).iter().enumerate() {
             // A token can be used only once, and it affects the member IDs.
             let token = format!("token-{number}");
-            let registered = bootstrap_cluster(program, &registry, &token, &at);
+            let registered = bootstrap_cluster(program, &registry, &token, &member_ports);
             assert_eq!(registered.len(), 3, "{registered:?}");
             all.push((token, registered));
         }
@@ -133,7 +133,13 @@ fn discovery_works_through_etcd_and_reeve() {
         let mut values: Vec<&str> = registered.iter().map(|(_, value)| &**value).collect();
         values.sort_unstable();
         let expected: Vec<String> = (0..3)
-            .map(|member| format!("{}=http://127.0.0.1:{}", name(member), at[member].1))
+            .map(|member| {
+                format!(
+                    "{}=http://127.0.0.1:{}",
+                    name(member),
+                    member_ports[member].1
+                )
+            })
             .collect();
         assert_eq!(values, expected);
         for (other, keys) in &all {
@@ -150,7 +156,7 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
     let _permit = scheduler::shared();
     let test = "etcd_and_the_server_under_test_register_under_the_same_keys";
     let registry = Launch::under_test().start();
-    let at = (ports::free(), ports::free());
+    let member_ports = (ports::free(), ports::free());
     let mut all = Vec::new();
     for program in programs_for(test) {
         // Both members wait for further members, which never register.
@@ -162,14 +168,18 @@ fn etcd_and_the_server_under_test_register_under_the_same_keys() {
                 .await
                 .expect("put failed");
         });
-        let mut waiting = discovering_member(&program, &registry, token, 0, at).spawn();
-        let end = Instant::now() + DISCOVERY_TIMEOUT;
+        let mut waiting = discovering_member(&program, &registry, token, 0, member_ports).spawn();
+        let deadline = Instant::now() + DISCOVERY_TIMEOUT;
         let registered = loop {
             let registered = run(registered(&registry, token));
             if !registered.is_empty() {
                 break registered;
             }
-            assert!(Instant::now() < end, "timed out: {}", waiting.printed());
+            assert!(
+                Instant::now() < deadline,
+                "timed out: {}",
+                waiting.printed()
+            );
             std::thread::sleep(Duration::from_millis(50));
         };
         all.push(registered);
@@ -204,16 +214,16 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     };
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
-    let (ours, theirs) = (
+    let (registry_ca, other_ca) = (
         CertificateAuthority::new("ours"),
         CertificateAuthority::new("theirs"),
     );
-    let registry = secured_registry(oracle.etcd(), folder.path(), &ours, ports::free());
-    let files = ours.issue(folder.path(), "member", Subject::LOCAL);
-    let trusted_ca = ours.write(folder.path());
+    let registry = secured_registry(oracle.etcd(), folder.path(), &registry_ca, ports::free());
+    let files = registry_ca.issue(folder.path(), "member", Subject::LOCAL);
+    let trusted_ca = registry_ca.write(folder.path());
     let other_folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
-    let other = theirs.write(other_folder.path());
+    let other = other_ca.write(other_folder.path());
     let put = Etcdctl {
         program: oracle.etcdctl(),
         endpoint: format!("https://{}", registry.endpoint()),
@@ -228,8 +238,8 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     ]);
     assert_eq!(put.code, Some(0), "{put:?}");
     let member = |ca: String| {
-        let at = (ports::free(), ports::free());
-        without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
+        let member_ports = (ports::free(), ports::free());
+        without_initial_cluster(programs::under_test(), "m1", member_ports, "127.0.0.1")
             .argument("--discovery-token=secret")
             .argument(format!(
                 "--discovery-endpoints=https://{}",
@@ -247,21 +257,21 @@ fn the_discovery_cluster_is_verified_against_its_ca() {
     });
     assert!(refused, "{}", with_wrong_ca.stderr.lines_so_far().concat());
     drop(with_wrong_ca);
-    for believes in [
+    for trust_flag in [
         format!("--discovery-cacert={}", trusted_ca.display()),
         "--discovery-insecure-skip-tls-verify".to_owned(),
     ] {
-        let mut member = member(believes);
+        let mut member = member(trust_flag);
         // The second member finds the cluster full, which proves that its TLS connection was accepted.
-        let notified = member.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
+        let has_logged = member.stderr.wait(DISCOVERY_TIMEOUT, |lines| {
             let final_lines = [
                 "ready to serve client requests",
                 "discovery: cluster is full",
             ];
-            let ended = |line: &String| final_lines.iter().any(|end| line.contains(end));
-            lines.iter().any(ended)
+            let is_final_line = |line: &String| final_lines.iter().any(|end| line.contains(end));
+            lines.iter().any(is_final_line)
         });
-        assert!(notified, "{}", member.printed());
+        assert!(has_logged, "{}", member.printed());
     }
 }
 
@@ -272,9 +282,10 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
         return;
     }
     let registry = Launch::under_test().start();
-    let at = ports_for(2);
+    let member_ports = ports_for(2);
     let program = programs::under_test();
-    let refused = discovering_member(&program, &registry, "none", 0, at[0]).run_until_exit();
+    let refused =
+        discovering_member(&program, &registry, "none", 0, member_ports[0]).run_until_exit();
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let text = "failed to join discovery cluster (discovery: size key not found)";
     assert!(refused.stderr.contains(text), "{}", refused.stderr);
@@ -285,8 +296,9 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
             .await
             .expect("put failed");
     });
-    let first = discovering_member(&program, &registry, "one", 0, at[0]).start();
-    let refused = discovering_member(&program, &registry, "one", 1, at[1]).run_until_exit();
+    let first = discovering_member(&program, &registry, "one", 0, member_ports[0]).start();
+    let refused =
+        discovering_member(&program, &registry, "one", 1, member_ports[1]).run_until_exit();
     assert_eq!(refused.code, Some(1), "{}", refused.stderr);
     let text = "failed to join discovery cluster (discovery: cluster is full)";
     assert!(refused.stderr.contains(text), "{}", refused.stderr);
@@ -294,17 +306,23 @@ fn discovery_fails_if_the_cluster_is_full_or_has_no_size() {
 }
 
 /// The launch settings of a member with `--initial-cluster` instead of the discovery flags.
-fn static_bootstrap_launch(member: usize, at: &[(u16, u16)], data: &Path) -> Launch {
-    let pairs: Vec<String> = (0..at.len())
-        .map(|member| format!("{}=http://127.0.0.1:{}", name(member), at[member].1))
+fn static_bootstrap_launch(member: usize, member_ports: &[(u16, u16)], data: &Path) -> Launch {
+    let pairs: Vec<String> = (0..member_ports.len())
+        .map(|member| {
+            format!(
+                "{}=http://127.0.0.1:{}",
+                name(member),
+                member_ports[member].1
+            )
+        })
         .collect();
     Launch::under_test()
         .data_dir(data)
-        .client_port(at[member].0)
-        .peer_port(at[member].1)
+        .client_port(member_ports[member].0)
+        .peer_port(member_ports[member].1)
         .membership(Membership {
             name: name(member),
-            peer_url: format!("http://127.0.0.1:{}", at[member].1),
+            peer_url: format!("http://127.0.0.1:{}", member_ports[member].1),
             initial_cluster: pairs.join(","),
         })
 }
@@ -318,15 +336,16 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
         return;
     }
     let registry = Launch::under_test().start();
-    let at = ports_for(3);
+    let member_ports = ports_for(3);
     let program = programs::under_test();
     run(async {
         let mut client = Client::connect(&registry.endpoint()).await;
         let size = client.put(size_key("lost").as_bytes(), b"3").await;
         size.expect("failed to set the cluster size");
     });
-    let launches =
-        (0..3).map(|member| discovering_member(&program, &registry, "lost", member, at[member]));
+    let launches = (0..3).map(|member| {
+        discovering_member(&program, &registry, "lost", member, member_ports[member])
+    });
     let mut cluster = Cluster::start(program.clone(), launches.collect(), None);
     cluster.make_leader(0);
     run(async {
@@ -338,18 +357,18 @@ fn a_member_that_lost_its_disk_cannot_bootstrap_again() {
     fs::remove_dir_all(&data).expect("failed to remove the directory");
     let exit = cluster.members[1].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
-    for notified in ["has already been bootstrapped", "reeve rebuild"] {
-        assert!(exit.stderr.contains(notified), "{}", exit.stderr);
+    for fragment in ["has already been bootstrapped", "reeve rebuild"] {
+        assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
     }
     // `reeve rebuild` cannot learn the addresses of the other members from the discovery token.
     let command = cluster.members[1].launch().subcommand("rebuild");
     let exit = command.run_until_exit();
     assert_eq!(exit.code, Some(1), "{}", exit.stderr);
     assert!(exit.stderr.contains("--initial-cluster"), "{}", exit.stderr);
-    let done = static_bootstrap_launch(1, &at, &data)
+    let rebuild_exit = static_bootstrap_launch(1, &member_ports, &data)
         .subcommand("rebuild")
         .run_until_exit();
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
+    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
     cluster.restart(1);
     assert_eq!(run(names(&cluster.endpoints()[0])), ["m1", "m2", "m3"]);
 }
@@ -363,14 +382,14 @@ fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
         return;
     }
     let mut registry = Launch::under_test().start();
-    let at = (ports::free(), ports::free());
+    let member_ports = (ports::free(), ports::free());
     run(async {
         let mut client = Client::connect(&registry.endpoint()).await;
         let size = client.put(size_key("found").as_bytes(), b"1").await;
         size.expect("failed to set the cluster size");
     });
     let program = programs::under_test();
-    let mut member = discovering_member(&program, &registry, "found", 0, at).start();
+    let mut member = discovering_member(&program, &registry, "found", 0, member_ports).start();
     member.terminate();
     registry.kill();
     let folder = member.data_dir().join("member");
@@ -385,23 +404,23 @@ fn a_member_stopped_before_creating_its_wal_reuses_the_discovery_result() {
     fs::write(&bootstrap_record, unused).expect("failed to write the file");
     member.restart();
     assert_eq!(run(names(&member.endpoint())), ["m1"]);
-    let kept = fs::read_to_string(&bootstrap_record).expect("failed to read the file");
-    assert_eq!(kept, text);
+    let record_text = fs::read_to_string(&bootstrap_record).expect("failed to read the file");
+    assert_eq!(record_text, text);
 }
 
 /// The first byte that a member sends to the discovery endpoint.
 fn first_byte(program: &Path, setting: Option<&str>) -> u8 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("bind failed");
     let endpoint = listener.local_addr().expect("getsockname failed");
-    let (notified, first) = mpsc::channel();
+    let (byte_sender, first) = mpsc::channel();
     thread::spawn(move || {
         let (mut socket, _) = listener.accept().expect("accept failed");
         let mut byte = [0];
         socket.read_exact(&mut byte).expect("read failed");
-        notified.send(byte[0])
+        byte_sender.send(byte[0])
     });
-    let at = (ports::free(), ports::free());
-    let launch = without_initial_cluster(program.to_owned(), "m1", at, "127.0.0.1")
+    let member_ports = (ports::free(), ports::free());
+    let launch = without_initial_cluster(program.to_owned(), "m1", member_ports, "127.0.0.1")
         .argument("--discovery-token=token")
         .argument(format!("--discovery-endpoints={endpoint}"));
     let launch = setting

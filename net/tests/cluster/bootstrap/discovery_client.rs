@@ -14,8 +14,8 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The member's first warning about an unresponsive endpoint, and the time from startup until that warning.
 fn first_warning(endpoint: SocketAddr, arguments: &[&str]) -> (String, Duration) {
-    let at = (ports::free(), ports::free());
-    let launch = without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
+    let member_ports = (ports::free(), ports::free());
+    let launch = without_initial_cluster(programs::under_test(), "m1", member_ports, "127.0.0.1")
         .argument("--discovery-token=waiting")
         .argument(format!("--discovery-endpoints=http://{endpoint}"));
     let launch = arguments
@@ -52,11 +52,11 @@ fn silent_server() -> SocketAddr {
     let listener = TcpListener::bind(("127.0.0.1", 0)).expect("bind failed");
     let address = listener.local_addr().expect("getsockname failed");
     thread::spawn(move || {
-        let mut kept = Vec::new();
+        let mut sockets = Vec::new();
         while let Ok((mut client, _)) = listener.accept() {
             // An empty SETTINGS frame.
             let _ = client.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]);
-            kept.push(client);
+            sockets.push(client);
         }
     });
     address
@@ -72,7 +72,7 @@ fn discovery_timeouts_follow_their_flags() {
         return;
     }
     let silent_server = silent_server();
-    let (full_backlog, _kept) = full_backlog();
+    let (full_backlog, _sockets) = full_backlog();
     let cases: [(SocketAddr, &[&str], u64, &str); 3] = [
         (
             full_backlog,
@@ -128,9 +128,9 @@ fn a_member_authenticates_to_the_discovery_cluster() {
         let response = http.request("POST", &format!("/v3/{path}"), &[], body);
         assert_eq!(response.status, 200, "{path}: {}", response.body);
     }
-    let at = (ports::free(), ports::free());
+    let member_ports = (ports::free(), ports::free());
     // The member becomes ready only if it can read that key.
-    without_initial_cluster(programs::under_test(), "m1", at, "127.0.0.1")
+    without_initial_cluster(programs::under_test(), "m1", member_ports, "127.0.0.1")
         .argument("--discovery-token=secret")
         .argument(format!("--discovery-endpoints={}", registry.endpoint()))
         .argument("--discovery-user=root")

@@ -92,8 +92,8 @@ impl Drop for NameServer {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            let ended = thread.join();
-            assert!(ended.is_ok() || std::thread::panicking());
+            let join_result = thread.join();
+            assert!(join_result.is_ok() || std::thread::panicking());
         }
     }
 }

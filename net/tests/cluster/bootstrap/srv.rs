@@ -29,10 +29,10 @@ async fn names_and_peer_urls(endpoint: &str) -> Vec<(String, Vec<String>)> {
 fn members_bootstrap_from_srv_records() {
     let _permit = scheduler::shared();
     let test = "members_bootstrap_from_srv_records";
-    let at = ports_for(3);
+    let member_ports = ports_for(3);
     let host = |member: usize| format!("{}.{DOMAIN}", name(member));
     let service = format!("_etcd-server-blue._tcp.{DOMAIN}");
-    let records = (0..3).map(|member| (service.clone(), host(member), at[member].1));
+    let records = (0..3).map(|member| (service.clone(), host(member), member_ports[member].1));
     let Some(server) = NameServer::start(test, records.collect()) else {
         return;
     };
@@ -47,7 +47,7 @@ fn members_bootstrap_from_srv_records() {
                 0 => "127.0.0.1".to_owned(),
                 member => host(member),
             };
-            without_initial_cluster(program.clone(), &name(member), at[member], &host)
+            without_initial_cluster(program.clone(), &name(member), member_ports[member], &host)
                 .argument(format!("--discovery-srv={DOMAIN}"))
                 .argument("--discovery-srv-name=blue")
                 .argument("--initial-cluster-token=blue")
@@ -57,7 +57,7 @@ fn members_bootstrap_from_srv_records() {
         let endpoints = cluster.endpoints();
         let expected: Vec<(String, Vec<String>)> = (0..3)
             .map(|member| {
-                let url = format!("http://{}:{}", host(member), at[member].1);
+                let url = format!("http://{}:{}", host(member), member_ports[member].1);
                 (name(member), vec![url])
             })
             .collect();

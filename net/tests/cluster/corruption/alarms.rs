@@ -7,7 +7,7 @@ use std::time::Instant;
 use reeve_api::etcdserverpb::{AlarmMember, AlarmType, alarm_request::AlarmAction};
 use tonic::Code;
 
-use super::{ALARM_TIMEOUT, POLL_INTERVAL, await_listed, change, members_with_alarm, status};
+use super::{ALARM_TIMEOUT, POLL_INTERVAL, await_listed, change_alarm, members_with_alarm, status};
 use crate::members::{Plan, server_supports_clustering};
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::grpc::Client;
@@ -77,26 +77,26 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
         alarm: AlarmType::Corrupt as i32,
     };
     // Raising the alarm succeeds only after all members have reported which command format (Raft entry encoding) they support.
-    let end = Instant::now() + ALARM_TIMEOUT;
+    let deadline = Instant::now() + ALARM_TIMEOUT;
     let follower = (leader + 1) % 3;
     let reported = loop {
-        match run(change(
+        match run(change_alarm(
             &endpoints[follower],
             AlarmAction::Activate,
             UNKNOWN_MEMBER,
         )) {
             Ok(reported) => break reported,
-            Err(refused) => assert!(Instant::now() < end, "timed out: {refused:?}"),
+            Err(refused) => assert!(Instant::now() < deadline, "timed out: {refused:?}"),
         }
         std::thread::sleep(POLL_INTERVAL);
     };
     assert_eq!(reported, [raised]);
-    let again = run(change(
+    let raised_again = run(change_alarm(
         &endpoints[leader],
         AlarmAction::Activate,
         UNKNOWN_MEMBER,
     ));
-    assert_eq!(again.expect("alarm request failed"), [raised]);
+    assert_eq!(raised_again.expect("alarm request failed"), [raised]);
     for endpoint in &endpoints {
         run(assert_read_only(endpoint));
         let health = health(endpoint);
@@ -121,7 +121,7 @@ fn a_corrupt_alarm_blocks_writes_until_it_is_disarmed() {
     for endpoint in &endpoints {
         run(assert_read_only(endpoint));
     }
-    let other = run(change(
+    let other = run(change_alarm(
         &endpoints[0],
         AlarmAction::Deactivate,
         UNKNOWN_MEMBER + 1,

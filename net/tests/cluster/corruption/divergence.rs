@@ -86,7 +86,7 @@ fn inject_write(pages: &Path) {
         .expect("failed to write the file");
 }
 
-/// The ID of `member`, according to the member at index `asked`.
+/// The ID of `member`, according to the member at index `queried_member`.
 fn id(cluster: &Cluster, queried_member: usize, member: usize) -> u64 {
     let listed = run(members(&cluster.endpoints()[queried_member]));
     let found = listed.iter().find(|entry| entry.name == name(member));
@@ -107,26 +107,26 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
             .argument("--compact-hash-check-time=500ms")
     });
     let leader = cluster.leader();
-    let (differing, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (diverged, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let healthy = [leader, other];
     let endpoints = cluster.endpoints();
     run(write(&endpoints[leader], 0));
-    let old = id(&cluster, leader, differing);
-    cluster.members[differing].terminate();
-    let data = cluster.members[differing].data_dir().to_path_buf();
+    let old_id = id(&cluster, leader, diverged);
+    cluster.members[diverged].terminate();
+    let data = cluster.members[diverged].data_dir().to_path_buf();
     inject_write(&data.join("member/reeve.pages"));
-    cluster.respawn(differing);
+    cluster.respawn(diverged);
     run(write(&endpoints[leader], 500));
 
-    let exit = cluster.members[differing].wait_for_exit();
+    let exit = cluster.members[diverged].wait_for_exit();
     assert!(FENCED_EXIT_CODES.contains(&exit.code), "{}", exit.stderr);
-    let message = format!("{old:x} found data inconsistency with peers");
+    let message = format!("{old_id:x} found data inconsistency with peers");
     assert!(exit.stderr.contains(&message), "{}", exit.stderr);
     assert!(data.join("member/reeve.fenced").exists());
-    await_listed(&mut cluster, &healthy, &[old]);
-    let named = format!("member {old:x} differs from the majority of the members");
+    await_listed(&mut cluster, &healthy, &[old_id]);
+    let divergence_line = format!("member {old_id:x} differs from the majority of the members");
     for member in healthy {
-        assert_logs(&cluster.members[member], &[named.as_str()]);
+        assert_logs(&cluster.members[member], &[divergence_line.as_str()]);
     }
     // The other members keep serving, even after a restart.
     for member in healthy {
@@ -139,27 +139,27 @@ fn a_diverged_member_is_reported_fenced_and_rebuilt() {
         cluster.respawn(member);
     }
     cluster.leader();
-    await_listed(&mut cluster, &healthy, &[old]);
+    await_listed(&mut cluster, &healthy, &[old_id]);
     run(write(&endpoints[other], 1500));
 
-    let exit = cluster.members[differing].launch().run_until_exit();
+    let exit = cluster.members[diverged].launch().run_until_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
     assert!(exit.stderr.contains("reeve rebuild"), "{}", exit.stderr);
-    let rebuild = cluster.members[differing].launch().subcommand("rebuild");
-    let done = rebuild.run_until_exit();
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
-    cluster.restart(differing);
-    await_three_voters(&mut cluster, leader, old);
+    let rebuild = cluster.members[diverged].launch().subcommand("rebuild");
+    let rebuild_exit = rebuild.run_until_exit();
+    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+    cluster.restart(diverged);
+    await_three_voters(&mut cluster, leader, old_id);
     // The rebuilt member also lists the alarm, until an operator disarms it.
-    await_listed(&mut cluster, &[0, 1, 2], &[old]);
-    let ended = run(super::change(
-        &endpoints[differing],
+    await_listed(&mut cluster, &[0, 1, 2], &[old_id]);
+    let disarmed = run(super::change_alarm(
+        &endpoints[diverged],
         super::AlarmAction::Deactivate,
-        old,
+        old_id,
     ));
-    assert_eq!(ended.expect("disarm failed").len(), 1);
+    assert_eq!(disarmed.expect("disarm failed").len(), 1);
     await_listed(&mut cluster, &[0, 1, 2], &[]);
-    run(write(&endpoints[differing], 2000));
+    run(write(&endpoints[diverged], 2000));
     std::thread::sleep(Duration::from_secs(2));
     await_listed(&mut cluster, &[0, 1, 2], &[]);
     cluster.assert_all_running();
@@ -179,41 +179,41 @@ fn the_initial_corruption_check_stops_a_diverged_member() {
             .argument("--corrupt-check-time=1h")
     });
     let leader = cluster.leader();
-    let differing = (leader + 1) % 3;
+    let diverged = (leader + 1) % 3;
     let endpoints = cluster.endpoints();
     run(write(&endpoints[leader], 0));
-    let own = id(&cluster, leader, differing);
+    let diverged_id = id(&cluster, leader, diverged);
     let restart = |cluster: &mut Cluster| {
-        cluster.members[differing].terminate();
+        cluster.members[diverged].terminate();
         run(write(&endpoints[leader], 500));
     };
     restart(&mut cluster);
-    cluster.restart(differing);
-    let lines = cluster.members[differing].stderr.lines_so_far().concat();
-    let passed = "initial corruption checking passed; no corruption";
-    assert!(lines.contains(passed), "{lines}");
+    cluster.restart(diverged);
+    let lines = cluster.members[diverged].stderr.lines_so_far().concat();
+    let success_line = "initial corruption checking passed; no corruption";
+    assert!(lines.contains(success_line), "{lines}");
     // The check must not have passed merely because no peer responded.
     assert!(!lines.contains("cannot fetch hash"), "{lines}");
 
     restart(&mut cluster);
-    let data = cluster.members[differing].data_dir().to_path_buf();
+    let data = cluster.members[diverged].data_dir().to_path_buf();
     let pages = data.join("member/reeve.pages");
     inject_write(&pages);
-    cluster.respawn(differing);
-    let exit = cluster.members[differing].wait_for_exit();
+    cluster.respawn(diverged);
+    let exit = cluster.members[diverged].wait_for_exit();
     assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
-    let message = format!("{own:x} found data inconsistency with peers");
+    let message = format!("{diverged_id:x} found data inconsistency with peers");
     for message in [&message[..], "checkInitialHashKV failed", "reeve rebuild"] {
         assert!(exit.stderr.contains(message), "{}", exit.stderr);
     }
     run(write(&endpoints[leader], 1000));
-    let done = cluster.members[differing]
+    let rebuild_exit = cluster.members[diverged]
         .launch()
         .subcommand("rebuild")
         .run_until_exit();
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
-    cluster.restart(differing);
-    await_three_voters(&mut cluster, leader, own);
+    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
+    cluster.restart(diverged);
+    await_three_voters(&mut cluster, leader, diverged_id);
 }
 
 #[test]
@@ -229,19 +229,19 @@ fn corruption_checks_follow_the_configured_interval() {
         .without_proxies()
         .start_with(hourly);
     let leader = cluster.leader();
-    let (differing, next) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (diverged, next) = ((leader + 1) % 3, (leader + 2) % 3);
     let endpoints = cluster.endpoints();
     run(write(&endpoints[leader], 0));
-    cluster.members[differing].terminate();
-    let data = cluster.members[differing].data_dir().to_path_buf();
+    cluster.members[diverged].terminate();
+    let data = cluster.members[diverged].data_dir().to_path_buf();
     inject_write(&data.join("member/reeve.pages"));
-    cluster.restart(differing);
+    cluster.restart(diverged);
     run(write(&endpoints[leader], 500));
     // With the default interval, a check would have run by now.
     std::thread::sleep(Duration::from_secs(7));
     cluster.assert_all_running();
     // A new leader runs a check immediately.
     cluster.make_leader(next);
-    let exit = cluster.members[differing].wait_for_exit();
+    let exit = cluster.members[diverged].wait_for_exit();
     assert!(FENCED_EXIT_CODES.contains(&exit.code), "{}", exit.stderr);
 }

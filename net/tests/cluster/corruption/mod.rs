@@ -29,8 +29,8 @@ async fn members_with_alarm(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>
         ..AlarmRequest::default()
     };
     let response: AlarmResponse = client.call(maintenance_methods::ALARM, &request).await?;
-    let is_right = |entry: &AlarmMember| entry.alarm == alarm as i32;
-    assert!(response.alarms.iter().all(is_right), "{response:?}");
+    let matches_type = |entry: &AlarmMember| entry.alarm == alarm as i32;
+    assert!(response.alarms.iter().all(matches_type), "{response:?}");
     let mut members: Vec<u64> = response
         .alarms
         .iter()
@@ -41,7 +41,7 @@ async fn members_with_alarm(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>
 }
 
 /// Raises or disarms the CORRUPT alarm for a member, and returns the response.
-async fn change(
+async fn change_alarm(
     endpoint: &str,
     action: AlarmAction,
     member_id: u64,
@@ -66,7 +66,7 @@ async fn status(endpoint: &str) -> StatusResponse {
 
 /// Waits until each member in `queried_members` lists exactly the `expected` IDs as corrupt.
 fn await_listed(cluster: &mut Cluster, queried_members: &[usize], expected: &[u64]) {
-    let end = Instant::now() + ALARM_TIMEOUT;
+    let deadline = Instant::now() + ALARM_TIMEOUT;
     for member in queried_members {
         let endpoint = cluster.endpoints()[*member].clone();
         loop {
@@ -76,7 +76,7 @@ fn await_listed(cluster: &mut Cluster, queried_members: &[usize], expected: &[u6
             }
             let printed = cluster.printed();
             assert!(
-                Instant::now() < end,
+                Instant::now() < deadline,
                 "{reported:?}, not {expected:?}\n{printed}"
             );
             std::thread::sleep(POLL_INTERVAL);

@@ -15,7 +15,7 @@ struct Service {
     name: String,
     command: Vec<String>,
     /// The mount point of its volume.
-    mounted: String,
+    mount_point: String,
 }
 
 fn services() -> Vec<Service> {
@@ -24,12 +24,12 @@ fn services() -> Vec<Service> {
     let text = |yaml: &Yaml| yaml.as_str().expect("not a string").to_string();
     let service = |(name, service): (&Yaml, &Yaml)| {
         let volume = text(&service["volumes"][0]);
-        let (_, mounted) = volume.split_once(':').expect("expected VOLUME:MOUNT_POINT");
+        let (_, mount_point) = volume.split_once(':').expect("expected VOLUME:MOUNT_POINT");
         let command = service["command"].as_vec().expect("invalid argument list");
         Service {
             name: text(name),
             command: command.iter().map(text).collect(),
-            mounted: mounted.to_string(),
+            mount_point: mount_point.to_string(),
         }
     };
     services.iter().map(service).collect()
@@ -67,15 +67,15 @@ fn the_compose_file_starts_three_members() {
             .args(&service.command)
             .env("PATH", &path)
             .env("VOLUME", &volume)
-            .env("MOUNTED", &service.mounted)
+            .env("MOUNTED", &service.mount_point)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
         processes.0.push(child.expect("failed to start the shell"));
         endpoints.push(format!("{}:2379", address(number)));
     }
-    let outside = hosts.last().expect("no bridge host");
-    outside.within(|| assert_one_cluster(&endpoints));
+    let bridge_host = hosts.last().expect("no bridge host");
+    bridge_host.within(|| assert_one_cluster(&endpoints));
     for service in &services {
         let data = folder.path().join(&service.name).join("data");
         assert!(data.is_dir(), "{} has no data directory", service.name);

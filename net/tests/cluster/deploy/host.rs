@@ -15,7 +15,7 @@ use reeve_testing::notice;
 const NETNS_CONFIG: &str = "/etc/netns";
 
 /// Makes namespace names unique. Tests run concurrently, and the names are global to the machine.
-static GROUPS: AtomicU32 = AtomicU32::new(0);
+static NEXT_GROUP: AtomicU32 = AtomicU32::new(0);
 
 /// A network namespace, which is removed on drop.
 pub struct Host {
@@ -32,7 +32,10 @@ impl Host {
     /// Creates one host per name, plus a last host that holds the bridge and can reach them all. The hosts resolve each other's
     /// names. Prints a skip notice and returns `None` if namespaces are not permitted.
     pub fn several(test: &str, names: &[&str]) -> Option<Vec<Host>> {
-        let (process, group) = (std::process::id(), GROUPS.fetch_add(1, Ordering::Relaxed));
+        let (process, group) = (
+            std::process::id(),
+            NEXT_GROUP.fetch_add(1, Ordering::Relaxed),
+        );
         let hosts: Vec<Host> = (0..=names.len())
             .map(|number| Host {
                 name: format!("reeve-{process}-{group}-{number}"),
@@ -60,12 +63,12 @@ impl Host {
         let namespace =
             File::open(format!("/run/netns/{}", self.name)).expect("failed to open the file");
         thread::scope(|scope| {
-            let entered = scope.spawn(|| {
+            let worker = scope.spawn(|| {
                 let kind = Some(LinkNameSpaceType::Network);
                 move_into_link_name_space(namespace.as_fd(), kind).expect("setns failed");
                 work()
             });
-            entered
+            worker
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
         })
@@ -92,8 +95,8 @@ pub fn address(number: usize) -> String {
 fn join(hosts: &[Host], names: &[&str]) {
     let hub = &hosts[names.len()];
     let run = |host: &Host, arguments: &[&str]| {
-        let done = ip(&[&["-n", &host.name], arguments].concat());
-        assert!(done, "ip -n {} {arguments:?}", host.name);
+        let succeeded = ip(&[&["-n", &host.name], arguments].concat());
+        assert!(succeeded, "ip -n {} {arguments:?}", host.name);
     };
     for host in hosts {
         run(host, &["link", "set", "lo", "up"]);
@@ -102,12 +105,12 @@ fn join(hosts: &[Host], names: &[&str]) {
         return;
     }
     run(hub, &["link", "add", "bridge", "type", "bridge"]);
-    let own = format!("{}/24", address(names.len()));
-    run(hub, &["address", "add", &own, "dev", "bridge"]);
+    let bridge_address = format!("{}/24", address(names.len()));
+    run(hub, &["address", "add", &bridge_address, "dev", "bridge"]);
     run(hub, &["link", "set", "bridge", "up"]);
-    let mut known = String::from("127.0.0.1 localhost\n");
+    let mut hosts_file = String::from("127.0.0.1 localhost\n");
     for (number, name) in names.iter().enumerate() {
-        known.push_str(&format!("{} {name}\n", address(number)));
+        hosts_file.push_str(&format!("{} {name}\n", address(number)));
     }
     for (number, host) in hosts[..names.len()].iter().enumerate() {
         let port = format!("port{number}");
@@ -127,7 +130,8 @@ fn join(hosts: &[Host], names: &[&str]) {
         run(hub, &["link", "set", &port, "master", "bridge"]);
         run(hub, &["link", "set", &port, "up"]);
         std::fs::create_dir_all(host.config_dir()).expect("mkdir failed");
-        std::fs::write(host.config_dir().join("hosts"), &known).expect("failed to write the file");
+        std::fs::write(host.config_dir().join("hosts"), &hosts_file)
+            .expect("failed to write the file");
     }
 }
 

@@ -60,7 +60,7 @@ impl Drop for Processes {
 
 /// Asserts that the endpoints form one working cluster: a write through one can be read through all.
 fn assert_one_cluster(endpoints: &[String]) {
-    let end = Instant::now() + START_TIMEOUT;
+    let deadline = Instant::now() + START_TIMEOUT;
     let clusters = loop {
         let statuses = run(statuses(endpoints));
         let has_leader = |status: &Option<_>| {
@@ -71,17 +71,17 @@ fn assert_one_cluster(endpoints: &[String]) {
             break statuses;
         }
         assert!(
-            Instant::now() < end,
+            Instant::now() < deadline,
             "the members are not ready: {statuses:?}"
         );
         std::thread::sleep(Duration::from_millis(50));
     };
-    let header = |at: usize| clusters[at].header.expect("missing header");
+    let header = |index: usize| clusters[index].header.expect("missing header");
     let mut members: Vec<u64> = Vec::new();
-    for at in 0..endpoints.len() {
-        assert_eq!(header(at).cluster_id, header(0).cluster_id);
-        assert_eq!(clusters[at].leader, clusters[0].leader);
-        members.push(header(at).member_id);
+    for index in 0..endpoints.len() {
+        assert_eq!(header(index).cluster_id, header(0).cluster_id);
+        assert_eq!(clusters[index].leader, clusters[0].leader);
+        members.push(header(index).member_id);
     }
     members.sort_unstable();
     members.dedup();

@@ -7,7 +7,7 @@ use seccompiler::{BpfMap, BpfProgram, TargetArch};
 use serde_json::{Value, json};
 
 /// Runs `work`, and all processes that it starts, under the profile.
-pub fn under<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
+pub fn run_confined<T: Send>(profile: &Value, work: impl FnOnce() -> T + Send) -> T {
     let filters = filters(profile);
     thread::scope(|scope| {
         let confined = scope.spawn(|| {

@@ -5,7 +5,7 @@ use rustix::io::Errno;
 use serde_json::{Value, json};
 
 use super::file;
-use super::profile::under;
+use super::profile::run_confined;
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
@@ -17,7 +17,7 @@ fn profile() -> Value {
 
 /// The profile without the calls that Docker, containerd and Kubernetes forbid by default: io_uring and NUMA memory policies. Their
 /// defaults allow all remaining calls, and many more.
-pub(super) fn of_container_engines() -> Value {
+pub(super) fn container_default_profile() -> Value {
     let mut profile = profile();
     let mut removed = 0;
     for entry in profile["syscalls"]
@@ -42,7 +42,7 @@ pub(super) fn of_container_engines() -> Value {
 #[test]
 fn a_member_serves_under_the_profile() {
     let _permit = scheduler::shared();
-    let mut server = under(&profile(), || Launch::under_test().start());
+    let mut server = run_confined(&profile(), || Launch::under_test().start());
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         client.put(b"key", b"value").await.expect("put failed");
@@ -53,7 +53,7 @@ fn a_member_serves_under_the_profile() {
     server.assert_log_is_clean();
     // A start with existing data makes more system calls than a first start.
     let launch = server.launch();
-    let server = under(&profile(), || launch.start());
+    let server = run_confined(&profile(), || launch.start());
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
         let response = client.get(b"key").await.expect("get failed");
@@ -64,7 +64,7 @@ fn a_member_serves_under_the_profile() {
 #[test]
 fn the_profile_is_enforced() {
     // Try a system call that no member needs.
-    let output = under(&profile(), || {
+    let output = run_confined(&profile(), || {
         std::process::Command::new("unshare")
             .arg("--user")
             .arg("true")
@@ -81,7 +81,7 @@ fn default_container_profiles_fall_back_to_the_thread_pool() {
     if !only_for_reeve("default_container_profiles_fall_back_to_the_thread_pool") {
         return;
     }
-    let mut server = under(&of_container_engines(), || {
+    let mut server = run_confined(&container_default_profile(), || {
         Launch::under_test().io("auto").start()
     });
     run(async {
@@ -121,14 +121,14 @@ fn any_io_uring_setup_error_falls_back_to_the_thread_pool() {
         return;
     }
     for errno in [Errno::NOSYS, Errno::INVAL, Errno::OPNOTSUPP].map(Errno::raw_os_error) {
-        let mut sandbox = of_container_engines();
+        let mut sandbox = container_default_profile();
         let entries = sandbox["syscalls"]
             .as_array_mut()
             .expect("not a JSON array");
         entries.push(
             json!({ "names": ["io_uring_setup"], "action": "SCMP_ACT_ERRNO", "errnoRet": errno }),
         );
-        let mut server = under(&sandbox, || Launch::under_test().io("auto").start());
+        let mut server = run_confined(&sandbox, || Launch::under_test().io("auto").start());
         run(async {
             let mut client = Client::connect(&server.endpoint()).await;
             client.put(b"key", b"value").await.expect("put failed");
@@ -150,7 +150,7 @@ fn requiring_io_uring_fails_at_startup_if_seccomp_forbids_it() {
     }
     let launch = Launch::under_test().io("uring");
     let folder = launch.folder().to_path_buf();
-    let exit = under(&of_container_engines(), || launch.run_until_exit());
+    let exit = run_confined(&container_default_profile(), || launch.run_until_exit());
     assert_eq!(exit.code, Some(1), "{}", exit.stderr);
     for text in ["io_uring is forbidden", "seccomp", "io_uring_setup"] {
         assert!(exit.stderr.contains(text), "{}", exit.stderr);

@@ -15,15 +15,15 @@ const MEGABYTES: u64 = 500;
 /// Free megabytes after the members have started.
 const FREE_MEGABYTES: u64 = 96;
 const VALUE_BYTES: usize = 256 << 10;
-/// Every `SAMPLE`th value is read back from each member. The key count covers all values.
-const SAMPLE: usize = 23;
+/// Every `SAMPLE_STEP`th value is read back from each member. The key count covers all values.
+const SAMPLE_STEP: usize = 23;
 /// The maximum number of attempted puts of large values before the test gives up.
 const ATTEMPTS: u64 = 4 * FREE_MEGABYTES * (1 << 20) / VALUE_BYTES as u64;
 
 /// Writes large values through the other members until more has been acknowledged than the small disk can hold.
 async fn overfill(endpoints: &[String], member: usize) -> u64 {
     let value = incompressible(VALUE_BYTES);
-    let wanted = FREE_MEGABYTES * (1 << 20) / VALUE_BYTES as u64 + 100;
+    let target_count = FREE_MEGABYTES * (1 << 20) / VALUE_BYTES as u64 + 100;
     let mut written = 0;
     for attempt in 0..ATTEMPTS {
         let via_member = (member + 1 + attempt as usize % 2) % 3;
@@ -32,18 +32,18 @@ async fn overfill(endpoints: &[String], member: usize) -> u64 {
         else {
             continue;
         };
-        while written < wanted {
+        while written < target_count {
             let key = format!("large {written}");
             if client.put(key.as_bytes(), &value).await.is_err() {
                 break;
             }
             written += 1;
         }
-        if written == wanted {
+        if written == target_count {
             return written;
         }
     }
-    panic!("only {written} of {wanted} large values were acknowledged");
+    panic!("only {written} of {target_count} large values were acknowledged");
 }
 
 fn fill_one_disk(test: &str, of_leader: bool) {
@@ -90,7 +90,7 @@ async fn large_values_are_everywhere(endpoints: &[String], written: u64) {
             .await
             .expect("count failed");
         assert_eq!(count, written as i64, "on {endpoint}");
-        for number in (0..written).step_by(SAMPLE) {
+        for number in (0..written).step_by(SAMPLE_STEP) {
             let key = format!("large {number}");
             let response = client.get(key.as_bytes()).await.expect("read failed");
             let length = response.kvs.first().map(|pair| pair.value.len());

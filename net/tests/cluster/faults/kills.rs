@@ -117,8 +117,8 @@ fn two_of_five_members_are_killed() {
         let other = (leader + 1 + random.below(4) as usize) % 5;
         cluster.kill(leader);
         cluster.kill(other);
-        let what = format!("kill {kill}, of {}", super::both(leader, other));
-        assert_writes(&workload, &mut cluster, &what);
+        let label = format!("kill {kill}, of {}", super::both_names(leader, other));
+        assert_writes(&workload, &mut cluster, &label);
         cluster.restart(leader);
         cluster.restart(other);
     }

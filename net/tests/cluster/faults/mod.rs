@@ -41,6 +41,6 @@ fn work_for_a_while(random: &mut Random) {
     std::thread::sleep(Duration::from_millis(100 + random.below(500)));
 }
 
-fn both(one: usize, other: usize) -> String {
+fn both_names(one: usize, other: usize) -> String {
     format!("{} and {}", name(one), name(other))
 }

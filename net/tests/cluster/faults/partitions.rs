@@ -9,7 +9,7 @@ use crate::network::Rule;
 use reeve_testing::random::Random;
 use reeve_testing::{rounds, scheduler};
 
-use super::{assert_writes, both, start_workload, work_for_a_while};
+use super::{assert_writes, both_names, start_workload, work_for_a_while};
 
 /// A network fault. The cluster keeps its quorum under every fault, although some members may be unable to serve.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ fn inject(cluster: &Cluster, fault: Fault, member: usize, random: &mut Random) -
         Fault::Pair => {
             network.set(member, other, Rule::Cut);
             network.set(other, member, Rule::Cut);
-            return format!("{fault:?} of {}", both(member, other));
+            return format!("{fault:?} of {}", both_names(member, other));
         }
         Fault::OneWay => {
             network.set(member, other, Rule::Held);
@@ -82,12 +82,12 @@ fn inject_in_order(test: &str, members: usize, faults: &[Fault], mut random: Ran
                 0 => leader,
                 _ => (leader + 1) % members,
             };
-            let what = inject(&cluster, *fault, member, &mut random);
+            let description = inject(&cluster, *fault, member, &mut random);
             thread::sleep(Duration::from_millis(1500 + random.below(1500)));
-            assert_writes(&workload, &mut cluster, &what);
+            assert_writes(&workload, &mut cluster, &description);
             cluster.network().heal();
             work_for_a_while(&mut random);
-            assert_writes(&workload, &mut cluster, &format!("after {what}"));
+            assert_writes(&workload, &mut cluster, &format!("after {description}"));
         }
     }
     cluster.assert_all_running();

@@ -98,10 +98,10 @@ impl Workload {
 
     /// Waits until `more` additional writes are acknowledged. Returns `false` on timeout.
     pub fn await_writes(&self, more: u64, max_wait: Duration) -> bool {
-        let wanted = self.acknowledged() + more;
-        let end = Instant::now() + max_wait;
-        while self.acknowledged() < wanted {
-            if Instant::now() >= end {
+        let target_count = self.acknowledged() + more;
+        let deadline = Instant::now() + max_wait;
+        while self.acknowledged() < target_count {
+            if Instant::now() >= deadline {
                 return false;
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -189,11 +189,16 @@ impl Worker {
             }
             _ => Call::Delete,
         };
-        self.recorded(&mut client, key, call).await.is_some()
+        self.execute_and_record(&mut client, key, call)
+            .await
+            .is_some()
     }
 
     async fn expected(&mut self, client: &mut Client, key: &str) -> Option<Option<String>> {
-        match self.recorded(client, key.to_string(), Call::Get).await? {
+        match self
+            .execute_and_record(client, key.to_string(), Call::Get)
+            .await?
+        {
             Outcome::Found(found) => Some(found.map(|found| found.value)),
             _ => None,
         }
@@ -206,7 +211,12 @@ impl Worker {
 
     /// Performs and records an operation, and returns its outcome if known. A read without a response has no effect, so it is not
     /// recorded.
-    async fn recorded(&mut self, client: &mut Client, key: String, call: Call) -> Option<Outcome> {
+    async fn execute_and_record(
+        &mut self,
+        client: &mut Client,
+        key: String,
+        call: Call,
+    ) -> Option<Outcome> {
         let called = self.shared.started_at.elapsed();
         let response = timeout(REQUEST_TIMEOUT, execute(client, &key, &call)).await;
         let returned = self.shared.started_at.elapsed();

@@ -47,11 +47,11 @@ pub fn check(test: &str, history: &[Operation]) -> Option<Result<(), String>> {
         return Some(Ok(()));
     }
     // Keep the history for debugging.
-    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}.history.json"));
-    let _ = std::fs::copy(&path, &kept);
+    let saved_history = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}.history.json"));
+    let _ = std::fs::copy(&path, &saved_history);
     let errors = String::from_utf8_lossy(&output.stderr);
     Some(Err(format!(
         "{report}{errors}the history is in {}",
-        kept.display()
+        saved_history.display()
     )))
 }

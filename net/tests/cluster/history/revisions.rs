@@ -7,13 +7,13 @@ use super::{Operation, Outcome};
 
 /// Returns a description of the first violation.
 pub fn check(history: &[Operation]) -> Result<(), String> {
-    let known: Vec<&Operation> = history
+    let with_outcome: Vec<&Operation> = history
         .iter()
         .filter(|operation| operation.outcome != Outcome::Unknown)
         .collect();
-    let mut called = known.clone();
+    let mut called = with_outcome.clone();
     called.sort_by_key(|operation| operation.called);
-    let mut returned = known.clone();
+    let mut returned = with_outcome.clone();
     returned.sort_by_key(|operation| operation.returned);
     let mut ended = returned.into_iter().peekable();
     let mut highest: Option<&Operation> = None;
@@ -35,12 +35,12 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
             ));
         }
     }
-    distinct(&known)
+    check_unique_revisions(&with_outcome)
 }
 
-fn distinct(known: &[&Operation]) -> Result<(), String> {
+fn check_unique_revisions(with_outcome: &[&Operation]) -> Result<(), String> {
     let mut writes: BTreeMap<i64, &Operation> = BTreeMap::new();
-    for operation in known.iter().filter(|operation| operation.wrote()) {
+    for operation in with_outcome.iter().filter(|operation| operation.wrote()) {
         if let Some(other) = writes.insert(operation.revision, operation) {
             return Err(format!(
                 "two writes at one revision: {other:?}, {operation:?}"

@@ -65,9 +65,9 @@ fn valid_history() -> Vec<Operation> {
     ]
 }
 
-/// Whether Porcupine accepts the history. Returns `wanted` if Porcupine is not built.
-fn accepted(test: &str, history: &[Operation], wanted: bool) -> bool {
-    porcupine::check(test, history).map_or(wanted, |verdict| verdict.is_ok())
+/// Whether Porcupine accepts the history. Returns `fallback` if Porcupine is not built.
+fn accepted(test: &str, history: &[Operation], fallback: bool) -> bool {
+    porcupine::check(test, history).map_or(fallback, |verdict| verdict.is_ok())
 }
 
 #[test]
@@ -78,16 +78,16 @@ fn a_valid_history_is_accepted() {
 
 #[test]
 fn a_write_without_a_response_may_or_may_not_be_applied() {
-    let both = |second: Outcome| {
+    let history_with = |second: Outcome| {
         vec![
             put("a", (0, 1), 2),
             lost_response(swap(Some("a"), "b"), (2, 3)),
             get(second, (4, 5), 2),
         ]
     };
-    assert!(accepted("lost_answer", &both(read("a", 2)), true));
-    assert!(accepted("lost_answer", &both(read("b", 3)), true));
-    assert!(!accepted("lost_answer", &both(read("c", 3)), false));
+    assert!(accepted("lost_answer", &history_with(read("a", 2)), true));
+    assert!(accepted("lost_answer", &history_with(read("b", 3)), true));
+    assert!(!accepted("lost_answer", &history_with(read("c", 3)), false));
 }
 
 #[test]

@@ -21,9 +21,9 @@ fn a_moved_member_warns_and_serves_after_its_peer_url_is_updated() {
     let old = cluster.members[2].launch();
     let moved = old.clone().peer_port(ports::free());
     let new_url = url(moved.peer_listen_port());
-    let known = url(old.peer_listen_port());
+    let old_url = url(old.peer_listen_port());
     cluster.members[2] = moved.spawn();
-    let is_warning = |line: &String| line.contains("member update") && line.contains(&known);
+    let is_warning = |line: &String| line.contains("member update") && line.contains(&old_url);
     let logged = cluster.members[2]
         .stderr
         .wait(Duration::from_secs(30), |lines| {

@@ -82,10 +82,10 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
     let endpoint = cluster.members[0].endpoint();
     add(&endpoint, launch.peer_listen_port(), true);
     // The last occurrence of a flag wins.
-    let founding = launch.clone().argument("--initial-cluster-state=new");
-    let refused = founding.run_until_exit().stderr;
-    let wanted = "--initial-cluster-state=existing and the list";
-    assert!(refused.contains(wanted), "{refused}");
+    let as_new_cluster = launch.clone().argument("--initial-cluster-state=new");
+    let refused = as_new_cluster.run_until_exit().stderr;
+    let expected_message = "--initial-cluster-state=existing and the list";
+    assert!(refused.contains(expected_message), "{refused}");
     assert!(!launch.folder().exists(), "the data directory was created");
     // The member's `--initial-cluster` omits one of the existing members.
     let mut membership = launch.cluster_config();
@@ -100,8 +100,8 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
         .membership(membership)
         .run_until_exit()
         .stderr;
-    let wanted = format!("--initial-cluster lacks {first}");
-    assert!(refused.contains(&wanted), "{refused}");
+    let expected_message = format!("--initial-cluster lacks {first}");
+    assert!(refused.contains(&expected_message), "{refused}");
     cluster.start_member(launch);
     assert_eq!(list(&endpoint).len(), 4);
 }
@@ -120,7 +120,7 @@ fn a_dead_member_is_replaced() {
     let dead = cluster.leader();
     cluster.kill(dead);
     assert_writes(&workload, &mut cluster, "with one member dead");
-    let gone = cluster.members.remove(dead);
+    let dead_server = cluster.members.remove(dead);
     let endpoint = cluster.members[0].endpoint();
     let launch = new_member(&cluster, 3);
     let request = MemberAddRequest {
@@ -140,7 +140,7 @@ fn a_dead_member_is_replaced() {
         let is_logged = |lines: &[String]| lines.iter().any(is_logged);
         assert!(cluster.members[0].stderr.wait(CHANGE_TIMEOUT, is_logged));
     }
-    remove(&endpoint, id_of(&list(&endpoint), gone.name()));
+    remove(&endpoint, id_of(&list(&endpoint), dead_server.name()));
     let added = add(&endpoint, launch.peer_listen_port(), false);
     assert!(!added.is_learner, "{added:?}");
     let index = cluster.start_member(launch);
@@ -183,8 +183,12 @@ fn members_are_replaced_one_by_one() {
             "{}",
             exit.stderr
         );
-        let again = removed.launch().run_until_exit();
-        assert!(again.stderr.contains("removed"), "{}", again.stderr);
+        let second_exit = removed.launch().run_until_exit();
+        assert!(
+            second_exit.stderr.contains("removed"),
+            "{}",
+            second_exit.stderr
+        );
         assert_writes(&workload, &mut cluster, "after the removal");
         assert_eq!(list(&endpoint).len(), 3);
     }

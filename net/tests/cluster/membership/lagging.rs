@@ -57,10 +57,10 @@ async fn assert_has_values(endpoint: &str, rounds: u64) {
 
 fn assert_installed(cluster: &mut Cluster, member: usize) {
     let installed = |line: &String| line.contains("installed a snapshot of entry");
-    let seen = |lines: &[String]| lines.iter().any(installed);
+    let has_install_line = |lines: &[String]| lines.iter().any(installed);
     let log = cluster.members[member].stderr.clone();
     assert!(
-        log.wait(SNAPSHOT_TIMEOUT, seen),
+        log.wait(SNAPSHOT_TIMEOUT, has_install_line),
         "{} got no snapshot:\n{}",
         name(member),
         cluster.printed()
@@ -171,7 +171,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
     cluster.restart(lagging);
     assert_installed(&mut cluster, lagging);
     let maps = format!("/proc/{}/maps", cluster.members[lagging].pid());
-    let end = Instant::now() + SNAPSHOT_TIMEOUT;
+    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
     loop {
         let maps = fs::read_to_string(&maps).expect("the member must be running");
         let mut pages = maps.lines().filter(|line| line.contains("/reeve.pages"));
@@ -180,7 +180,7 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
             break;
         };
         assert!(
-            Instant::now() < end,
+            Instant::now() < deadline,
             "the old page file is still mapped: {held}"
         );
         std::thread::sleep(RETRY_DELAY);
@@ -198,14 +198,14 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
     };
     let received = counts(lagging);
     assert_eq!(received["etcd_network_snapshot_receive_success"], "1");
-    let installing = "etcd_server_snapshot_apply_in_progress_total";
-    assert_eq!(received[installing], "0");
+    let in_progress_metric = "etcd_server_snapshot_apply_in_progress_total";
+    assert_eq!(received[in_progress_metric], "0");
     let sent = |counts: BTreeMap<String, String>| {
         let count = counts.get("etcd_network_snapshot_send_success");
         count.is_some_and(|count| count == "1")
     };
     while !sent(counts(leader)) {
-        assert!(Instant::now() < end, "timed out: {:?}", counts(leader));
+        assert!(Instant::now() < deadline, "timed out: {:?}", counts(leader));
         std::thread::sleep(RETRY_DELAY);
     }
 }

@@ -76,8 +76,8 @@ fn shutdown_without_a_quorum_logs_that_it_waits_for_requests() {
         stopped.terminate();
     });
     let printed = stopped.stderr.finished();
-    let wanted = "waiting for in-flight requests before shutting down";
-    assert!(printed.contains(wanted), "{printed}");
+    let expected_message = "waiting for in-flight requests before shutting down";
+    assert!(printed.contains(expected_message), "{printed}");
 }
 
 /// A member that is asked to remove itself responds before it exits, whether or not it is the leader.
@@ -89,8 +89,8 @@ fn members_can_remove_themselves() {
         return;
     }
     let mut cluster = Plan::new(4).without_proxies().start();
-    for leads in [false, true, false] {
-        let member = if leads {
+    for is_leader in [false, true, false] {
+        let member = if is_leader {
             cluster.leader()
         } else {
             cluster.follower()
@@ -100,8 +100,8 @@ fn members_can_remove_themselves() {
         remove(&endpoint, id);
         let exit = cluster.members.remove(member).wait_for_exit();
         assert_eq!(exit.code, Some(0), "{}", exit.stderr);
-        let left = cluster.members[0].endpoint();
-        assert_eq!(list(&left).len(), cluster.members.len());
+        let remaining_endpoint = cluster.members[0].endpoint();
+        assert_eq!(list(&remaining_endpoint).len(), cluster.members.len());
     }
 }
 

@@ -45,8 +45,8 @@ fn a_lost_quorum_is_recovered() {
     let endpoint = cluster.members[0].endpoint();
     assert_eq!(list(&endpoint).len(), 3);
     // If the lost members return, they are no longer part of the cluster.
-    let returned = lost.into_iter().map(|server| server.launch().spawn());
-    let returned: Vec<Server> = returned.collect();
+    let restarted_members = lost.into_iter().map(|server| server.launch().spawn());
+    let restarted_members: Vec<Server> = restarted_members.collect();
     let workload = start_workload(&cluster, &mut random);
     let leader = cluster.leader();
     cluster.kill(leader);
@@ -55,7 +55,7 @@ fn a_lost_quorum_is_recovered() {
     // The clients started on a cluster that already had data, so their history cannot be verified. The test checks only that they
     // got responses.
     drop(workload.finish());
-    for mut server in returned {
+    for mut server in restarted_members {
         let exit = server.wait_for_exit();
         assert!(
             exit.stderr.contains("permanently removed"),
@@ -75,16 +75,16 @@ fn a_leftover_force_new_cluster_flag_loses_no_data() {
     }
     let mut cluster = Plan::new(3).without_proxies().start();
     cluster.kill(0);
-    let plain = cluster.members[0].launch();
-    let flagged = plain.clone().argument("--force-new-cluster");
-    let refused = flagged.clone().run_until_exit().stderr;
+    let plain_launch = cluster.members[0].launch();
+    let forced_launch = plain_launch.clone().argument("--force-new-cluster");
+    let refused = forced_launch.clone().run_until_exit().stderr;
     assert!(refused.contains("without the flag"), "{refused}");
     cluster.restart(0);
     assert_eq!(list(&cluster.members[0].endpoint()).len(), 3);
     // Now the other members really are lost.
     (0..3).for_each(|member| cluster.kill(member));
     cluster.members.truncate(1);
-    cluster.members[0] = flagged.start();
+    cluster.members[0] = forced_launch.start();
     assert_eq!(list(&cluster.members[0].endpoint()).len(), 1);
     for number in 3..5 {
         add_voter(&mut cluster, number);

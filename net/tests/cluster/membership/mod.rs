@@ -79,7 +79,7 @@ fn retry_while_unhealthy<R: prost::Message + Default>(
     path: &str,
     request: &impl prost::Message,
 ) -> R {
-    let end = Instant::now() + CHANGE_TIMEOUT;
+    let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
         let refusal = match run(call(endpoint, path, request)) {
             Ok(response) => return response,
@@ -89,7 +89,7 @@ fn retry_while_unhealthy<R: prost::Message + Default>(
         let is_retryable =
             text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|error| text.contains(error));
         assert!(is_retryable, "{what}: {refusal}");
-        assert!(Instant::now() < end, "{what}: still {refusal}");
+        assert!(Instant::now() < deadline, "{what}: still {refusal}");
         thread::sleep(RETRY_DELAY);
     }
 }

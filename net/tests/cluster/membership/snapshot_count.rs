@@ -25,7 +25,7 @@ fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
     let workload = start_workload(&cluster, &mut Random::with_logged_seed(test));
     let follower = cluster.follower();
     // Checkpoints run in the background, so a slow disk may need more than one attempt.
-    let end = Instant::now() + Duration::from_secs(30);
+    let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         cluster.kill(follower);
         for _ in 0..10 {
@@ -41,7 +41,7 @@ fn a_low_snapshot_count_forces_a_snapshot_transfer_under_load() {
             break;
         }
         assert!(
-            Instant::now() < end,
+            Instant::now() < deadline,
             "the follower always caught up from the log"
         );
     }

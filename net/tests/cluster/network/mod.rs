@@ -117,7 +117,7 @@ impl Network {
             .enable_all()
             .build()
             .expect("failed to start tokio");
-        let (rules, followed) = watch::channel(Rules {
+        let (rules, rules_receiver) = watch::channel(Rules {
             members,
             rules: vec![Rule::Open; members * members],
             latency: Duration::ZERO,
@@ -132,7 +132,7 @@ impl Network {
                 member,
                 port,
                 target: SocketAddr::from(([127, 0, 0, 1], *target)),
-                rules: followed.clone(),
+                rules: rules_receiver.clone(),
                 processes: Arc::clone(&processes),
                 recorder: recorder.clone(),
             };
@@ -168,8 +168,8 @@ impl Network {
     /// Sets the rule for one direction.
     pub fn set(&self, from: usize, to: usize, rule: Rule) {
         self.rules.send_modify(|rules| {
-            let at = from * rules.members + to;
-            rules.rules[at] = rule;
+            let index = from * rules.members + to;
+            rules.rules[index] = rule;
         });
     }
 
@@ -211,12 +211,12 @@ struct MemberProxy {
 impl MemberProxy {
     async fn serve(self, listener: TcpListener) {
         while let Ok((stream, from)) = listener.accept().await {
-            tokio::spawn(self.clone().pass(stream, from));
+            tokio::spawn(self.clone().forward(stream, from));
         }
     }
 
     /// Proxies one connection until it closes.
-    async fn pass(mut self, near: TcpStream, from: SocketAddr) {
+    async fn forward(mut self, near: TcpStream, from: SocketAddr) {
         let processes = || {
             let processes = self.processes.lock();
             processes.unwrap_or_else(PoisonError::into_inner).clone()
@@ -230,8 +230,8 @@ impl MemberProxy {
         let forwarding = async {
             // Wait while either direction is held, because a TCP handshake could not complete then.
             for direction in [direction, direction.back()] {
-                let open = |rules: &Rules| rules.get(direction) != Rule::Held;
-                if self.rules.wait_for(open).await.is_err() {
+                let is_not_held = |rules: &Rules| rules.get(direction) != Rule::Held;
+                if self.rules.wait_for(is_not_held).await.is_err() {
                     return;
                 }
             }

@@ -10,7 +10,7 @@ use super::recorder::Recording;
 use super::{Direction, Rule, Rules};
 
 /// The maximum number of chunks in flight per direction. Beyond that, the sender is blocked.
-const CHUNKS: usize = 64;
+const MAX_CHUNKS_IN_FLIGHT: usize = 64;
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// Runs until both directions have closed or one has failed.
@@ -40,7 +40,7 @@ async fn one_direction(
     rules: watch::Receiver<Rules>,
     recording: Option<Recording>,
 ) -> std::io::Result<()> {
-    let (sender, receiver) = mpsc::channel(CHUNKS);
+    let (sender, receiver) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
     let reading = read(from, sender, direction, rules.clone(), recording);
     let writing = write(to, receiver, direction, rules);
     tokio::try_join!(reading, writing).map(|_| ())
@@ -78,8 +78,8 @@ async fn write(
 ) -> std::io::Result<()> {
     while let Some((when, bytes)) = receiver.recv().await {
         sleep_until(when).await;
-        let open = |rules: &Rules| rules.get(direction) != Rule::Held;
-        if rules.wait_for(open).await.is_err() {
+        let is_not_held = |rules: &Rules| rules.get(direction) != Rule::Held;
+        if rules.wait_for(is_not_held).await.is_err() {
             break;
         }
         if bytes.is_empty() {

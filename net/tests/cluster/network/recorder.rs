@@ -12,9 +12,9 @@ pub struct Recording(Arc<Mutex<Vec<u8>>>);
 
 impl Recording {
     pub fn push(&self, bytes: &[u8]) {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let free_bytes = MAX_BYTES - kept.len();
-        kept.extend_from_slice(&bytes[..bytes.len().min(free_bytes)]);
+        let mut buffer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let free_bytes = MAX_BYTES - buffer.len();
+        buffer.extend_from_slice(&bytes[..bytes.len().min(free_bytes)]);
     }
 
     fn bytes(&self) -> Vec<u8> {

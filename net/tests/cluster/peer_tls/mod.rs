@@ -94,7 +94,7 @@ fn url(port: u16) -> String {
 }
 
 /// Configures a member of the TLS cluster with these peer ports.
-fn secured(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>) -> Launch {
+fn tls_launch(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>) -> Launch {
     let pairs: Vec<String> = ports
         .iter()
         .enumerate()
@@ -108,8 +108,8 @@ fn secured(launch: Launch, member: usize, ports: &[u16], arguments: Vec<String>)
             initial_cluster: pairs.join(","),
         })
         .argument(format!("--listen-peer-urls={}", url(ports[member])));
-    let with = |launch: Launch, argument: String| launch.argument(argument);
-    arguments.into_iter().fold(launch, with)
+    let add_argument = |launch: Launch, argument: String| launch.argument(argument);
+    arguments.into_iter().fold(launch, add_argument)
 }
 
 /// Starts three members, and returns the cluster and its peer ports.
@@ -118,7 +118,7 @@ fn start(arguments: impl Fn(usize) -> Vec<String>) -> (Cluster, Vec<u16>) {
     plan.through_network = false;
     let ports: Vec<u16> = plan.ports.iter().map(|(_, peer)| *peer).collect();
     let cluster =
-        plan.start_with(|member, launch| secured(launch, member, &ports, arguments(member)));
+        plan.start_with(|member, launch| tls_launch(launch, member, &ports, arguments(member)));
     (cluster, ports)
 }
 
@@ -177,7 +177,7 @@ fn members_with_certificates_from_one_ca() {
             .expect("member add failed");
         added.member.expect("no member in the response").id
     });
-    let launch = secured(Launch::under_test(), 3, &ports, pki.arguments(3));
+    let launch = tls_launch(Launch::under_test(), 3, &ports, pki.arguments(3));
     let launch = launch.argument("--initial-cluster-state=existing");
     cluster.members.push(launch.spawn());
     // A learner becomes ready only after it has heard from the leader.
@@ -186,7 +186,7 @@ fn members_with_certificates_from_one_ca() {
         "{}",
         cluster.printed()
     );
-    let end = std::time::Instant::now() + WAIT_TIMEOUT;
+    let deadline = std::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let promoted: Result<MemberPromoteResponse, _> = run(async {
             let mut client = Client::connect(&endpoint).await;
@@ -198,7 +198,7 @@ fn members_with_certificates_from_one_ca() {
                 assert!(promoted.members.iter().all(|member| !member.is_learner));
                 break;
             }
-            Err(status) => assert!(std::time::Instant::now() < end, "timed out: {status}"),
+            Err(status) => assert!(std::time::Instant::now() < deadline, "timed out: {status}"),
         }
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -296,8 +296,8 @@ fn assert_refused(
     cluster.leader_other_than(Some(2));
     let before = LeaderView::of(cluster, &[0, 1]);
     let launch = cluster.members[2].launch();
-    let with = |launch: Launch, argument: String| launch.argument(argument);
-    cluster.members[2] = arguments.into_iter().fold(launch, with).spawn();
+    let add_argument = |launch: Launch, argument: String| launch.argument(argument);
+    cluster.members[2] = arguments.into_iter().fold(launch, add_argument).spawn();
     for text in own_message {
         assert_logs(&cluster.members[2], &[text]);
     }

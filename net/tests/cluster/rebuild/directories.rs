@@ -48,11 +48,15 @@ fn a_wal_on_a_separate_disk_is_quarantined_on_that_disk() {
     let segments = folders();
     assert!(!segments.is_empty());
     rebuild(&cluster, 1);
-    let left = folders();
-    assert_eq!(left.len(), 1, "{left:?}");
-    assert!(left[0].starts_with("damaged-"), "{left:?}");
-    let kept = fs::read_dir(disk.path().join(&left[0])).expect("failed to list the directory");
-    assert_eq!(kept.count(), segments.len());
+    let remaining_folders = folders();
+    assert_eq!(remaining_folders.len(), 1, "{remaining_folders:?}");
+    assert!(
+        remaining_folders[0].starts_with("damaged-"),
+        "{remaining_folders:?}"
+    );
+    let quarantined_files = fs::read_dir(disk.path().join(&remaining_folders[0]))
+        .expect("failed to list the directory");
+    assert_eq!(quarantined_files.count(), segments.len());
     cluster.restart(1);
     await_three_voters(&mut cluster, 0, old);
     cluster.members[1].terminate();

@@ -91,27 +91,27 @@ fn unstarted_member_id(cluster: &Cluster, queried_member: usize) -> u64 {
 
 /// Rebuilds a stopped member.
 fn rebuild(cluster: &Cluster, member: usize) {
-    let done = cluster.members[member]
+    let rebuild_exit = cluster.members[member]
         .launch()
         .subcommand("rebuild")
         .run_until_exit();
-    assert_eq!(done.code, Some(0), "{}", done.stderr);
+    assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
 }
 
-/// Waits until the cluster has three voters, none of them with the id `old`.
-pub fn await_three_voters(cluster: &mut Cluster, queried_member: usize, old: u64) {
+/// Waits until the cluster has three voters, none of them with the id `old_id`.
+pub fn await_three_voters(cluster: &mut Cluster, queried_member: usize, old_id: u64) {
     let endpoint = cluster.endpoints()[queried_member].clone();
-    let end = Instant::now() + PROMOTION_TIMEOUT;
+    let deadline = Instant::now() + PROMOTION_TIMEOUT;
     loop {
         let members = run(members(&endpoint));
         let voters = members
             .iter()
             .filter(|entry| !entry.is_learner && !entry.name.is_empty());
-        if voters.count() == 3 && members.iter().all(|entry| entry.id != old) {
+        if voters.count() == 3 && members.iter().all(|entry| entry.id != old_id) {
             return;
         }
         assert!(
-            Instant::now() < end,
+            Instant::now() < deadline,
             "timed out: {members:?}\n{}",
             cluster.printed()
         );
@@ -130,7 +130,7 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
     let (corrupted, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let endpoints = cluster.endpoints();
     run(write(&endpoints[leader], 0));
-    let old = id_of(&cluster, leader, corrupted);
+    let old_id = id_of(&cluster, leader, corrupted);
     cluster.members[corrupted].terminate();
     let data = cluster.members[corrupted].data_dir().to_path_buf();
     corrupt(&data.join("member/reeve.pages"));
@@ -145,13 +145,17 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
     let revision = run(write(&endpoints[leader], KEYS));
     rebuild(&cluster, corrupted);
     cluster.restart(corrupted);
-    await_three_voters(&mut cluster, leader, old);
+    await_three_voters(&mut cluster, leader, old_id);
     for endpoint in &endpoints {
-        let end = Instant::now() + PROMOTION_TIMEOUT;
+        let deadline = Instant::now() + PROMOTION_TIMEOUT;
         let expected = run(hash(&endpoints[leader], revision));
         assert!(expected.is_some(), "no hash of {revision}");
         while run(hash(endpoint, revision)) != expected {
-            assert!(Instant::now() < end, "timed out: {}", cluster.printed());
+            assert!(
+                Instant::now() < deadline,
+                "timed out: {}",
+                cluster.printed()
+            );
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -159,9 +163,10 @@ fn a_corrupt_member_is_rebuilt_by_one_command() {
         .expect("failed to list the directory")
         .map(|entry| entry.expect("readdir failed").file_name())
         .collect();
-    let kept = |name: &&std::ffi::OsString| name.to_string_lossy().starts_with("member.damaged-");
+    let is_quarantine =
+        |name: &&std::ffi::OsString| name.to_string_lossy().starts_with("member.damaged-");
     assert_eq!(
-        quarantined.iter().filter(kept).count(),
+        quarantined.iter().filter(is_quarantine).count(),
         1,
         "{quarantined:?}"
     );
@@ -186,7 +191,7 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     let fenced = (leader + 1) % 3;
     let endpoints = cluster.endpoints();
     run(write(&endpoints[leader], 0));
-    let old = id_of(&cluster, leader, fenced);
+    let old_id = id_of(&cluster, leader, fenced);
     cluster.members[fenced].terminate();
     // Write the marker file that a member leaves when the corruption check fences (stops) it.
     let data = cluster.members[fenced].data_dir().to_path_buf();
@@ -201,7 +206,7 @@ fn a_fenced_member_does_not_start_before_it_is_rebuilt() {
     assert!(!lines(&cluster).contains("differ"), "{}", lines(&cluster));
     rebuild(&cluster, fenced);
     cluster.restart(fenced);
-    await_three_voters(&mut cluster, leader, old);
+    await_three_voters(&mut cluster, leader, old_id);
 }
 
 #[test]

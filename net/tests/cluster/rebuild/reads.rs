@@ -36,18 +36,22 @@ fn corrupt(file: &Path, number: usize) {
     let bytes = fs::read(file).expect("failed to read the file");
     let pattern = text(number);
     let middles = bytes.chunks_exact(4096).map(|block| &block[2048..2100]);
-    let holds = |middle: &[u8]| {
+    let matches_pattern = |middle: &[u8]| {
         middle
             .windows(pattern.len())
             .any(|window| window == pattern)
     };
-    let held: Vec<usize> = middles
+    let block_numbers: Vec<usize> = middles
         .enumerate()
-        .filter(|(_, middle)| holds(middle))
+        .filter(|(_, middle)| matches_pattern(middle))
         .map(|(number, _)| number)
         .collect();
-    assert!(held.len() > 100, "{} blocks hold the value", held.len());
-    let offset = held[held.len() / 2] * 4096 + 2060;
+    assert!(
+        block_numbers.len() > 100,
+        "{} blocks hold the value",
+        block_numbers.len()
+    );
+    let offset = block_numbers[block_numbers.len() / 2] * 4096 + 2060;
     let file = OpenOptions::new().write(true).open(file);
     let file = file.expect("failed to open the file");
     let flipped = [bytes[offset] ^ 1];
@@ -109,15 +113,15 @@ fn a_member_that_reads_a_corrupt_page_stops_and_is_rebuilt() {
         assert_eq!(run(read(&endpoints[1], number)), None);
         let exit = cluster.members[1].wait_for_exit();
         assert_eq!(exit.code, EXIT_CORRUPT, "{}", exit.stderr);
-        let ended = exit
+        let exit_line = exit
             .stderr
             .lines()
             .find(|line| line.contains("has failed and is shutting down"));
-        let ended = ended.unwrap_or_else(|| panic!("{}", exit.stderr));
+        let exit_line = exit_line.unwrap_or_else(|| panic!("{}", exit.stderr));
         // Bitnami's start script deletes the data directory after a line of level fatal.
-        assert!(ended.contains(r#""level":"error""#), "{ended}");
+        assert!(exit_line.contains(r#""level":"error""#), "{exit_line}");
         for fragment in ["reeve.pages", "page ", "is corrupt", "reeve rebuild"] {
-            assert!(ended.contains(fragment), "{ended}");
+            assert!(exit_line.contains(fragment), "{exit_line}");
         }
         rebuild(&cluster, 1);
         cluster.restart(1);

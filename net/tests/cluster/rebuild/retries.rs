@@ -87,12 +87,12 @@ fn is_interrupted(
         .subcommand("rebuild")
         .spawn();
     let is_retry_line = |line: &String| line.contains("unhealthy cluster");
-    let seen = command
+    let has_logged = command
         .stderr
         .wait(PROMOTION_TIMEOUT, |lines| lines.iter().any(is_retry_line));
-    if !seen {
-        let done = command.wait_for_exit();
-        assert_eq!(done.code, Some(0), "{}", done.stderr);
+    if !has_logged {
+        let rebuild_exit = command.wait_for_exit();
+        assert_eq!(rebuild_exit.code, Some(0), "{}", rebuild_exit.stderr);
         return false;
     }
     command.kill();
@@ -191,8 +191,8 @@ fn an_interrupted_rebuild_of_a_learner_leaves_it_a_learner() {
     let added = unstarted_member_id(&cluster, 0);
     cluster.restart(learner);
     // A former voter would have requested its promotion by now.
-    let end = Instant::now() + Duration::from_secs(3);
-    while Instant::now() < end {
+    let deadline = Instant::now() + Duration::from_secs(3);
+    while Instant::now() < deadline {
         let listed = run(members(&endpoint));
         let found = listed.iter().find(|entry| entry.id == added);
         assert!(found.is_some_and(|entry| entry.is_learner), "{listed:?}");

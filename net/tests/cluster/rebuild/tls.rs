@@ -67,17 +67,17 @@ fn a_member_is_rebuilt_with_tls_and_authentication() {
     );
     assert_eq!(list(), before);
 
-    let done = rebuild.argument("--user=root:hunter2").run_until_exit();
+    let rebuild_exit = rebuild.argument("--user=root:hunter2").run_until_exit();
     assert!(
-        done.code == Some(0) && !done.stderr.contains("hunter2"),
-        "{done:?}"
+        rebuild_exit.code == Some(0) && !rebuild_exit.stderr.contains("hunter2"),
+        "{rebuild_exit:?}"
     );
     cluster.restart(2);
-    let end = Instant::now() + PROMOTION_TIMEOUT;
+    let deadline = Instant::now() + PROMOTION_TIMEOUT;
     let is_voter = |line: &&str| line.ends_with("false");
     while list().lines().filter(is_voter).count() < 3 {
         let mut state = || format!("{}\n{}", list(), cluster.printed());
-        assert!(Instant::now() < end, "timed out: {}", state());
+        assert!(Instant::now() < deadline, "timed out: {}", state());
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_ne!(list(), before);

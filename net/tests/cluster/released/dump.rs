@@ -23,16 +23,13 @@ const SAMPLED_REVISIONS: i64 = 12;
 pub async fn state(endpoint: &str) -> String {
     let mut client = Client::connect(endpoint).await;
     let mut text = String::new();
-    let present = range(&mut client, 0).await.expect("range failed");
-    let revision = present.header.as_ref().map_or(0, |header| header.revision);
-    let cluster = present
-        .header
-        .as_ref()
-        .map_or(0, |header| header.cluster_id);
+    let latest = range(&mut client, 0).await.expect("range failed");
+    let revision = latest.header.as_ref().map_or(0, |header| header.revision);
+    let cluster = latest.header.as_ref().map_or(0, |header| header.cluster_id);
     let _ = writeln!(text, "cluster {cluster:x} revision {revision}");
     // The keys of the large fixture are too many to list. The checksums below cover them.
     let is_listed = |pair: &&KeyValue| !pair.key.starts_with(super::large::PREFIX.as_bytes());
-    for pair in present.kvs.iter().filter(is_listed) {
+    for pair in latest.kvs.iter().filter(is_listed) {
         let _ = writeln!(text, "key {}", format_key_value(pair));
     }
     let compacted = hash(&mut client, 0)
@@ -51,16 +48,16 @@ pub async fn state(endpoint: &str) -> String {
                     xxh3_64(all.as_bytes())
                 )
             }
-            Err(refusal) => refused(&refusal),
+            Err(refusal) => format_error(&refusal),
         };
-        let hashed = match hash(&mut client, revision).await {
+        let hash_text = match hash(&mut client, revision).await {
             Ok(response) => format!(
                 "{} since {} at {}",
                 response.hash, response.compact_revision, response.hash_revision
             ),
-            Err(refusal) => refused(&refusal),
+            Err(refusal) => format_error(&refusal),
         };
-        let _ = writeln!(text, "at {revision}: {listed}; hash {hashed}");
+        let _ = writeln!(text, "at {revision}: {listed}; hash {hash_text}");
     }
     text + &leases(&mut client).await + &members(&mut client).await + &users(&mut client).await
 }
@@ -107,7 +104,7 @@ async fn hash(client: &mut Client, revision: i64) -> Result<HashKvResponse, Stat
     client.call(maintenance_methods::HASH_KV, &request).await
 }
 
-fn refused(refusal: &Status) -> String {
+fn format_error(refusal: &Status) -> String {
     format!("{:?}: {}", refusal.code(), refusal.message())
 }
 

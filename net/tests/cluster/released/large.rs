@@ -53,8 +53,8 @@ async fn put_all(client: &mut Client, numbers: Vec<usize>, value: &'static str) 
             success: batch.iter().map(operation).collect(),
             ..TxnRequest::default()
         };
-        let done = client.call(kv_methods::TXN, &request).await;
-        let _: TxnResponse = done.expect("txn failed");
+        let result = client.call(kv_methods::TXN, &request).await;
+        let _: TxnResponse = result.expect("txn failed");
     }
 }
 

@@ -66,14 +66,14 @@ fn temporary() -> TempDir {
 }
 
 /// Asserts that two texts are equal, and reports the first line that differs.
-fn assert_same(found: &str, expected: &str, what: &str) {
+fn assert_same(found: &str, expected: &str, label: &str) {
     let mut lines = found.lines().zip(expected.lines());
-    let differing = lines.find(|(found, expected)| found != expected);
-    assert_eq!(differing, None, "{what}");
+    let first_difference = lines.find(|(found, expected)| found != expected);
+    assert_eq!(first_difference, None, "{label}");
     assert_eq!(
         found.len(),
         expected.len(),
-        "{what}: the line counts differ"
+        "{label}: the line counts differ"
     );
 }
 
@@ -85,29 +85,33 @@ fn data_from_earlier_releases_opens_intact() {
         return;
     }
     for (release, fixtures) in RELEASES {
-        for &(kept, members) in fixtures {
+        for &(fixture, members) in fixtures {
             let folder = temporary();
-            let packed = fixtures_dir().join(release).join(format!("{kept}.tar.gz"));
-            let packed = File::open(&packed).expect("failed to open the file");
-            let unpacked = tar::Archive::new(GzDecoder::new(packed)).unpack(folder.path());
+            let archive = fixtures_dir()
+                .join(release)
+                .join(format!("{fixture}.tar.gz"));
+            let archive = File::open(&archive).expect("failed to open the file");
+            let unpacked = tar::Archive::new(GzDecoder::new(archive)).unpack(folder.path());
             unpacked.expect("invalid archive");
-            let responses = fixtures_dir().join(release).join(format!("{kept}.answers"));
+            let responses = fixtures_dir()
+                .join(release)
+                .join(format!("{fixture}.answers"));
             let mut expected = fs::read_to_string(responses).expect("failed to read the file");
-            assert!(kept != "large" || large::has_layout(&folder.path().join(name(0))));
+            assert!(fixture != "large" || large::has_layout(&folder.path().join(name(0))));
             let program = programs::under_test();
             let launches = launches(&program, folder.path(), members);
             let mut cluster = Cluster::start(program, launches, None);
             // Start three times: on the release's data, on the same data after this build has opened it, and after this build has
             // written to it.
-            for time in ["first", "second", "third"] {
+            for ordinal in ["first", "second", "third"] {
                 for endpoint in cluster.endpoints() {
-                    let what = format!("{release}, {kept}, {time} start");
-                    assert_same(&run(dump::state(&endpoint)), &expected, &what);
+                    let label = format!("{release}, {fixture}, {ordinal} start");
+                    assert_same(&run(dump::state(&endpoint)), &expected, &label);
                 }
-                if time == "third" {
+                if ordinal == "third" {
                     break;
                 }
-                if time == "second" {
+                if ordinal == "second" {
                     let first = cluster.endpoints().remove(0);
                     run(workload::resume(&first));
                     expected = run(dump::state(&first));
@@ -131,12 +135,12 @@ fn record() {
         return;
     };
     let folder = PathBuf::from(folder);
-    for (kept, members) in FIXTURES {
+    for (fixture, members) in FIXTURES {
         let program = programs::under_test();
-        let launches = launches(&program, &folder.join(kept), members);
+        let launches = launches(&program, &folder.join(fixture), members);
         let mut cluster = Cluster::start(program, launches, None);
         let first = cluster.endpoints().remove(0);
-        if kept == "large" {
+        if fixture == "large" {
             run(large::grow_and_shrink(
                 &first,
                 cluster.members[0].data_dir(),
@@ -149,10 +153,10 @@ fn record() {
             .map(|endpoint| run(dump::state(endpoint)))
             .collect();
         assert!(responses.iter().all(|response| *response == responses[0]));
-        fs::write(folder.join(format!("{kept}.answers")), &responses[0])
+        fs::write(folder.join(format!("{fixture}.answers")), &responses[0])
             .expect("failed to write the file");
         for member in 0..members {
-            if matches!(kept, "stopped" | "three") && member == 0 {
+            if matches!(fixture, "stopped" | "three") && member == 0 {
                 cluster.members[member].terminate();
             } else {
                 cluster.members[member].kill();

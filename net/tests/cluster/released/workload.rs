@@ -145,8 +145,8 @@ async fn write(client: &mut Client, round: u64) {
         ],
         ..TxnRequest::default()
     };
-    let done = client.call(kv_methods::TXN, &transaction).await;
-    let _: TxnResponse = done.expect("txn failed");
+    let result = client.call(kv_methods::TXN, &transaction).await;
+    let _: TxnResponse = result.expect("txn failed");
     // Revoking the lease deletes its key.
     let id = LEASES.end - 1 - round as i64 / 2;
     if round.is_multiple_of(2) {

@@ -41,13 +41,13 @@ struct ScriptedCluster {
     /// The client and peer ports of a joining member.
     spare: (u16, u16),
     /// The peer port of the second member.
-    second: u16,
+    second_peer_port: u16,
     /// The member that `% kill` kills.
     victim: usize,
     /// The endpoints that commands currently use.
     selected_endpoint: String,
     /// The endpoints of the initial members.
-    first: String,
+    initial_endpoints: String,
 }
 
 impl Subject for ScriptedCluster {
@@ -64,9 +64,9 @@ impl Subject for ScriptedCluster {
     }
 
     fn names(&self) -> BTreeMap<String, String> {
-        let ports = [("SPARE", self.spare.1), ("SECOND", self.second)];
-        let named = ports.map(|(name, port)| (name.to_string(), port.to_string()));
-        BTreeMap::from(named)
+        let ports = [("SPARE", self.spare.1), ("SECOND", self.second_peer_port)];
+        let variables = ports.map(|(name, port)| (name.to_string(), port.to_string()));
+        BTreeMap::from(variables)
     }
 
     fn client_flags(&self, arguments: &[String]) -> &'static [&'static str] {
@@ -97,7 +97,7 @@ impl Subject for ScriptedCluster {
                 let exit = self.cluster.members.remove(number - 1).wait_for_exit();
                 assert_eq!(exit.code, Some(0), "{}", exit.stderr);
             }
-            ("ask", "first") => self.selected_endpoint = self.first.clone(),
+            ("ask", "first") => self.selected_endpoint = self.initial_endpoints.clone(),
             ("ask", number) => {
                 let number: usize = number.parse().expect("invalid member number");
                 self.selected_endpoint = self.cluster.members[number - 1].endpoint();
@@ -182,14 +182,14 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     let ports = Ports::free(members);
     let run_script = |program: PathBuf, victim: usize| {
         let cluster = ports.start(program, name);
-        let first = cluster.endpoints().join(",");
+        let initial_endpoints = cluster.endpoints().join(",");
         let scripted = ScriptedCluster {
             cluster,
             spare: ports.spare,
-            second: ports.members[1].1,
+            second_peer_port: ports.members[1].1,
             victim,
-            selected_endpoint: first.clone(),
-            first,
+            selected_endpoint: initial_endpoints.clone(),
+            initial_endpoints,
         };
         run::run(&script, scripted, oracle.etcdctl())
     };

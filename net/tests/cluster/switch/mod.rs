@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const READY: &str = r#""ready to serve client requests""#;
 
 /// With these flags, etcd does not commit to its database during a test, so recent writes are only in its WAL.
-const LAZY: [&str; 2] = [
+const NO_COMMIT_FLAGS: [&str; 2] = [
     "--backend-batch-interval=1h",
     "--backend-batch-limit=1000000000",
 ];

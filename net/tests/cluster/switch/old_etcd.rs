@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 
 use super::rolling::{FORWARDING, await_serving, replace};
 use super::{
-    LAZY, as_reeve, assert_exits, await_log, await_true, ctl, data_flag, oracle, tool, try_ctl,
+    NO_COMMIT_FLAGS, as_reeve, assert_exits, await_log, await_true, ctl, data_flag, oracle, tool,
+    try_ctl,
 };
 use crate::members::Plan;
 use reeve_testing::http1::Http;
@@ -79,7 +80,10 @@ fn a_write_that_only_old_etcd_permits_is_not_lost() {
         return;
     };
     let launch = Launch::program(program).argument("--bcrypt-cost=4");
-    let mut etcd = launch.argument(LAZY[0]).argument(LAZY[1]).start();
+    let mut etcd = launch
+        .argument(NO_COMMIT_FLAGS[0])
+        .argument(NO_COMMIT_FLAGS[1])
+        .start();
     for command in [
         "user add root:secret",
         "user grant-role root root",
@@ -104,8 +108,8 @@ fn a_write_that_only_old_etcd_permits_is_not_lost() {
     await_log(&reeve, "fail the permission checks");
     as_root(&reeve, "put c 3");
     reeve.terminate();
-    let (is_done, printed) = tool(&reeveutl, &["rollback", &data_flag(etcd.data_dir())]);
-    assert!(is_done && printed.contains("for etcd 3.4"), "{printed}");
+    let (succeeded, printed) = tool(&reeveutl, &["rollback", &data_flag(etcd.data_dir())]);
+    assert!(succeeded && printed.contains("for etcd 3.4"), "{printed}");
     etcd.restart();
     assert_eq!(as_root(&etcd, "get a z"), "c\n3\n");
 

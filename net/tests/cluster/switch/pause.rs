@@ -71,8 +71,8 @@ fn save_snapshot(oracle: &Oracle, megabytes: u64, path: &str) {
         }
     });
     let endpoint = format!("--endpoints={}", etcd.endpoint());
-    let (is_done, printed) = tool(&oracle.etcdctl(), &[&endpoint, "snapshot", "save", path]);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(&oracle.etcdctl(), &[&endpoint, "snapshot", "save", path]);
+    assert!(succeeded, "{printed}");
 }
 
 fn restore(etcdutl: &Path, snapshot: &str, launch: &Launch) {
@@ -85,8 +85,8 @@ fn restore(etcdutl: &Path, snapshot: &str, launch: &Launch) {
     ];
     let mut arguments = vec!["snapshot", "restore", snapshot];
     arguments.extend(flags.iter().map(String::as_str));
-    let (is_done, printed) = tool(etcdutl, &arguments);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(etcdutl, &arguments);
+    assert!(succeeded, "{printed}");
 }
 
 fn connect(connection: &Connection, endpoint: String, limit: Duration) -> Client {
@@ -158,17 +158,17 @@ fn replace_members(cluster: &mut Cluster) {
     let delay = Duration::from_secs(env_number("REEVE_SWITCH_SECONDS", 10));
     std::thread::sleep(Duration::from_secs(2));
     for (member, server) in cluster.members.iter_mut().enumerate() {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         server.terminate();
-        let stopping = begun.elapsed();
+        let stop_time = started_at.elapsed();
         *server = as_reeve(server).argument(INITIAL_CHECK).spawn();
         let is_ready = |line: &String| line.contains(FORWARDING) || line.contains(READY);
         let log = &server.stderr;
         let is_ready = log.wait(STEP_TIMEOUT, |lines| lines.iter().any(is_ready));
         assert!(is_ready, "{}", server.printed());
-        let (member, starting) = (name(member), begun.elapsed() - stopping);
+        let (member, startup_time) = (name(member), started_at.elapsed() - stop_time);
         notice(&format!(
-            "{member}: etcd stopped in {stopping:.2?}, Reeve was ready in {starting:.2?}"
+            "{member}: etcd stopped in {stop_time:.2?}, Reeve was ready in {startup_time:.2?}"
         ));
         std::thread::sleep(delay);
     }
@@ -221,13 +221,13 @@ fn assert_has_writes(client: &Client, writes: &[Write]) {
     }
 }
 
-/// The longest time from `begun` to `ended` in which none of these writes was acknowledged.
+/// The longest time from `started_at` to `ended_at` in which none of these writes was acknowledged.
 fn longest_pause<'a>(
     writes: impl Iterator<Item = &'a Write>,
-    (begun, ended): (Instant, Instant),
+    (started_at, ended_at): (Instant, Instant),
 ) -> Duration {
     let mut times: Vec<Instant> = writes.map(|write| write.acknowledged).collect();
-    times.extend([begun, ended]);
+    times.extend([started_at, ended_at]);
     times.sort_unstable();
     let gaps = times.windows(2).map(|pair| pair[1] - pair[0]);
     gaps.max().unwrap_or_default()
@@ -255,7 +255,7 @@ fn switch_pause_benchmark() {
     let stored_revision = 1 + megabytes.cast_signed();
     let stored_hash = hash(&client(&cluster.members[0]), stored_revision);
 
-    let (begun, is_stopped) = (Instant::now(), Arc::new(AtomicBool::new(false)));
+    let (started_at, is_stopped) = (Instant::now(), Arc::new(AtomicBool::new(false)));
     let load = (
         connection.clone(),
         cluster.endpoints(),
@@ -263,7 +263,7 @@ fn switch_pause_benchmark() {
     );
     let load = std::thread::spawn(move || write_to_all(&load.0, &load.1, &load.2));
     replace_members(&mut cluster);
-    let period = (begun, Instant::now());
+    let period = (started_at, Instant::now());
     is_stopped.store(true, Ordering::Relaxed);
     let writes = load.join().expect("the writers' checks pass");
     print_steps(&cluster);
@@ -271,8 +271,8 @@ fn switch_pause_benchmark() {
     for (member, server) in cluster.members.iter().enumerate() {
         assert_has_writes(&client(server), &writes);
         assert_eq!(hash(&client(server), stored_revision), stored_hash);
-        let own = writes.iter().filter(|write| write.member == member);
-        let (member, pause) = (name(member), longest_pause(own, period));
+        let member_writes = writes.iter().filter(|write| write.member == member);
+        let (member, pause) = (name(member), longest_pause(member_writes, period));
         notice(&format!(
             "longest pause for the clients of {member} alone: {pause:.2?}"
         ));

@@ -13,8 +13,8 @@ use reeve_import::switch::Switch;
 
 use super::secured::{INITIAL_CHECK, Secured};
 use super::{
-    LAZY, READY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged, oracle,
-    status_of, tool,
+    NO_COMMIT_FLAGS, READY, TIMEOUT, as_reeve, await_log, await_true, ctl, data_flag, has_logged,
+    oracle, status_of, tool,
 };
 use crate::faults::{assert_writes, start_workload};
 use crate::history::{Workload, assert_consistent};
@@ -32,7 +32,11 @@ const FIRST_SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 
 pub(super) fn etcd_cluster(oracle: &Oracle, size: usize) -> Cluster {
     let plan = Plan::new(size).program(oracle.etcd()).without_proxies();
-    plan.start_with(|_, launch| launch.argument(LAZY[0]).argument(LAZY[1]))
+    plan.start_with(|_, launch| {
+        launch
+            .argument(NO_COMMIT_FLAGS[0])
+            .argument(NO_COMMIT_FLAGS[1])
+    })
 }
 
 /// Starts clients that switch to new keys often. The checker's run time is exponential in the number of unknown outcomes per key,
@@ -173,8 +177,8 @@ pub(super) fn restore(oracle: &Oracle, launch: &Launch, snapshot: &str) {
     ];
     let mut arguments = vec!["snapshot", "restore", snapshot];
     arguments.extend(flags.iter().map(String::as_str));
-    let (is_done, printed) = tool(&oracle.etcdutl(), &arguments);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(&oracle.etcdutl(), &arguments);
+    assert!(succeeded, "{printed}");
 }
 
 /// The usual restore runbook: `etcdutl snapshot restore` for each member, then start the servers.

@@ -8,8 +8,8 @@ use reeve_import::layout::Layout;
 use reeve_import::switch::Switch;
 
 use super::{
-    LAZY, as_reeve, assert_etcd_refuses, assert_exits, await_log, ctl, data_flag, oracle, tool,
-    try_ctl,
+    NO_COMMIT_FLAGS, as_reeve, assert_etcd_refuses, assert_exits, await_log, ctl, data_flag,
+    oracle, tool, try_ctl,
 };
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::scheduler;
@@ -86,7 +86,10 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
     let launch = Launch::program(oracle.etcd())
         .argument(&wal)
         .argument("--bcrypt-cost=4");
-    let mut etcd = launch.argument(LAZY[0]).argument(LAZY[1]).start();
+    let mut etcd = launch
+        .argument(NO_COMMIT_FLAGS[0])
+        .argument(NO_COMMIT_FLAGS[1])
+        .start();
     populate(&oracle, &etcd);
     let expected = state(&oracle, &etcd);
     etcd.kill();
@@ -107,13 +110,13 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
     ctl(&oracle, &reeve, "--user=app:app put app/2 later");
     let expected = state(&oracle, &reeve);
     let rollback = ["rollback", &data_flag(&data), &wal];
-    let (is_done, printed) = tool(&reeveutl, &rollback);
-    assert!(!is_done && printed.contains("running"), "{printed}");
+    let (succeeded, printed) = tool(&reeveutl, &rollback);
+    assert!(!succeeded && printed.contains("running"), "{printed}");
     reeve.kill();
     assert_etcd_refuses(&oracle, etcd.launch());
 
-    let (is_done, printed) = tool(&reeveutl, &rollback);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(&reeveutl, &rollback);
+    assert!(succeeded, "{printed}");
     etcd.restart();
     assert_eq!(state(&oracle, &etcd), expected);
     ctl(&oracle, &etcd, "--user=app:app put app/3 back");
@@ -178,9 +181,9 @@ fn a_copy_of_member_snap_db_is_restored() {
         "--skip-hash-check",
     ];
     assert!(!tool(&reeveutl, &restore[..4]).0);
-    let (is_done, printed) = tool(&reeveutl, &restore);
+    let (succeeded, printed) = tool(&reeveutl, &restore);
     assert!(
-        is_done && printed.contains("last checkpoint, revision 2"),
+        succeeded && printed.contains("last checkpoint, revision 2"),
         "{printed}"
     );
     assert!(has_markers(&data));
@@ -199,11 +202,13 @@ fn a_directory_of_etcd_3_4_is_imported() {
     let folder = tempfile::tempdir().expect("a directory");
     let (data, copy) = (folder.path().join("data"), folder.path().join("copy"));
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cluster/switch/etcd-3.4.tar.gz");
-    let packed = flate2::read::GzDecoder::new(File::open(sample).expect("the sample"));
-    tar::Archive::new(packed).unpack(&data).expect("an archive");
+    let archive = flate2::read::GzDecoder::new(File::open(sample).expect("the sample"));
+    tar::Archive::new(archive)
+        .unpack(&data)
+        .expect("an archive");
     let from = format!("--from={}", data.display());
-    let (is_done, printed) = tool(&reeveutl, &["migrate", &from, &data_flag(&copy)]);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(&reeveutl, &["migrate", &from, &data_flag(&copy)]);
+    assert!(succeeded, "{printed}");
     for data in [&copy, &data] {
         let reeve = Launch::under_test().data_dir(data).start();
         assert_eq!(ctl(&oracle, &reeve, &format!("{ROOT} get k5")), "k5\n5\n");
@@ -252,8 +257,8 @@ fn an_interrupted_install_and_an_interrupted_rollback_are_resumed() {
     assert_etcd_refuses(&oracle, etcd.launch());
     assert_exits(reeve.launch(), "rollback");
     fs::remove_dir(obstacle).expect("a directory");
-    let (is_done, printed) = tool(&reeveutl, &rollback);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(&reeveutl, &rollback);
+    assert!(succeeded, "{printed}");
     etcd.restart();
     assert_eq!(ctl(&oracle, &etcd, "get a z"), "a\n1\nb\n2\n");
 }

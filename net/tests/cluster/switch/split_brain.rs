@@ -24,8 +24,8 @@ const FORCE: &str = "--force-new-cluster";
 fn copy_directory(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
     let [from, to] = [from, to].map(|path| path.display().to_string());
-    let (is_done, printed) = tool(Path::new("cp"), &["-a", &from, &to]);
-    assert!(is_done, "{printed}");
+    let (succeeded, printed) = tool(Path::new("cp"), &["-a", &from, &to]);
+    assert!(succeeded, "{printed}");
 }
 
 /// Retries a command, which can fail during a leader election or while a member starts.

@@ -54,8 +54,8 @@ impl Scenario<'_> {
         replace(self.cluster, member, &programs::under_test());
     }
 
-    fn assert_writes(&mut self, when: &str) {
-        assert_writes(self.workload, self.cluster, when);
+    fn assert_writes(&mut self, situation: &str) {
+        assert_writes(self.workload, self.cluster, situation);
     }
 
     /// Kills a member, checks that etcd cannot start on its files, and runs the rollback command.
@@ -67,16 +67,16 @@ impl Scenario<'_> {
     }
 
     fn roll_back(&mut self, member: usize) {
-        let (is_done, printed) = self.try_rollback(member);
-        assert!(is_done, "{printed}");
+        let (succeeded, printed) = self.try_rollback(member);
+        assert!(succeeded, "{printed}");
         replace(self.cluster, member, &self.oracle.etcd());
         await_serving(self.cluster, &[member]);
         self.assert_writes("after a rollback");
     }
 
     fn assert_no_rollback(&mut self, member: usize, reason: &str) {
-        let (is_done, printed) = self.try_rollback(member);
-        assert!(!is_done && printed.contains(reason), "{printed}");
+        let (succeeded, printed) = self.try_rollback(member);
+        assert!(!succeeded && printed.contains(reason), "{printed}");
     }
 
     /// Starts Reeve on a member that cannot proceed alone, and checks that it waits.
@@ -133,10 +133,10 @@ impl Scenario<'_> {
 
     /// The steps in which member 0 is the only voter.
     fn joining(&mut self) {
-        for when in ["with one voter", "after the only voter was killed"] {
+        for situation in ["with one voter", "after the only voter was killed"] {
             self.start_reeve(0);
             await_serving(self.cluster, &[0]);
-            self.assert_writes(when);
+            self.assert_writes(situation);
             self.assert_no_rollback(0, "one member of several");
         }
         self.start_reeve(0);

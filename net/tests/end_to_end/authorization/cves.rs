@@ -145,8 +145,8 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
             .argument("--enable-pprof")
             .argument(format!("--discovery-user=other:{hidden}"));
         let mut auth = AuthServer::start(launch, &read_a()).await;
-        let wrong = "a-wrong-password";
-        let refused = log_in(&mut auth.anonymous, "ann", wrong).await;
+        let wrong_password = "a-wrong-password";
+        let refused = log_in(&mut auth.anonymous, "ann", wrong_password).await;
         let failed =
             "InvalidArgument: etcdserver: authentication failed, invalid user ID or password";
         assert_eq!(
@@ -173,13 +173,13 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
         for (path, request) in [
             (
                 "authenticate",
-                format!(r#"{{"name":"ann","password":"{wrong}"}}"#),
+                format!(r#"{{"name":"ann","password":"{wrong_password}"}}"#),
             ),
             (
                 "authenticate",
-                format!(r#"{{"name":7,"password":"{wrong}"}}"#),
+                format!(r#"{{"name":7,"password":"{wrong_password}"}}"#),
             ),
-            ("status", format!(r#"{{"token":"{wrong}"}}"#)),
+            ("status", format!(r#"{{"token":"{wrong_password}"}}"#)),
         ] {
             let path = format!("/v3/auth/{path}");
             let header = format!("Authorization: {token}");
@@ -187,7 +187,7 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
             outputs.push(("an error", response.body));
         }
         for (source, text) in &outputs {
-            for secret in [wrong, hidden, PASSWORD, "$2a$", &token] {
+            for secret in [wrong_password, hidden, PASSWORD, "$2a$", &token] {
                 assert!(
                     !text.contains(secret),
                     "{secret} appears in {source}:\n{text}"
@@ -196,12 +196,12 @@ fn cve_2021_28235_passwords_and_tokens_are_never_exposed() {
         }
         // Only the password's hash may be on disk.
         let data = crate::bad_input::contents(auth.server.data_dir());
-        let holds = |text: &str| {
+        let is_on_disk = |text: &str| {
             let text = Regex::new(&regex::escape(text)).expect("invalid regex");
             data.values().any(|bytes| text.is_match(bytes))
         };
-        assert!(!holds(wrong) && !holds("secret"));
-        assert!(holds("$2a$"));
+        assert!(!is_on_disk(wrong_password) && !is_on_disk("secret"));
+        assert!(is_on_disk("$2a$"));
     });
 }
 

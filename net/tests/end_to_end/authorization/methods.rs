@@ -28,7 +28,7 @@ fn requests() -> Vec<(&'static str, Bytes)> {
         alarm: 1,
         ..Default::default()
     };
-    let named = || "role".to_owned();
+    let role_name = || "role".to_owned();
     let peer_urls = vec!["http://127.0.0.1:1".to_owned()];
     let update = bytes(&pb::MemberUpdateRequest {
         id: 77,
@@ -146,27 +146,27 @@ fn requests() -> Vec<(&'static str, Bytes)> {
             auth_methods::USER_GRANT_ROLE,
             bytes(&pb::AuthUserGrantRoleRequest {
                 user: "nobody".to_owned(),
-                role: named(),
+                role: role_name(),
             }),
         ),
         (
             auth_methods::USER_REVOKE_ROLE,
             bytes(&pb::AuthUserRevokeRoleRequest {
                 name: "nobody".to_owned(),
-                role: named(),
+                role: role_name(),
             }),
         ),
         (auth_methods::ROLE_ADD, none()),
         (
             auth_methods::ROLE_ADD,
-            bytes(&pb::AuthRoleAddRequest { name: named() }),
+            bytes(&pb::AuthRoleAddRequest { name: role_name() }),
         ),
         (auth_methods::ROLE_DELETE, none()),
         (auth_methods::ROLE_GRANT_PERMISSION, none()),
         (
             auth_methods::ROLE_REVOKE_PERMISSION,
             bytes(&pb::AuthRoleRevokePermissionRequest {
-                role: named(),
+                role: role_name(),
                 ..Default::default()
             }),
         ),

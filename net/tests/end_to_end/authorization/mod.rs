@@ -24,7 +24,7 @@ fn run<T>(work: impl Future<Output = T>) -> T {
     runtime.block_on(work)
 }
 
-async fn change<A: prost::Message + Default>(
+async fn call_ok<A: prost::Message + Default>(
     client: &mut Client,
     path: &str,
     request: impl prost::Message,
@@ -40,7 +40,7 @@ async fn add_user(client: &mut Client, name: &str, no_password: bool) {
         options: Some(UserAddOptions { no_password }),
         ..Default::default()
     };
-    let _: pb::AuthUserAddResponse = change(client, auth_methods::USER_ADD, request).await;
+    let _: pb::AuthUserAddResponse = call_ok(client, auth_methods::USER_ADD, request).await;
 }
 
 async fn grant_role(client: &mut Client, user: &str, role: &str) {
@@ -49,7 +49,7 @@ async fn grant_role(client: &mut Client, user: &str, role: &str) {
         role: role.to_owned(),
     };
     let path = auth_methods::USER_GRANT_ROLE;
-    let _: pb::AuthUserGrantRoleResponse = change(client, path, request).await;
+    let _: pb::AuthUserGrantRoleResponse = call_ok(client, path, request).await;
 }
 
 /// Grants a permission to the role `role`. `perm_type` is 0 for read, 1 for write and 2 for both.
@@ -63,7 +63,7 @@ async fn grant(client: &mut Client, perm_type: i32, key: &str, range_end: &str) 
         }),
     };
     let path = auth_methods::ROLE_GRANT_PERMISSION;
-    let _: pb::AuthRoleGrantPermissionResponse = change(client, path, request).await;
+    let _: pb::AuthRoleGrantPermissionResponse = call_ok(client, path, request).await;
 }
 
 async fn log_in(client: &mut Client, name: &str, password: &str) -> Result<String, Status> {
@@ -94,7 +94,8 @@ impl AuthServer {
         let role = pb::AuthRoleAddRequest {
             name: "role".to_owned(),
         };
-        let _: pb::AuthRoleAddResponse = change(&mut anonymous, auth_methods::ROLE_ADD, role).await;
+        let _: pb::AuthRoleAddResponse =
+            call_ok(&mut anonymous, auth_methods::ROLE_ADD, role).await;
         for (kind, key, range_end) in permissions {
             grant(&mut anonymous, *kind, key, range_end).await;
         }
@@ -108,7 +109,7 @@ impl AuthServer {
         }
         let enable = pb::AuthEnableRequest {};
         let path = auth_methods::AUTH_ENABLE;
-        let _: pb::AuthEnableResponse = change(&mut anonymous, path, enable).await;
+        let _: pb::AuthEnableResponse = call_ok(&mut anonymous, path, enable).await;
         let mut with_token = async |name| {
             let token = log_in(&mut anonymous, name, PASSWORD).await;
             let token = token.unwrap_or_else(|status| panic!("{name}: {}", describe(&status)));

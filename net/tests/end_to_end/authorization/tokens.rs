@@ -1,6 +1,6 @@
 //! Logins and token validity.
 
-use super::{AuthServer, PASSWORD, change, describe, log_in, run};
+use super::{AuthServer, PASSWORD, call_ok, describe, log_in, run};
 use reeve_api::etcdserverpb::{self as pb, auth_methods};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::Oracle;
@@ -8,7 +8,7 @@ use reeve_testing::scheduler;
 use reeve_testing::server::Launch;
 use std::time::{Duration, Instant};
 
-const INVALID: &str = "Unauthenticated: etcdserver: invalid auth token";
+const INVALID_TOKEN: &str = "Unauthenticated: etcdserver: invalid auth token";
 
 #[test]
 fn login_fails_while_auth_is_disabled() {
@@ -39,32 +39,33 @@ fn tokens_are_accepted_wherever_etcd_accepts_them() {
         let token = log_in(&mut auth.anonymous, "ann", PASSWORD)
             .await
             .expect("login failed");
-        let with = |name, value: String| auth.anonymous.clone().with(name, value);
+        let with_metadata = |name, value: String| auth.anonymous.clone().with(name, value);
         for mut client in [
-            with("token", token.clone()),
-            with("authorization", token.clone()),
-            with("authorization", format!("Bearer {token}")),
-            with("token", format!("Bearer {token}")),
-            with("authorization", "nonsense".to_owned()).with("token", token.clone()),
+            with_metadata("token", token.clone()),
+            with_metadata("authorization", token.clone()),
+            with_metadata("authorization", format!("Bearer {token}")),
+            with_metadata("token", format!("Bearer {token}")),
+            with_metadata("authorization", "nonsense".to_owned()).with("token", token.clone()),
         ] {
             client.get(b"a").await.expect("ann must have access");
         }
         for mut client in [
-            with("token", "nonsense".to_owned()).with("authorization", token.clone()),
-            with("token", format!("{token}1")),
-            with("token", format!("bearer {token}")),
+            with_metadata("token", "nonsense".to_owned()).with("authorization", token.clone()),
+            with_metadata("token", format!("{token}1")),
+            with_metadata("token", format!("bearer {token}")),
         ] {
             assert_eq!(
                 describe(&client.get(b"a").await.expect_err("a wrong token must fail")),
-                INVALID
+                INVALID_TOKEN
             );
         }
         // For an oversized request, an invalid token is reported instead of the size error. With a missing token, the size error is
         // reported.
         let value = vec![b'v'; 1_600_000];
         let too_large = "InvalidArgument: etcdserver: request is too large";
-        let wrong = with("token", "nonsense".to_owned());
-        for (mut client, expected) in [(wrong, INVALID), (auth.anonymous.clone(), too_large)] {
+        let wrong = with_metadata("token", "nonsense".to_owned());
+        for (mut client, expected) in [(wrong, INVALID_TOKEN), (auth.anonymous.clone(), too_large)]
+        {
             let refused = client.put(b"a", &value).await;
             assert_eq!(
                 describe(&refused.expect_err("the request must fail")),
@@ -86,7 +87,7 @@ fn a_password_change_invalidates_tokens() {
             ..Default::default()
         };
         let path = auth_methods::USER_CHANGE_PASSWORD;
-        let _: pb::AuthUserChangePasswordResponse = change(&mut auth.root, path, request).await;
+        let _: pb::AuthUserChangePasswordResponse = call_ok(&mut auth.root, path, request).await;
         assert_eq!(
             describe(
                 &auth
@@ -95,7 +96,7 @@ fn a_password_change_invalidates_tokens() {
                     .await
                     .expect_err("a stale token must fail")
             ),
-            INVALID
+            INVALID_TOKEN
         );
         assert!(log_in(&mut auth.anonymous, "ann", PASSWORD).await.is_err());
         assert!(log_in(&mut auth.anonymous, "ann", "other").await.is_ok());
@@ -114,13 +115,13 @@ fn deleting_a_user_invalidates_tokens() {
             let name = "ann".to_owned();
             let request = pb::AuthUserDeleteRequest { name };
             let path = auth_methods::USER_DELETE;
-            let _: pb::AuthUserDeleteResponse = change(&mut auth.root, path, request).await;
+            let _: pb::AuthUserDeleteResponse = call_ok(&mut auth.root, path, request).await;
             let refused = auth
                 .ann
                 .get(b"a")
                 .await
                 .expect_err("a deleted user's token must fail");
-            assert_eq!(describe(&refused), INVALID);
+            assert_eq!(describe(&refused), INVALID_TOKEN);
             // A new user with the same name does not inherit the old token.
             super::add_user(&mut auth.root, "ann", false).await;
             let refused = auth
@@ -128,7 +129,7 @@ fn deleting_a_user_invalidates_tokens() {
                 .get(b"a")
                 .await
                 .expect_err("a deleted user's token must fail");
-            assert_eq!(describe(&refused), INVALID);
+            assert_eq!(describe(&refused), INVALID_TOKEN);
         }
     });
 }
@@ -139,14 +140,14 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
     run(async {
         let mut auth = AuthServer::start(Launch::under_test(), &[(2, "a", "")]).await;
         let started_at = Instant::now();
-        let tries = (0..2000).map(|number| {
+        let attempts = (0..2000).map(|number| {
             let mut client = auth.anonymous.clone();
             tokio::spawn(async move {
                 let refused = log_in(&mut client, "ann", &format!("wrong {number}")).await;
                 describe(&refused.expect_err("a wrong password must fail"))
             })
         });
-        let tries: Vec<_> = tries.collect();
+        let attempts: Vec<_> = attempts.collect();
         let mut times = Vec::new();
         for _ in 0..50 {
             let sent_at = Instant::now();
@@ -169,8 +170,8 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
             "took too long: {:?}",
             sent_at.elapsed()
         );
-        for one in tries {
-            let describe = one.await.expect("no valid response");
+        for attempt in attempts {
+            let describe = attempt.await.expect("no valid response");
             let is_known = describe.contains("authentication failed")
                 || describe.contains("too many requests");
             assert!(is_known, "{describe}");
@@ -184,7 +185,7 @@ fn a_flood_of_failed_logins_does_not_delay_other_clients() {
 }
 
 /// Configures a server to sign JWTs with a shared secret.
-fn signing(folder: &std::path::Path, program: Launch) -> Launch {
+fn with_jwt(folder: &std::path::Path, program: Launch) -> Launch {
     let key = folder.join("key");
     std::fs::write(&key, "a secret of the cluster, and not a short one")
         .expect("failed to write the file");
@@ -200,7 +201,7 @@ fn the_jwt_secret_is_reloaded_without_a_restart() {
     let _permit = scheduler::shared();
     let folder = tempfile::tempdir().expect("failed to create a temp dir");
     run(async {
-        let launch = signing(folder.path(), Launch::under_test());
+        let launch = with_jwt(folder.path(), Launch::under_test());
         let mut auth = AuthServer::start(launch, &[(2, "a", "")]).await;
         auth.ann.get(b"a").await.expect("ann must have access");
         std::fs::write(
@@ -208,15 +209,15 @@ fn the_jwt_secret_is_reloaded_without_a_restart() {
             "another one, and as long as that",
         )
         .expect("failed to write the file");
-        let end = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + Duration::from_secs(20);
         let refused = loop {
             match auth.ann.get(b"a").await {
                 Err(refused) => break refused,
-                Ok(_) => assert!(Instant::now() < end, "the old secret still works"),
+                Ok(_) => assert!(Instant::now() < deadline, "the old secret still works"),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         };
-        assert_eq!(describe(&refused), INVALID);
+        assert_eq!(describe(&refused), INVALID_TOKEN);
         let token = log_in(&mut auth.anonymous, "ann", PASSWORD).await;
         let mut ann = auth
             .anonymous
@@ -236,7 +237,7 @@ fn jwts_are_interchangeable_with_etcd() {
     run(async {
         let mut sides = Vec::new();
         for program in [Launch::program(oracle.etcd()), Launch::under_test()] {
-            let launch = signing(folder.path(), program);
+            let launch = with_jwt(folder.path(), program);
             sides.push(AuthServer::start(launch, &[(2, "a", "")]).await);
         }
         let mut tokens = Vec::new();
@@ -265,7 +266,7 @@ fn jwts_are_interchangeable_with_etcd() {
                             .await
                             .expect_err("a forged token must fail")
                     ),
-                    INVALID
+                    INVALID_TOKEN
                 );
             }
         }

@@ -19,9 +19,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(20);
 /// How many connections this process may open.
 fn connection_limit() -> u64 {
     let files = raise_open_file_limit();
-    let wanted = rounds("REEVE_CONNECTIONS", 1000, 3000);
-    let count = wanted.min(files.saturating_sub(200));
-    if count < wanted {
+    let target_count = rounds("REEVE_CONNECTIONS", 1000, 3000);
+    let count = target_count.min(files.saturating_sub(200));
+    if count < target_count {
         notice(&format!(
             "connections: only {count}, as {files} files may be open"
         ));
@@ -47,14 +47,14 @@ fn thousands_of_active_connections() {
         for client in &mut clients {
             client.get(b"connection 0").await.expect("get failed");
         }
-        let grown = resident_bytes(server.pid()).saturating_sub(before);
+        let growth = resident_bytes(server.pid()).saturating_sub(before);
         assert!(
-            grown <= count * BYTES_PER_CONNECTION,
-            "{count} connections cost {grown} bytes"
+            growth <= count * BYTES_PER_CONNECTION,
+            "{count} connections cost {growth} bytes"
         );
     });
-    let seen = background.finish();
-    assert!(seen.slowest < LONGEST_WAIT, "{seen:?}");
+    let stats = background.finish();
+    assert!(stats.slowest < LONGEST_WAIT, "{stats:?}");
     assert!(server.is_running());
     server.assert_log_is_clean();
 }
@@ -114,15 +114,15 @@ fn thousands_of_idle_connections() {
         let mut client = Client::connect(&server.endpoint()).await;
         client.get(b"key").await.expect("get failed");
     });
-    let grown = resident_bytes(server.pid()).saturating_sub(before);
-    let seen = background.finish();
+    let growth = resident_bytes(server.pid()).saturating_sub(before);
+    let stats = background.finish();
     assert!(
-        grown <= count * BYTES_PER_CONNECTION,
-        "{count} connections cost {grown} bytes"
+        growth <= count * BYTES_PER_CONNECTION,
+        "{count} connections cost {growth} bytes"
     );
-    assert!(seen.slowest < LONGEST_WAIT, "{seen:?}");
+    assert!(stats.slowest < LONGEST_WAIT, "{stats:?}");
     drop(idle);
-    let again = BackgroundClient::start(server.endpoint());
-    again.finish();
+    let new_client = BackgroundClient::start(server.endpoint());
+    new_client.finish();
     assert!(server.is_running());
 }

@@ -38,10 +38,10 @@ async fn has_all_keys(server: &Server) -> bool {
     for number in KEYS / 2..KEYS {
         let key = format!("key {}", number % (KEYS / 2));
         let response = client.get(key.as_bytes()).await.expect("get failed");
-        let right = response.kvs.first().is_some_and(|pair| {
+        let is_intact = response.kvs.first().is_some_and(|pair| {
             pair.value == value(number) && pair.mod_revision == number as i64 + 2
         });
-        if !right {
+        if !is_intact {
             return false;
         }
     }
@@ -68,7 +68,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// Chooses offsets to corrupt. Every used 4 KiB block is equally likely.
 fn offsets_to_corrupt(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usize> {
-    let used: Vec<usize> = (0..bytes.len())
+    let used_blocks: Vec<usize> = (0..bytes.len())
         .step_by(512)
         .filter(|start| {
             // Compare whole slices, because a byte-by-byte scan of the empty part of a WAL takes seconds in a debug build.
@@ -76,11 +76,11 @@ fn offsets_to_corrupt(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usiz
         })
         .collect();
     // A newly created WAL segment has no used blocks.
-    if used.is_empty() {
+    if used_blocks.is_empty() {
         return vec![0];
     }
     let random_offset = |random: &mut Random| {
-        let start = *random.pick(&used);
+        let start = *random.pick(&used_blocks);
         let length = bytes.len().min(start + 512) - start;
         start + random.below(length as u64) as usize
     };
@@ -144,9 +144,9 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, offset: usize) -> boo
     let is_refusal = [EXIT_CORRUPT, Some(1)].contains(&exit.code);
     assert!(is_refusal, "{exit:?}");
     let name = file.file_name().expect("no file name").to_string_lossy();
-    let wanted = format!("{}.*(byte|page) [0-9]+", regex::escape(&name));
+    let pattern = format!("{}.*(byte|page) [0-9]+", regex::escape(&name));
     assert!(
-        regex::Regex::new(&wanted)
+        regex::Regex::new(&pattern)
             .expect("invalid regex")
             .is_match(&exit.stderr),
         "{}: byte {offset}: does not name the file and the offset:\n{}",

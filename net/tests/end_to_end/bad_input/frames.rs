@@ -19,14 +19,14 @@ const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 
 /// What an attack sends.
-type Sending = fn(&mut Connection);
+type SendFn = fn(&mut Connection);
 
 /// One attack over one connection.
 struct Attack {
     name: &'static str,
     /// Whether the server must close the connection.
     fatal: bool,
-    run: Sending,
+    run: SendFn,
 }
 
 const ATTACKS: &[Attack] = &[
@@ -152,8 +152,8 @@ const ATTACKS: &[Attack] = &[
         run: |connection| {
             connection.send(&frame(HEADERS, 0, 1, &call_headers(RANGE)));
             let field = header_block(&[("x-filler", &"x".repeat(16_000))]);
-            let more = frame(CONTINUATION, 0, 1, &field);
-            (0..10_000).all(|_| connection.send(&more));
+            let filler = frame(CONTINUATION, 0, 1, &field);
+            (0..10_000).all(|_| connection.send(&filler));
         },
     },
     Attack {
@@ -161,8 +161,8 @@ const ATTACKS: &[Attack] = &[
         fatal: true,
         run: |connection| {
             connection.send(&frame(HEADERS, 0, 1, &call_headers(RANGE)));
-            let more = frame(CONTINUATION, 0, 1, &[]).repeat(1000);
-            (0..1000).all(|_| connection.send(&more));
+            let filler = frame(CONTINUATION, 0, 1, &[]).repeat(1000);
+            (0..1000).all(|_| connection.send(&filler));
         },
     },
     Attack {
@@ -269,7 +269,7 @@ const ATTACKS: &[Attack] = &[
 ];
 
 /// Attacks that are not HTTP/2 at all.
-const GARBAGE: &[(&str, Sending)] = &[
+const GARBAGE: &[(&str, SendFn)] = &[
     ("random bytes", |connection| {
         let bytes = Random::new(1).bytes(1 << 20);
         connection.send(&bytes);
@@ -284,13 +284,13 @@ const GARBAGE: &[(&str, Sending)] = &[
     }),
     ("an unterminated HTTP/1.1 header", |connection| {
         connection.send(b"GET /health HTTP/1.1\r\nHost: localhost\r\nX-Filler: ");
-        let more = vec![b'x'; 1 << 16];
-        (0..1024).all(|_| connection.send(&more));
+        let filler = vec![b'x'; 1 << 16];
+        (0..1024).all(|_| connection.send(&filler));
     }),
     ("HTTP/1.1 headers without limit", |connection| {
         connection.send(b"GET /health HTTP/1.1\r\nHost: localhost\r\n");
-        let more = b"X-Filler: x\r\n".repeat(1000);
-        (0..5000).all(|_| connection.send(&more));
+        let filler = b"X-Filler: x\r\n".repeat(1000);
+        (0..5000).all(|_| connection.send(&filler));
     }),
     ("HTTP/1.1 to an unknown path", |connection| {
         connection.send(b"BREW /pot HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
@@ -323,7 +323,7 @@ fn invalid_frames() {
     let mut server = server_with_a_large_value();
     let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     let mut left_open = Vec::new();
     for attack in ATTACKS {
         let mut connection = Connection::open(&server.endpoint());
@@ -335,7 +335,7 @@ fn invalid_frames() {
         };
         let end = connection.drain(timeout);
         if attack.fatal && end == End::Open {
-            wrong.push(format!("{}: the connection is still open", attack.name));
+            failures.push(format!("{}: the connection is still open", attack.name));
         }
         assert!(
             server.is_running(),
@@ -343,24 +343,24 @@ fn invalid_frames() {
             attack.name,
             server.printed()
         );
-        let grown = resident_bytes(server.pid()).saturating_sub(before);
-        if grown > MAX_MEMORY_GROWTH {
-            wrong.push(format!(
-                "{}: memory has grown by {grown} bytes",
+        let growth = resident_bytes(server.pid()).saturating_sub(before);
+        if growth > MAX_MEMORY_GROWTH {
+            failures.push(format!(
+                "{}: memory has grown by {growth} bytes",
                 attack.name
             ));
         }
         // Connections that may stay open are held until the end of the test.
         left_open.push(connection);
     }
-    let seen = background.finish();
-    if seen.slowest > Duration::from_secs(20) {
-        wrong.push(format!("another client waited: {seen:?}"));
+    let stats = background.finish();
+    if stats.slowest > Duration::from_secs(20) {
+        failures.push(format!("another client waited: {stats:?}"));
     }
     assert!(
-        wrong.is_empty(),
+        failures.is_empty(),
         "{}\n{}",
-        wrong.join("\n"),
+        failures.join("\n"),
         server.printed()
     );
 }
@@ -375,28 +375,28 @@ fn garbage_instead_of_http2() {
     let mut server = Launch::under_test().start();
     let background = BackgroundClient::start(server.endpoint());
     let before = resident_bytes(server.pid());
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for (name, attack) in GARBAGE {
         let mut connection = Connection::without_preface(&server.endpoint());
         attack(&mut connection);
         if connection.drain(CLOSE_TIMEOUT) == End::Open {
-            wrong.push(format!("{name}: the connection is still open"));
+            failures.push(format!("{name}: the connection is still open"));
         }
         assert!(
             server.is_running(),
             "{name} crashed the server:\n{}",
             server.printed()
         );
-        let grown = resident_bytes(server.pid()).saturating_sub(before);
-        if grown > MAX_MEMORY_GROWTH {
-            wrong.push(format!("{name}: memory has grown by {grown} bytes"));
+        let growth = resident_bytes(server.pid()).saturating_sub(before);
+        if growth > MAX_MEMORY_GROWTH {
+            failures.push(format!("{name}: memory has grown by {growth} bytes"));
         }
     }
     background.finish();
     assert!(
-        wrong.is_empty(),
+        failures.is_empty(),
         "{}\n{}",
-        wrong.join("\n"),
+        failures.join("\n"),
         server.printed()
     );
 }

@@ -16,7 +16,7 @@ struct InvalidRequest {
     path: &'static str,
     request: Bytes,
     /// Whether to compare the message too. Go's protobuf errors intentionally differ between builds.
-    text: bool,
+    compares_message: bool,
 }
 
 fn put(value: usize) -> Bytes {
@@ -49,11 +49,11 @@ fn nested_transactions(depth: usize) -> Bytes {
 
 #[allow(clippy::too_many_lines, reason = "a row for each invalid request")]
 fn invalid_requests() -> Vec<InvalidRequest> {
-    let call = |name, path, request, text| InvalidRequest {
+    let call = |name, path, request, compares_message| InvalidRequest {
         name,
         path,
         request,
-        text,
+        compares_message,
     };
     let raw = |bytes: &'static [u8]| Bytes::from_static(bytes);
     vec![
@@ -135,39 +135,42 @@ fn invalid_requests_get_etcds_errors() {
     let oracle = Oracle::find("invalid_requests_get_etcds_errors");
     let mut server = Launch::under_test().start();
     let etcd = oracle.map(|oracle| Launch::program(oracle.etcd()).start());
-    let wrong = run(async {
-        let mut own = Client::connect(&server.endpoint()).await;
+    let differences = run(async {
+        let mut under_test = Client::connect(&server.endpoint()).await;
         let mut etcd = match &etcd {
             Some(etcd) => Some(Client::connect(&etcd.endpoint()).await),
             None => None,
         };
-        let mut wrong = Vec::new();
+        let mut differences = Vec::new();
         for call in invalid_requests() {
-            let actual = response(&mut own, &call).await;
+            let actual = response(&mut under_test, &call).await;
             if let Some(etcd) = &mut etcd {
                 let expected = response(etcd, &call).await;
                 if expected != actual {
-                    wrong.push(format!(
+                    differences.push(format!(
                         "{}: etcd {expected:?}, under test {actual:?}",
                         call.name
                     ));
                 }
             }
-            own.get(b"key")
+            under_test
+                .get(b"key")
                 .await
                 .expect("the connection must stay usable");
         }
-        wrong
+        differences
     });
     assert!(server.is_running(), "{}", server.printed());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
     server.assert_log_is_clean();
 }
 
 async fn response(client: &mut Client, call: &InvalidRequest) -> (i32, String) {
     match client.call_raw(call.path, call.request.clone()).await {
         Ok(_) => (0, String::new()),
-        Err(status) if call.text => (status.code() as i32, status.message().to_string()),
+        Err(status) if call.compares_message => {
+            (status.code() as i32, status.message().to_string())
+        }
         Err(status) => (status.code() as i32, String::new()),
     }
 }

@@ -78,7 +78,7 @@ fn range_and_delete_of_many_keys() {
 
     let background = BackgroundClient::start(server.endpoint());
     run(read_everything(server.endpoint(), keys));
-    let reading = background.finish();
+    let stats_during_read = background.finish();
     let peak = peak_resident_bytes(server.pid());
     let response = keys * (VALUE_BYTES as u64 + 40);
     assert!(
@@ -88,14 +88,14 @@ fn range_and_delete_of_many_keys() {
 
     let background = BackgroundClient::start(server.endpoint());
     run(delete_everything(server.endpoint(), keys));
-    let deleting = background.finish();
+    let stats_during_delete = background.finish();
     let after = peak_resident_bytes(server.pid());
     assert!(server.is_running());
     notice(&format!(
         "large: {keys} keys; memory loaded {loaded}, after {READERS} full ranges {peak}, after the delete {after}; another client waited at most {:?} during the ranges, {:?} during the delete",
-        reading.slowest, deleting.slowest
+        stats_during_read.slowest, stats_during_delete.slowest
     ));
-    assert!(reading.slowest < LONGEST_WAIT && deleting.slowest < LONGEST_WAIT);
+    assert!(stats_during_read.slowest < LONGEST_WAIT && stats_during_delete.slowest < LONGEST_WAIT);
     let is_warning = |line: &String| {
         line.contains("apply request took too long")
             && line.contains(r#"delete_range:<key:\"large/"#)

@@ -24,8 +24,8 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         return;
     }
     let temp_dir = tempfile::tempdir().expect("failed to create a temp dir");
-    let open = || fs::Permissions::from_mode(0o777);
-    fs::set_permissions(temp_dir.path(), open()).expect("chmod failed");
+    let world_writable = || fs::Permissions::from_mode(0o777);
+    fs::set_permissions(temp_dir.path(), world_writable()).expect("chmod failed");
     let program = temp_dir.path().join("server");
     fs::copy(programs::under_test(), &program).expect("failed to copy the program");
     let limited = temp_dir.path().join("limited");
@@ -34,8 +34,8 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         program.display()
     );
     fs::write(&limited, script).expect("failed to write the file");
-    fs::set_permissions(&limited, open()).expect("chmod failed");
-    let mut serving = Vec::new();
+    fs::set_permissions(&limited, world_writable()).expect("chmod failed");
+    let mut running_servers = Vec::new();
     for number in 0..SERVERS {
         let data = temp_dir.path().join(number.to_string());
         // Use a dedicated user, so that no other process counts against the limit.
@@ -45,13 +45,13 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
             .argument("--reactors=2");
         let mut server = launch.spawn();
         if server.wait_until_ready() {
-            serving.push(server);
+            running_servers.push(server);
             continue;
         }
         let exit = server.wait_for_exit();
         assert_eq!(exit.code, Some(1), "{}", exit.stderr);
-        for wanted in ["ulimit -l", "2 reactors", "processes of this user"] {
-            assert!(exit.stderr.contains(wanted), "{}", exit.stderr);
+        for fragment in ["ulimit -l", "2 reactors", "processes of this user"] {
+            assert!(exit.stderr.contains(fragment), "{}", exit.stderr);
         }
         assert!(number > 0, "even the first server hit the limit");
         return;

@@ -95,8 +95,8 @@ fn data_directory_that_cannot_be_written() {
     let temp_dir = tempfile::tempdir().expect("failed to create a temp dir");
     let program = temp_dir.path().join("server");
     fs::copy(programs::under_test(), &program).expect("failed to copy the program");
-    let open = fs::Permissions::from_mode(0o755);
-    fs::set_permissions(temp_dir.path(), open).expect("chmod failed");
+    let world_readable = fs::Permissions::from_mode(0o755);
+    fs::set_permissions(temp_dir.path(), world_readable).expect("chmod failed");
     let data = temp_dir.path().join("data");
     let launch = Launch::program(program).data_dir(&data).user(65534);
     let exit = launch.run_until_exit();
@@ -174,7 +174,7 @@ const WRONG_ARGUMENTS: &[(&[&str], &str)] = &[
 fn invalid_arguments_exit_with_etcds_code() {
     let _permit = scheduler::shared();
     let oracle = Oracle::find("invalid_arguments_exit_with_etcds_code");
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for (arguments, text) in WRONG_ARGUMENTS {
         let refused = |program: PathBuf| {
             let launch = Launch::program(program);
@@ -187,19 +187,19 @@ fn invalid_arguments_exit_with_etcds_code() {
         let expected = oracle.as_ref().map(|oracle| refused(oracle.etcd()));
         let code = expected.map_or(exit.code, |exit| exit.code);
         if exit.code != code || !matches!(exit.code, Some(1 | 2)) {
-            wrong.push(format!(
+            failures.push(format!(
                 "{arguments:?} exited with {:?}, not {code:?}: {}",
                 exit.code, exit.stderr
             ));
         }
         if !exit.stderr.contains(text) {
-            wrong.push(format!(
+            failures.push(format!(
                 "{arguments:?} did not print {text:?}: {}",
                 exit.stderr
             ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]

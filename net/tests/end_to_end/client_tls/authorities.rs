@@ -71,10 +71,10 @@ struct Table<'a> {
 }
 
 impl Table<'_> {
-    fn make(&mut self, name: &str, by: &Files, days: i32, extensions: &str) -> Files {
+    fn make(&mut self, name: &str, issuer: &Files, days: i32, extensions: &str) -> Files {
         self.made += 1;
         let made = CertificateRequest {
-            by,
+            issuer,
             days,
             serial: 100 + self.made,
             extensions,
@@ -84,28 +84,29 @@ impl Table<'_> {
 
     /// Creates a certificate and adds it to the trusted ones.
     fn trust(&mut self, name: &str, days: i32, extensions: &str) -> Files {
-        let by = self.unknown.clone();
-        let files = self.make(name, &by, days, extensions);
+        let issuer = self.unknown.clone();
+        let files = self.make(name, &issuer, days, extensions);
         self.trusted.push(files.certificate.clone());
         files
     }
 
-    /// Adds a client with a leaf certificate signed by `by`.
-    fn add_client(&mut self, name: &str, by: &Files, is_good: bool) {
+    /// Adds a client with a leaf certificate signed by `issuer`.
+    fn add_client(&mut self, name: &str, issuer: &Files, should_accept: bool) {
         let loopback_leaf = format!("{LEAF_EXTENSIONS}subjectAltName=IP:127.0.0.1\n");
-        let files = self.make(name, by, 3, &loopback_leaf);
-        self.test_clients.push((name.to_owned(), files, is_good));
+        let files = self.make(name, issuer, 3, &loopback_leaf);
+        self.test_clients
+            .push((name.to_owned(), files, should_accept));
     }
 
     /// Adds a client that presents a leaf certificate and the intermediate CA that signed it.
-    fn add_client_with_chain(&mut self, name: &str, intermediate: &Files, is_good: bool) {
-        self.add_client(name, intermediate, is_good);
+    fn add_client_with_chain(&mut self, name: &str, intermediate: &Files, should_accept: bool) {
+        self.add_client(name, intermediate, should_accept);
         let (_, files, _) = self.test_clients.last().expect("no test client");
-        let both = [&files.certificate, &intermediate.certificate].map(std::fs::read);
-        let both = both
+        let pems = [&files.certificate, &intermediate.certificate].map(std::fs::read);
+        let pems = pems
             .map(|text| text.expect("failed to read the file"))
             .concat();
-        std::fs::write(&files.certificate, both).expect("failed to write the file");
+        std::fs::write(&files.certificate, pems).expect("failed to write the file");
     }
 
     /// Writes all trusted certificates to one file.
@@ -121,11 +122,11 @@ impl Table<'_> {
 }
 
 fn table(fixture: &Fixture) -> Table<'_> {
-    let elsewhere = fixture.path().join("elsewhere");
-    std::fs::create_dir(&elsewhere).expect("mkdir failed");
+    let other_folder = fixture.path().join("elsewhere");
+    std::fs::create_dir(&other_folder).expect("mkdir failed");
     let mut table = Table {
         fixture,
-        unknown: CertificateAuthority::new("unknown").write_as_leaf(&elsewhere),
+        unknown: CertificateAuthority::new("unknown").write_as_leaf(&other_folder),
         trusted: vec![
             fixture.trusted_ca.clone(),
             fixture.server.certificate.clone(),
@@ -133,15 +134,15 @@ fn table(fixture: &Fixture) -> Table<'_> {
         test_clients: Vec::new(),
         made: 0,
     };
-    for (name, days, more, is_good) in SIGNERS {
-        let signer = table.trust(name, days, &format!("{CA_EXTENSIONS}{more}"));
-        table.add_client(&format!("by {name}"), &signer, is_good);
+    for (name, days, extra_extensions, should_accept) in SIGNERS {
+        let signer = table.trust(name, days, &format!("{CA_EXTENSIONS}{extra_extensions}"));
+        table.add_client(&format!("by {name}"), &signer, should_accept);
     }
-    for (name, above, below, is_good) in INTERMEDIATES {
-        let ca = table.trust(&format!("root of {name}"), 3, above);
+    for (name, root_extensions, ca_extensions, should_accept) in INTERMEDIATES {
+        let ca = table.trust(&format!("root of {name}"), 3, root_extensions);
         table.add_client(&format!("by the root of {name}"), &ca, true);
-        let intermediate = table.make(name, &ca, 3, below);
-        table.add_client_with_chain(&format!("by {name}"), &intermediate, is_good);
+        let intermediate = table.make(name, &ca, 3, ca_extensions);
+        table.add_client_with_chain(&format!("by {name}"), &intermediate, should_accept);
     }
     let old = table.trust("a version 1 CA", 3, "");
     table.add_client("by a version 1 CA", &old, true);
@@ -177,19 +178,19 @@ fn only_cas_can_sign_client_certificates() {
     let trusted = table.trusted();
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
     let auth_flag = "--client-cert-auth".to_owned();
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let arguments = [auth_flag.clone(), flag("trusted-ca-file", &trusted)];
-        let named = launch(program.clone(), &fixture.server, &arguments);
+        let with_ca_file = launch(program.clone(), &fixture.server, &arguments);
         // Without `--trusted-ca-file`, the system's CAs are trusted.
         let system_cas = launch(program, &fixture.server, &arguments[..1])
             .environment("SSL_CERT_FILE", &trusted.display().to_string());
-        for (ca_source, launch) in [("named", named), ("system", system_cas)] {
+        for (ca_source, launch) in [("named", with_ca_file), ("system", system_cas)] {
             let server = launch.start();
-            for (who, files, is_good) in &table.test_clients {
+            for (client_name, files, should_accept) in &table.test_clients {
                 assert_eq!(
                     is_accepted(&server.endpoint(), &trusted_ca, files, &TLS13),
-                    *is_good,
-                    "{which}, {ca_source} CAs: {who}\n{}",
+                    *should_accept,
+                    "{server_name}, {ca_source} CAs: {client_name}\n{}",
                     server.stderr.lines_so_far().concat()
                 );
             }

@@ -24,13 +24,13 @@ fn cfssl_certificates_are_accepted() {
     ];
     let running = start(under_test(), &server, &arguments);
     let trusted_ca = chain(&ca).remove(0);
-    for (version, is_spoken) in [(&TLS12, false), (&TLS13, true)] {
+    for (version, is_supported) in [(&TLS12, false), (&TLS13, true)] {
         // A server certificate is not valid for client authentication.
         let accepted = [&client, &server]
             .map(|files| is_accepted(&running.endpoint(), &trusted_ca, files, version));
         assert_eq!(
             accepted,
-            [is_spoken, false],
+            [is_supported, false],
             "{version:?}: {}",
             running.stderr.lines_so_far().concat()
         );

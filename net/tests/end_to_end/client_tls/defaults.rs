@@ -21,14 +21,14 @@ use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 
 /// The revoked serial number.
-const REVOKED: u32 = 22;
+const REVOKED_SERIAL: u32 = 22;
 
 /// The extensions that `openssl req -x509 -CA` writes into a certificate.
 pub const CA_EXTENSIONS: &str = "subjectKeyIdentifier=hash\nbasicConstraints=critical,CA:TRUE\n";
 
 /// The parameters of a certificate that openssl issues.
 pub struct CertificateRequest<'a> {
-    pub by: &'a Files,
+    pub issuer: &'a Files,
     pub days: i32,
     pub serial: u32,
     pub extensions: &'a str,
@@ -37,12 +37,12 @@ pub struct CertificateRequest<'a> {
 impl CertificateRequest<'_> {
     /// Issues a certificate with a new key and this common name. It has version 1 unless there are extensions.
     pub fn make(&self, folder: &Path, name: &str) -> Files {
-        let at = |ending: &str| folder.join(format!("{name}.{ending}"));
+        let path_with = |suffix: &str| folder.join(format!("{name}.{suffix}"));
         let files = Files {
-            certificate: at("pem"),
-            key: at("key"),
+            certificate: path_with("pem"),
+            key: path_with("key"),
         };
-        let (key, request) = (files.key.display(), at("csr"));
+        let (key, request) = (files.key.display(), path_with("csr"));
         let request = request.display();
         let arguments = format!(
             "req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout {key} -out {request}"
@@ -50,15 +50,15 @@ impl CertificateRequest<'_> {
         openssl::run(&arguments).expect("openssl req failed");
         let mut sign_command = format!(
             "x509 -req -in {request} -CA {} -CAkey {} -set_serial {} -days {} -out {}",
-            self.by.certificate.display(),
-            self.by.key.display(),
+            self.issuer.certificate.display(),
+            self.issuer.key.display(),
             self.serial,
             self.days,
             files.certificate.display()
         );
         if !self.extensions.is_empty() {
-            std::fs::write(at("ext"), self.extensions).expect("failed to write the file");
-            sign_command += &format!(" -extfile {}", at("ext").display());
+            std::fs::write(path_with("ext"), self.extensions).expect("failed to write the file");
+            sign_command += &format!(" -extfile {}", path_with("ext").display());
         }
         openssl::run(&sign_command).expect("openssl x509 failed");
         files
@@ -133,38 +133,38 @@ fn forged(of: &Files, folder: &Path, name: &str) -> Files {
 /// The test clients: name, certificate, and whether it is accepted.
 fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
     let folder = fixture.path();
-    let ours = fixture.ca.write_as_leaf(folder);
-    let elsewhere = folder.join("elsewhere");
-    std::fs::create_dir(&elsewhere).expect("mkdir failed");
+    let ca_files = fixture.ca.write_as_leaf(folder);
+    let other_folder = folder.join("elsewhere");
+    std::fs::create_dir(&other_folder).expect("mkdir failed");
     // A different CA with the same name.
-    let foreign = CertificateAuthority::new("ours").write_as_leaf(&elsewhere);
+    let foreign = CertificateAuthority::new("ours").write_as_leaf(&other_folder);
     let other_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth\n");
     let right_use = format!("{CA_EXTENSIONS}extendedKeyUsage=serverAuth,clientAuth\n");
     let unknown = format!("{CA_EXTENSIONS}1.2.3.4=critical,DER:0500\n");
     let mut test_clients = Vec::new();
     for (kind, extensions) in [("version 1", ""), ("CA:TRUE", CA_EXTENSIONS)] {
-        let mut add = |what: &str, by, days, serial, extensions, is_good| {
+        let mut add = |label: &str, issuer, days, serial, extensions, should_accept| {
             let request = CertificateRequest {
-                by,
+                issuer,
                 days,
                 serial,
                 extensions,
             };
-            let what = format!("{kind}, {what}");
-            let files = request.make(folder, &what.replace([' ', ',', ':'], "-"));
-            test_clients.push((what, files.clone(), is_good));
+            let label = format!("{kind}, {label}");
+            let files = request.make(folder, &label.replace([' ', ',', ':'], "-"));
+            test_clients.push((label, files.clone(), should_accept));
             files
         };
-        let good = add("good", &ours, 3, 30, extensions, true);
-        add("expired", &ours, -1, 31, extensions, false);
+        let good = add("good", &ca_files, 3, 30, extensions, true);
+        add("expired", &ca_files, -1, 31, extensions, false);
         add("foreign", &foreign, 3, 32, extensions, false);
-        add("revoked", &ours, 3, REVOKED, extensions, false);
+        add("revoked", &ca_files, 3, REVOKED_SERIAL, extensions, false);
         // The server's certificate is in the trusted CA file too, but may not sign other certificates.
         add("by a server", &fixture.server, 3, 33, extensions, false);
         if !extensions.is_empty() {
-            add("wrong key usage", &ours, 3, 34, &other_use, false);
-            add("right key usage", &ours, 3, 35, &right_use, true);
-            add("unknown extension", &ours, 3, 36, &unknown, false);
+            add("wrong key usage", &ca_files, 3, 34, &other_use, false);
+            add("right key usage", &ca_files, 3, 35, &right_use, true);
+            add("unknown extension", &ca_files, 3, 36, &unknown, false);
         }
         let stolen = Files {
             certificate: good.certificate.clone(),
@@ -179,12 +179,12 @@ fn test_clients(fixture: &Fixture) -> Vec<(String, Files, bool)> {
 
 /// Writes a trusted CA file with the CA and a server certificate that is not a CA.
 fn trusted_with_server(fixture: &Fixture) -> PathBuf {
-    let both = [&fixture.trusted_ca, &fixture.server.certificate].map(std::fs::read);
-    let both = both
+    let pems = [&fixture.trusted_ca, &fixture.server.certificate].map(std::fs::read);
+    let pems = pems
         .map(|text| text.expect("failed to read the file"))
         .concat();
     let path = fixture.path().join("believed.pem");
-    std::fs::write(&path, both).expect("failed to write the file");
+    std::fs::write(&path, pems).expect("failed to write the file");
     path
 }
 
@@ -201,37 +201,48 @@ fn default_openssl_certificates_are_validated_as_in_etcd() {
     let arguments = [
         "--client-cert-auth".to_owned(),
         flag("trusted-ca-file", &trusted_with_server(&fixture)),
-        flag("client-crl-file", &fixture.revoke(&[u64::from(REVOKED)])),
+        flag(
+            "client-crl-file",
+            &fixture.revoke(&[u64::from(REVOKED_SERIAL)]),
+        ),
     ];
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &arguments);
-        for (who, files, is_good) in &test_clients {
+        for (client_name, files, should_accept) in &test_clients {
             for version in [&TLS12, &TLS13] {
                 assert_eq!(
                     is_accepted(&server.endpoint(), &trusted_ca, files, version),
-                    *is_good,
-                    "{which}: {who}, {version:?}\n{}",
+                    *should_accept,
+                    "{server_name}: {client_name}, {version:?}\n{}",
                     server.stderr.lines_so_far().concat()
                 );
             }
         }
-        for (who, files, _) in test_clients
+        for (client_name, files, _) in test_clients
             .iter()
-            .filter(|(who, ..)| who.ends_with("good"))
+            .filter(|(client_name, ..)| client_name.ends_with("good"))
         {
             let mut tls_flags = vec![flag("cacert", &fixture.trusted_ca)];
             tls_flags.extend(certificate_flags(files));
             let response = put(&oracle, &server, "https", &tls_flags);
-            assert_eq!(response.code, Some(0), "{which}: {who}, by etcdctl");
+            assert_eq!(
+                response.code,
+                Some(0),
+                "{server_name}: {client_name}, by etcdctl"
+            );
         }
     }
     // A server can use a version 1 certificate too. It has no host names, so clients must skip verification.
-    let (_, own, _) = &test_clients[0];
+    let (_, v1_certificate, _) = &test_clients[0];
     let skip_verify = ["--insecure-skip-tls-verify".to_owned()];
-    for (which, program) in servers(&oracle) {
-        let server = start(program, own, &[]);
+    for (server_name, program) in servers(&oracle) {
+        let server = start(program, v1_certificate, &[]);
         let response = put(&oracle, &server, "https", &skip_verify);
-        assert_eq!(response.code, Some(0), "{which}: a server with version 1");
+        assert_eq!(
+            response.code,
+            Some(0),
+            "{server_name}: a server with version 1"
+        );
     }
 }

@@ -44,8 +44,8 @@ fn fetch(server: &Server, trust_arguments: &[String], arguments: &[&str]) -> Opt
         "{error}"
     );
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    let differing = r#"(?i)"(cluster_id|member_id|raft_term)": *"\d+"|date: .*"#;
-    let masked = Regex::new(differing).expect("invalid regex");
+    let varying_fields = r#"(?i)"(cluster_id|member_id|raft_term)": *"\d+"|date: .*"#;
+    let masked = Regex::new(varying_fields).expect("invalid regex");
     let masked = masked.replace_all(&text, "#");
     let masked = masked.replace("proto:\u{a0}", "proto: ");
     // Headers come in any order.
@@ -69,22 +69,22 @@ fn http_endpoints_are_served_over_http2() {
     };
     let fixture = Fixture::new();
     let trust_arguments = trust_flags(&fixture);
-    let [(_, etcd), (_, own)] = servers(&oracle);
-    let [etcd, own] = [etcd, own].map(|program| start(program, &fixture.server, &[]));
+    let [(_, etcd), (_, under_test)] = servers(&oracle);
+    let [etcd, under_test] = [etcd, under_test].map(|program| start(program, &fixture.server, &[]));
     for arguments in REQUESTS {
         let [expected, response] =
-            [&etcd, &own].map(|server| fetch(server, &trust_arguments, arguments));
+            [&etcd, &under_test].map(|server| fetch(server, &trust_arguments, arguments));
         let Some(response) = response else {
             return notice("skipped HTTP over HTTP/2: curl is not installed");
         };
         assert_eq!(Some(&response), expected.as_ref(), "{arguments:?}");
         assert!(response.contains("\n2 "), "{arguments:?}: {response}");
     }
-    send_large_bodies(&own, &trust_arguments, fixture.path());
+    send_large_bodies(&under_test, &trust_arguments, fixture.path());
     // A stream continues until curl disconnects.
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
     let watched = fetch(
-        &own,
+        &under_test,
         &trust_arguments,
         &["-N", "-m", "0.5", "-d", watch, "/v3/watch"],
     );
@@ -128,13 +128,13 @@ fn the_gateway_rejects_a_certificate_with_a_common_name() {
     }
     let mut arguments = vec![flag("trusted-ca-file", &fixture.trusted_ca)];
     arguments.push("--client-cert-auth".to_owned());
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &arguments);
         let range = ["-d", r#"{"key":"YQ=="}"#, "/v3/kv/range"];
         let Some(before) = fetch(&server, &trust_arguments, &range) else {
             return notice("skipped gateway common names: curl is not installed");
         };
-        assert!(before.contains("\n2 200 "), "{which}: {before}");
+        assert!(before.contains("\n2 200 "), "{server_name}: {before}");
         let etcdctl = reeve_testing::etcdctl::Etcdctl {
             program: oracle.etcdctl(),
             endpoint: format!("https://{}", server.endpoint()),
@@ -147,14 +147,18 @@ fn the_gateway_rejects_a_certificate_with_a_common_name() {
             let mut words: Vec<String> = command.split(' ').map(str::to_owned).collect();
             words.push(flag("cacert", &fixture.trusted_ca));
             words.extend(certificate_flags(&root));
-            let done = etcdctl.request(&words);
-            assert_eq!(done.code, Some(0), "{which}: {command}");
+            let output = etcdctl.request(&words);
+            assert_eq!(output.code, Some(0), "{server_name}: {command}");
         }
         for path in ["/v3/kv/range", "/version"] {
             let response =
                 fetch(&server, &trust_arguments, &["-d", "{}", path]).unwrap_or_default();
             let is_refused = response.contains("CommonName of client sending a request");
-            assert_eq!(is_refused, path.starts_with("/v3/"), "{which}: {response}");
+            assert_eq!(
+                is_refused,
+                path.starts_with("/v3/"),
+                "{server_name}: {response}"
+            );
         }
     }
 }

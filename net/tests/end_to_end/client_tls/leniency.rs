@@ -20,10 +20,10 @@ fn the_cipher_suite_list_may_include_obsolete_suites() {
     let suites =
         "--cipher-suites=TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_GCM_SHA256";
     let ca_flag = [flag("cacert", &fixture.trusted_ca)];
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &[suites.to_owned()]);
         let response = put(&oracle, &server, "https", &ca_flag);
-        assert_eq!(response.code, Some(0), "{which}");
+        assert_eq!(response.code, Some(0), "{server_name}");
     }
 }
 
@@ -32,7 +32,7 @@ fn tls_files_are_ignored_without_a_tls_listener() {
     let Some(oracle) = Oracle::find("tls_files_are_ignored_without_a_tls_listener") else {
         return;
     };
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         for files in [
             &["--cert-file=/nope", "--key-file=/nope"][..],
             &["--cert-file=/nope"],
@@ -43,7 +43,7 @@ fn tls_files_are_ignored_without_a_tls_listener() {
                 .fold(launch, |launch, flag| launch.argument(*flag));
             let server = server.start();
             let response = Http::connect(&server.endpoint()).request("GET", "/health", &[], "");
-            assert_eq!(response.status, 200, "{which}: {files:?}");
+            assert_eq!(response.status, 200, "{server_name}: {files:?}");
         }
     }
 }
@@ -55,11 +55,11 @@ fn handshakes_time_out_after_ten_seconds() {
         return;
     };
     let fixture = Fixture::new();
-    let servers =
-        servers(&oracle).map(|(which, program)| (which, start(program, &fixture.server, &[])));
+    let servers = servers(&oracle)
+        .map(|(server_name, program)| (server_name, start(program, &fixture.server, &[])));
     thread::scope(|scope| {
-        for (which, server) in &servers {
-            for said in [&b""[..], b"\x16\x03\x01\x02\x00\x01"] {
+        for (server_name, server) in &servers {
+            for sent_bytes in [&b""[..], b"\x16\x03\x01\x02\x00\x01"] {
                 scope.spawn(move || {
                     // Start before the server's timer does, so that a stall cannot shorten the measured time.
                     let started_at = Instant::now();
@@ -69,14 +69,14 @@ fn handshakes_time_out_after_ten_seconds() {
                     socket
                         .set_read_timeout(timeout)
                         .expect("failed to set the read timeout");
-                    socket.write_all(said).expect("write failed");
-                    let ended = socket.read_to_end(&mut Vec::new());
-                    let took = started_at.elapsed();
+                    socket.write_all(sent_bytes).expect("write failed");
+                    let read_result = socket.read_to_end(&mut Vec::new());
+                    let elapsed = started_at.elapsed();
                     assert!(
-                        ended.is_ok()
-                            && took > Duration::from_secs(8)
-                            && took < Duration::from_secs(30),
-                        "{which}: {said:?}: {ended:?} after {took:?}"
+                        read_result.is_ok()
+                            && elapsed > Duration::from_secs(8)
+                            && elapsed < Duration::from_secs(30),
+                        "{server_name}: {sent_bytes:?}: {read_result:?} after {elapsed:?}"
                     );
                 });
             }

@@ -143,9 +143,9 @@ fn assert_accepts(
     arguments: &[String],
     clients: &[(&str, Vec<String>, bool)],
 ) {
-    for (which, program) in servers(oracle) {
+    for (server_name, program) in servers(oracle) {
         let server = start(program, files, arguments);
-        for (who, arguments, is_accepted) in clients {
+        for (client_name, arguments, is_accepted) in clients {
             let response = if *is_accepted {
                 put(oracle, &server, "https", arguments)
             } else {
@@ -154,7 +154,7 @@ fn assert_accepts(
             assert_eq!(
                 response.code == Some(0),
                 *is_accepted,
-                "{which}: {who}: {}{}",
+                "{server_name}: {client_name}: {}{}",
                 String::from_utf8_lossy(&response.stderr),
                 server.stderr.lines_so_far().concat()
             );
@@ -185,10 +185,10 @@ fn clients_that_trust_the_server_certificate_are_served() {
         ),
     ];
     assert_accepts(&oracle, &fixture.server, &[], &clients);
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let server = start(program, &fixture.server, &[]);
         let response = try_put(&oracle, &server, "http", &right_ca);
-        assert_ne!(response.code, Some(0), "{which}: without TLS");
+        assert_ne!(response.code, Some(0), "{server_name}: without TLS");
     }
 }
 
@@ -215,21 +215,21 @@ fn client_cert_auth_requires_a_valid_certificate() {
         hosts: &["127.0.0.1"],
         ..CLIENT
     };
-    let elsewhere = Subject {
+    let other_host = Subject {
         serial: 24,
         hosts: &["10.9.8.7"],
         ..CLIENT
     };
-    let with = |files: Option<Files>| {
+    let client_flags = |files: Option<Files>| {
         let mut arguments = vec![flag("cacert", &fixture.trusted_ca)];
         arguments.extend(files.iter().flat_map(certificate_flags));
         arguments
     };
-    let flags_for = |name: &str, subject| with(Some(fixture.client(name, subject)));
+    let flags_for = |name: &str, subject| client_flags(Some(fixture.client(name, subject)));
     let clients = [
-        ("without a certificate", with(None), false),
+        ("without a certificate", client_flags(None), false),
         ("with a valid certificate", flags_for("good", CLIENT), true),
-        ("from another CA", with(Some(foreign)), false),
+        ("from another CA", client_flags(Some(foreign)), false),
         (
             "with an expired certificate",
             flags_for("expired", expired),
@@ -247,7 +247,7 @@ fn client_cert_auth_requires_a_valid_certificate() {
         ),
         (
             "from an address outside its SANs",
-            flags_for("elsewhere", elsewhere),
+            flags_for("elsewhere", other_host),
             true,
         ),
     ];
@@ -335,10 +335,10 @@ fn changed_files_are_reloaded_without_a_restart() {
     second.extend(certificate_flags(&next.issue(own.path(), "client", CLIENT)));
     next.issue(fixture.path(), "server", SERVER);
     next.write(fixture.path());
-    let end = Instant::now() + RELOAD_TIMEOUT;
+    let deadline = Instant::now() + RELOAD_TIMEOUT;
     while try_put(&oracle, &server, "https", &second).code != Some(0) {
         assert!(
-            Instant::now() < end,
+            Instant::now() < deadline,
             "timed out: {}",
             server.stderr.lines_so_far().concat()
         );
@@ -360,7 +360,7 @@ fn auto_tls_generates_a_certificate() {
     let Some(oracle) = Oracle::find("auto_tls_generates_a_certificate") else {
         return;
     };
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let port = ports::free();
         let url = format!("https://127.0.0.1:{port}");
         let server = Launch::program(program)
@@ -377,7 +377,7 @@ fn auto_tls_generates_a_certificate() {
         let right_ca = [flag("cacert", &flags_for)];
         let response = put(&oracle, &server, "https", &right_ca);
         let error = String::from_utf8_lossy(&response.stderr);
-        assert_eq!(response.code, Some(0), "{which}: {error}");
+        assert_eq!(response.code, Some(0), "{server_name}: {error}");
     }
 }
 

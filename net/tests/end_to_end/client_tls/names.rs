@@ -29,11 +29,11 @@ fn the_common_name_identifies_the_user() {
         return;
     };
     let fixture = Fixture::new();
-    let named = |name| fixture.client(name, Subject { name, ..CLIENT });
-    let [root, ann, eve] = ["root", "ann", "eve"].map(named);
+    let issue_for = |name| fixture.client(name, Subject { name, ..CLIENT });
+    let [root, ann, eve] = ["root", "ann", "eve"].map(issue_for);
     // A certificate with an organization but no common name.
     let anonymous = fixture.client("nobody", CLIENT);
-    let ours = fixture.ca.write_as_leaf(fixture.path());
+    let ca_files = fixture.ca.write_as_leaf(fixture.path());
     let (key, request) = (anonymous.key.display(), fixture.path().join("nobody.csr"));
     let openssl_arguments = format!(
         "req -new -key {key} -subj /O=reeve -out {}",
@@ -45,8 +45,8 @@ fn the_common_name_identifies_the_user() {
     let sign_command = format!(
         "x509 -req -in {} -CA {} -CAkey {} -set_serial 77 -days 3 -out {}",
         request.display(),
-        ours.certificate.display(),
-        ours.key.display(),
+        ca_files.certificate.display(),
+        ca_files.key.display(),
         anonymous.certificate.display()
     );
     openssl::run(&sign_command).expect("openssl x509 failed");
@@ -54,7 +54,7 @@ fn the_common_name_identifies_the_user() {
         "--client-cert-auth".to_owned(),
         flag("trusted-ca-file", &fixture.trusted_ca),
     ];
-    let results = servers(&oracle).map(|(which, program)| {
+    let results = servers(&oracle).map(|(server_name, program)| {
         let server = start(program, &fixture.server, &arguments);
         let etcdctl = Etcdctl {
             program: oracle.etcdctl(),
@@ -76,7 +76,7 @@ fn the_common_name_identifies_the_user() {
         };
         for command in USERS {
             let (code, _, error) = run(&root, command);
-            assert_eq!(code, Some(0), "{which}: {command}: {error}");
+            assert_eq!(code, Some(0), "{server_name}: {command}: {error}");
         }
         let test_clients = [
             ("root", &root),
@@ -84,24 +84,24 @@ fn the_common_name_identifies_the_user() {
             ("eve", &eve),
             ("nobody", &anonymous),
         ];
-        let outcomes = test_clients.iter().flat_map(|(who, files)| {
+        let outcomes = test_clients.iter().flat_map(|(client_name, files)| {
             let run = &run;
-            COMMANDS.map(|command| (format!("{who}: {command}"), run(files, command)))
+            COMMANDS.map(|command| (format!("{client_name}: {command}"), run(files, command)))
         });
         outcomes.collect::<Vec<_>>()
     });
-    let [etcd, own] = results;
-    assert_eq!(own, etcd);
-    let is_done = |what: &str| {
-        let found = own.iter().find(|(label, _)| label == what);
+    let [etcd, actual] = results;
+    assert_eq!(actual, etcd);
+    let succeeded = |what: &str| {
+        let found = actual.iter().find(|(label, _)| label == what);
         found.map(|(_, (code, ..))| *code == Some(0))
     };
     assert_eq!(
-        (is_done("ann: get a"), is_done("ann: get b")),
+        (succeeded("ann: get a"), succeeded("ann: get b")),
         (Some(true), Some(false))
     );
     assert_eq!(
-        (is_done("root: get b"), is_done("nobody: get a")),
+        (succeeded("root: get b"), succeeded("nobody: get a")),
         (Some(true), Some(false))
     );
 }
@@ -122,7 +122,7 @@ fn revoked_certificates_are_refused_on_every_port() {
         },
     );
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let addresses = [ports::free(), ports::free()].map(|port| format!("127.0.0.1:{port}"));
         let arguments = [
             "--client-cert-auth".to_owned(),
@@ -135,14 +135,14 @@ fn revoked_certificates_are_refused_on_every_port() {
         for address in &addresses {
             let outcomes =
                 [&good, &revoked].map(|files| is_accepted(address, &trusted_ca, files, &TLS13));
-            assert_eq!(outcomes, [true, false], "{which}: {address}");
+            assert_eq!(outcomes, [true, false], "{server_name}: {address}");
         }
         let mut tls_flags = vec![flag("cacert", &fixture.trusted_ca)];
         tls_flags.extend(certificate_flags(&revoked));
         assert_ne!(
             try_put(&oracle, &server, "https", &tls_flags).code,
             Some(0),
-            "{which}"
+            "{server_name}"
         );
     }
 }
@@ -158,18 +158,18 @@ fn a_file_may_hold_several_crls() {
         let list = fixture.ca.revoke(fixture.path(), &[serial]);
         std::fs::read(list).expect("failed to read the file")
     });
-    let both = fixture.path().join("both.pem");
-    std::fs::write(&both, lists.concat()).expect("failed to write the file");
+    let combined_crl = fixture.path().join("both.pem");
+    std::fs::write(&combined_crl, lists.concat()).expect("failed to write the file");
     let arguments = [
         "--client-cert-auth".to_owned(),
         flag("trusted-ca-file", &fixture.trusted_ca),
-        flag("client-crl-file", &both),
+        flag("client-crl-file", &combined_crl),
     ];
     let server = start(under_test(), &fixture.server, &arguments);
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
-    for (serial, is_good) in [(22, false), (23, false), (24, true)] {
+    for (serial, should_accept) in [(22, false), (23, false), (24, true)] {
         let files = fixture.client("client", Subject { serial, ..CLIENT });
         let outcomes = is_accepted(&server.endpoint(), &trusted_ca, &files, &TLS13);
-        assert_eq!(outcomes, is_good, "{serial}");
+        assert_eq!(outcomes, should_accept, "{serial}");
     }
 }

@@ -30,7 +30,7 @@ fn peer_certificates_are_validated_as_configured() {
         (issue("elsewhere", 42, &["10.9.8.7", "a.example"]), true),
     ];
     let trusted_ca = chain(&fixture.trusted_ca).remove(0);
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         let port = ports::free();
         let url = format!("https://127.0.0.1:{port}");
         let arguments = [
@@ -49,14 +49,14 @@ fn peer_certificates_are_validated_as_configured() {
             initial_cluster: format!("default={url}"),
             peer_url: url,
         });
-        let with = |launch: Launch, argument: String| launch.argument(argument);
-        let server = arguments.into_iter().fold(launch, with).start();
-        for (files, is_good) in &test_clients {
+        let add_argument = |launch: Launch, argument: String| launch.argument(argument);
+        let server = arguments.into_iter().fold(launch, add_argument).start();
+        for (files, should_accept) in &test_clients {
             let response = fetch(&format!("127.0.0.1:{port}"), &trusted_ca, files, &TLS13);
             assert_eq!(
                 response.starts_with(b"HTTP/1.1 404"),
-                *is_good,
-                "{which}: {}: {}",
+                *should_accept,
+                "{server_name}: {}: {}",
                 files.certificate.display(),
                 server.stderr.lines_so_far().concat()
             );

@@ -42,7 +42,7 @@ fn tls_versions_follow_the_min_and_max_flags() {
     };
     let fixture = Fixture::new();
     let (old, new) = (ProtocolVersion::TLSv1_2, ProtocolVersion::TLSv1_3);
-    for (which, program) in servers(&oracle) {
+    for (server_name, program) in servers(&oracle) {
         for (setting, expected) in [
             ("--tls-max-version=", [Some(new), Some(old), Some(new)]),
             ("--tls-max-version=TLS1.2", [Some(old), Some(old), None]),
@@ -52,7 +52,7 @@ fn tls_versions_follow_the_min_and_max_flags() {
             let clients = [&[&TLS12, &TLS13][..], &[&TLS12], &[&TLS13]];
             let found =
                 clients.map(|known| negotiated(&server.endpoint(), &fixture.trusted_ca, known));
-            assert_eq!(found, expected, "{which} with {setting}");
+            assert_eq!(found, expected, "{server_name} with {setting}");
         }
     }
 }

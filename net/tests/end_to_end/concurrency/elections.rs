@@ -125,22 +125,22 @@ fn observers_see_every_leader() {
     let _permit = scheduler::shared();
     compare("observed elections", async |scenario| {
         scenario.grant(&[1, 2]).await;
-        let early = scenario.observe().await;
+        let early_observer = scenario.observe().await;
         scenario.campaign(1, "one").await;
-        let mut early = early.await.expect("the task panicked");
-        scenario.observed(&mut early).await;
-        let mut late = scenario.observe().await.await.expect("the task panicked");
-        scenario.observed(&mut late).await;
+        let mut early_observer = early_observer.await.expect("the task panicked");
+        scenario.observed(&mut early_observer).await;
+        let mut late_observer = scenario.observe().await.await.expect("the task panicked");
+        scenario.observed(&mut late_observer).await;
         scenario.proclaim(key(1, 2), "more").await;
-        scenario.observed(&mut early).await;
-        scenario.observed(&mut late).await;
+        scenario.observed(&mut early_observer).await;
+        scenario.observed(&mut late_observer).await;
         let second = scenario
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(2, "two"))
             .await;
         scenario.resign(key(1, 2)).await;
         scenario.end(second).await;
-        scenario.observed(&mut early).await;
-        scenario.observed(&mut late).await;
+        scenario.observed(&mut early_observer).await;
+        scenario.observed(&mut late_observer).await;
     });
 }
 
@@ -157,7 +157,7 @@ fn a_candidate_that_disconnects_resigns() {
             .begin::<CampaignResponse>(CAMPAIGN, &candidate(3, "three"))
             .await;
         second.abandon();
-        scenario.until_gone(b"chief/2").await;
+        scenario.await_deletion(b"chief/2").await;
         scenario.resign(key(1, 2)).await;
         scenario.end(third).await;
     });

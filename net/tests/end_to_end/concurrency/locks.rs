@@ -52,7 +52,7 @@ fn a_client_that_disconnects_leaves_the_queue() {
         let second = scenario.begin::<LockResponse>(LOCK, &lock_request(2)).await;
         let third = scenario.begin::<LockResponse>(LOCK, &lock_request(3)).await;
         second.abandon();
-        scenario.until_gone(b"jobs/2").await;
+        scenario.await_deletion(b"jobs/2").await;
         scenario.unlock("jobs/1").await;
         scenario.end(third).await;
     });

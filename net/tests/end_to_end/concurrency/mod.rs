@@ -45,11 +45,11 @@ fn compare(name: &str, scenario: impl AsyncFn(&mut Scenario)) {
             state.lines
         })
     };
-    let own = transcript_of(Launch::under_test());
+    let actual = transcript_of(Launch::under_test());
     if let Some(oracle) = Oracle::find(name) {
         let expected = transcript_of(Launch::program(oracle.etcd()));
         assert_eq!(
-            own, expected,
+            actual, expected,
             "{name} differs (left: under test, right: etcd)"
         );
     }
@@ -95,7 +95,7 @@ impl Scenario {
         &mut self,
         path: &'static str,
         request: &impl Message,
-    ) -> Waiting {
+    ) -> BlockedRequest {
         let (before, mut client) = (self.revision().await, self.client.clone());
         let request = Bytes::from(request.encode_to_vec());
         let mut task = tokio::spawn(async move {
@@ -106,18 +106,21 @@ impl Scenario {
             )
         });
         // Later requests must not overtake the write, however slow the server is.
-        let end = Instant::now() + RESPONSE_TIMEOUT;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         while self.revision().await == before && !task.is_finished() {
-            assert!(Instant::now() < end, "{path} wrote no key");
+            assert!(Instant::now() < deadline, "{path} wrote no key");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        let early = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;
-        assert!(early.is_err(), "{path} did not block: {early:?}");
-        Waiting(task)
+        let early_result = tokio::time::timeout(BLOCKED_AFTER, &mut task).await;
+        assert!(
+            early_result.is_err(),
+            "{path} did not block: {early_result:?}"
+        );
+        BlockedRequest(task)
     }
 
     /// Records the result of a blocked request.
-    async fn end(&mut self, waiting: Waiting) {
+    async fn end(&mut self, waiting: BlockedRequest) {
         let line = tokio::time::timeout(RESPONSE_TIMEOUT, waiting.0).await;
         self.record(
             line.expect("no response in time")
@@ -126,8 +129,8 @@ impl Scenario {
     }
 
     /// Waits until a key is deleted, and records that.
-    async fn until_gone(&mut self, key: &[u8]) {
-        let gone = async {
+    async fn await_deletion(&mut self, key: &[u8]) {
+        let deletion = async {
             while !self
                 .client
                 .get(key)
@@ -139,7 +142,7 @@ impl Scenario {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(RESPONSE_TIMEOUT, gone)
+        tokio::time::timeout(RESPONSE_TIMEOUT, deletion)
             .await
             .expect("the key was not deleted");
         self.record(format!("{} is gone", key.escape_ascii()));
@@ -147,9 +150,9 @@ impl Scenario {
 }
 
 /// A blocked request.
-struct Waiting(JoinHandle<String>);
+struct BlockedRequest(JoinHandle<String>);
 
-impl Waiting {
+impl BlockedRequest {
     /// Cancels the request.
     fn abandon(self) {
         self.0.abort();

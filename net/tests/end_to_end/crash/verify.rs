@@ -46,13 +46,13 @@ impl Store {
             self.revision
         );
         self.revision = revision;
-        let mut known = BTreeSet::new();
+        let mut known_keys = BTreeSet::new();
         for writer in &written {
-            check_writer(writer, &found, &mut known);
+            check_writer(writer, &found, &mut known_keys);
             check_old_values(&mut client, writer, random).await;
         }
         for key in found.keys() {
-            assert!(known.contains(key), "{key} was never written");
+            assert!(known_keys.contains(key), "{key} was never written");
         }
         self.rounds.push(found);
     }
@@ -60,10 +60,10 @@ impl Store {
     /// Checks that every request has a unique revision, higher than all those acknowledged before the restart.
     fn check_revisions(&mut self, written: &[Written]) {
         let acknowledged = || written.iter().flat_map(|writer| &writer.acknowledged);
-        let mut seen = BTreeSet::new();
+        let mut seen_revisions = BTreeSet::new();
         for (revision, pairs) in acknowledged() {
             assert!(
-                seen.insert(revision),
+                seen_revisions.insert(revision),
                 "{pairs:?}: revision {revision} is already used"
             );
             assert!(
@@ -72,8 +72,12 @@ impl Store {
                 self.revision
             );
         }
-        self.acknowledged += seen.len() as u64;
-        self.revision = seen.last().copied().copied().unwrap_or(self.revision);
+        self.acknowledged += seen_revisions.len() as u64;
+        self.revision = seen_revisions
+            .last()
+            .copied()
+            .copied()
+            .unwrap_or(self.revision);
     }
 
     /// Checks that the keys of earlier rounds are unchanged.
@@ -111,7 +115,11 @@ async fn read(client: &mut Client, round: u64) -> (BTreeMap<String, Version>, i6
     )
 }
 
-fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut BTreeSet<String>) {
+fn check_writer(
+    writer: &Written,
+    found: &BTreeMap<String, Version>,
+    known_keys: &mut BTreeSet<String>,
+) {
     let mut last: BTreeMap<&str, (i64, &Pair)> = BTreeMap::new();
     for (revision, pairs) in &writer.acknowledged {
         for pair in pairs {
@@ -122,16 +130,16 @@ fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut
     for pair in &writer.unanswered {
         let before = last.remove(pair.key.as_str());
         let now = found.get(&pair.key);
-        let done = now.map(|(revision, _)| *revision) != before.map(|(revision, _)| revision);
+        let is_applied = now.map(|(revision, _)| *revision) != before.map(|(revision, _)| revision);
         match now {
-            Some((revision, value)) if done => {
+            Some((revision, value)) if is_applied => {
                 assert!(before.is_none_or(|(old, _)| old < *revision), "{pair:?}");
                 assert_eq!(*value, pair.value, "{} has changed", pair.key);
             }
             _ => assert_found(before, now),
         }
-        applied.insert(done);
-        known.insert(pair.key.clone());
+        applied.insert(is_applied);
+        known_keys.insert(pair.key.clone());
     }
     assert!(
         applied.len() <= 1,
@@ -140,12 +148,12 @@ fn check_writer(writer: &Written, found: &BTreeMap<String, Version>, known: &mut
     );
     for (key, version) in last {
         assert_found(Some(version), found.get(key));
-        known.insert(key.to_string());
+        known_keys.insert(key.to_string());
     }
 }
 
 fn assert_found(expected: Option<(i64, &Pair)>, found: Option<&Version>) {
-    let same = match (expected, found) {
+    let is_equal = match (expected, found) {
         (None, None) => true,
         (Some((revision, pair)), Some((found_at, value))) => {
             revision == *found_at && pair.value == *value
@@ -153,7 +161,7 @@ fn assert_found(expected: Option<(i64, &Pair)>, found: Option<&Version>) {
         _ => false,
     };
     assert!(
-        same,
+        is_equal,
         "acknowledged {:?}, found {:?}",
         expected.map(|(revision, pair)| (revision, &pair.key, pair.value.len())),
         found.map(|(revision, value)| (revision, value.len()))

@@ -74,19 +74,19 @@ impl Writer {
     /// Chooses the next write: a new key, an existing key, or several new keys in one transaction.
     fn choose(&mut self) -> Vec<Pair> {
         match self.random.below(10) {
-            0..6 => vec![self.fresh()],
+            0..6 => vec![self.new_pair()],
             6..8 if self.keys > 0 => {
                 let key = self.random.below(self.keys);
                 vec![self.pair(key)]
             }
             _ => {
                 let count = 2 + self.random.below(3);
-                (0..count).map(|_| self.fresh()).collect()
+                (0..count).map(|_| self.new_pair()).collect()
             }
         }
     }
 
-    fn fresh(&mut self) -> Pair {
+    fn new_pair(&mut self) -> Pair {
         self.keys += 1;
         self.pair(self.keys - 1)
     }

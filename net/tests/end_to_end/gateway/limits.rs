@@ -1,6 +1,6 @@
 //! Gateway limits: unfinished requests, unread responses and oversized bodies.
 
-use super::fresh;
+use super::start_and_connect;
 use reeve_testing::http1::Http;
 use reeve_testing::process::{raise_open_file_limit, resident_bytes};
 use reeve_testing::scheduler;
@@ -14,7 +14,7 @@ const BYTES_PER_CONNECTION: u64 = 256 << 10;
 fn unfinished_requests_use_little_memory() {
     let _permit = scheduler::exclusive();
     raise_open_file_limit();
-    let (mut server, mut background) = fresh();
+    let (mut server, mut background) = start_and_connect();
     let before = resident_bytes(server.pid());
     let partial_requests = [
         "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n{\"key\":\"".to_owned(),
@@ -36,10 +36,10 @@ fn unfinished_requests_use_little_memory() {
         "took too long: {:?}",
         started_at.elapsed()
     );
-    let grown = resident_bytes(server.pid()).saturating_sub(before);
+    let growth = resident_bytes(server.pid()).saturating_sub(before);
     assert!(
-        grown <= CONNECTIONS as u64 * BYTES_PER_CONNECTION,
-        "{grown} bytes"
+        growth <= CONNECTIONS as u64 * BYTES_PER_CONNECTION,
+        "{growth} bytes"
     );
     drop(stalled);
     assert!(server.is_running());
@@ -49,7 +49,7 @@ fn unfinished_requests_use_little_memory() {
 #[test]
 fn unread_responses_are_not_buffered() {
     let _permit = scheduler::shared();
-    let (server, mut http) = fresh();
+    let (server, mut http) = start_and_connect();
     let value = "A".repeat(1 << 16);
     for number in 0..512 {
         let put = format!(r#"{{"key":"A{number:03}","value":"{value}"}}"#);
@@ -70,15 +70,15 @@ fn unread_responses_are_not_buffered() {
         })
         .collect();
     // Each response is 32 MiB of JSON.
-    let grown = resident_bytes(server.pid()).saturating_sub(before);
-    assert!(grown < 400 << 20, "{grown} bytes");
+    let growth = resident_bytes(server.pid()).saturating_sub(before);
+    assert!(growth < 400 << 20, "{growth} bytes");
     drop(stalled);
 }
 
 #[test]
 fn oversized_and_deeply_nested_bodies_are_rejected_early() {
     let _permit = scheduler::shared();
-    let (mut server, _) = fresh();
+    let (mut server, _) = start_and_connect();
     let fetch = |body: &str| {
         let mut http = Http::connect(&server.endpoint());
         http.request("POST", "/v3/kv/txn", &[], body)

@@ -103,8 +103,10 @@ fn metrics_used_by_etcd_dashboards_exist() {
     assert_eq!(put.status, 200);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let cut_short = tokio_stream::once(Bytes::from_static(b"\x0a\x05abc"));
-        let responses = client.stream_raw(watch_methods::WATCH, cut_short).await;
+        let truncated_request = tokio_stream::once(Bytes::from_static(b"\x0a\x05abc"));
+        let responses = client
+            .stream_raw(watch_methods::WATCH, truncated_request)
+            .await;
         let refused = match responses {
             Ok(mut responses) => responses.message().await.is_err(),
             Err(_) => true,
@@ -112,10 +114,10 @@ fn metrics_used_by_etcd_dashboards_exist() {
         assert!(refused);
     });
     let text = scrape(&server.endpoint());
-    let known = shapes(&text);
+    let exported = shapes(&text);
     let missing: Vec<_> = DASHBOARD_METRICS
         .iter()
-        .filter(|name| !known.contains_key(**name))
+        .filter(|name| !exported.contains_key(**name))
         .collect();
     assert!(missing.is_empty(), "{missing:?}");
     let value = |series: &str| {
@@ -146,24 +148,27 @@ fn metrics_look_like_etcds() {
         let server = launch.argument("--metrics=extensive").start();
         scrape(&server.endpoint())
     });
-    let [etcd, own] = texts.each_ref().map(|text| shapes(text));
-    for (name, shape) in &own {
+    let [etcd, under_test] = texts.each_ref().map(|text| shapes(text));
+    for (name, shape) in &under_test {
         let Some(expected) = etcd.get(name) else {
             continue;
         };
         assert_eq!(shape.kind, expected.kind, "{name}");
-        // A single member has no peer metrics.
+        // Skip metrics without samples, such as peer metrics in a single-member cluster.
         if texts[1].lines().any(|line| line.starts_with(name)) {
             assert_eq!(shape, expected, "{name}");
         }
     }
-    let shared = own.keys().filter(|name| etcd.contains_key(*name)).count();
+    let shared = under_test
+        .keys()
+        .filter(|name| etcd.contains_key(*name))
+        .count();
     assert!(shared >= 40, "only {shared} metrics have etcd's names");
 }
 
-/// The kinds of requests in `COUNTED` that both servers send through the Raft log. Reads are excluded, because etcd also sends some
-/// reads through the Raft log.
-const APPLIED: [&str; 6] = [
+/// The kinds of requests in `SAMPLE_REQUESTS` that both servers send through the Raft log. Reads are excluded: etcd sends some
+/// through the Raft log, and Reeve does not.
+const REPLICATED_KINDS: [&str; 6] = [
     "AuthRoleAdd",
     "Compaction",
     "DeleteRange",
@@ -190,7 +195,7 @@ fn request_counters(text: &str, names: &[&str]) -> Vec<String> {
     let is_applied = |line: &&str| {
         let labels = line.strip_prefix("etcd_server_apply_duration_seconds_count{op=\"");
         let name = labels.and_then(|labels| labels.split('"').next());
-        name.is_some_and(|name| APPLIED.contains(&name))
+        name.is_some_and(|name| REPLICATED_KINDS.contains(&name))
     };
     let found = text
         .lines()
@@ -201,12 +206,12 @@ fn request_counters(text: &str, names: &[&str]) -> Vec<String> {
 }
 
 /// Requests of every kind. Many are inside transactions, as with Kubernetes.
-const COUNTED: [(&str, &str); 19] = [
+const SAMPLE_REQUESTS: [(&str, &str); 19] = [
     ("kv/put", r#"{"key":"YQ==","value":"Yg=="}"#),
     ("kv/put", r#"{"key":"YQ==","value":"Yg==","prev_kv":true}"#),
     ("kv/range", r#"{"key":"YQ=="}"#),
-    ("kv/txn", CREATE),
-    ("kv/txn", CREATE),
+    ("kv/txn", CREATE_TXN),
+    ("kv/txn", CREATE_TXN),
     (
         "kv/txn",
         r#"{"success":[{"request_put":{"key":"Yg=="}},{"request_put":{"key":"Yw=="}}]}"#,
@@ -237,7 +242,7 @@ const COUNTED: [(&str, &str); 19] = [
     ("auth/user/list", "{}"),
     ("lease/grant", r#"{"TTL":1,"ID":5}"#),
 ];
-const CREATE: &str = r#"{"compare":[{"target":"MOD","result":"EQUAL","key":"bmV3","mod_revision":"0"}],"success":[{"request_put":{"key":"bmV3"}}],"failure":[{"request_range":{"key":"bmV3"}}]}"#;
+const CREATE_TXN: &str = r#"{"compare":[{"target":"MOD","result":"EQUAL","key":"bmV3","mod_revision":"0"}],"success":[{"request_put":{"key":"bmV3"}}],"failure":[{"request_range":{"key":"bmV3"}}]}"#;
 
 /// Opens a watch on the first key and waits until it is created.
 fn watch(endpoint: &str) -> Http {
@@ -279,7 +284,7 @@ fn requests_are_counted_as_by_etcd() {
         let server = launch.argument("--quota-backend-bytes=-1").start();
         let _watching = watch(&server.endpoint());
         let mut http = Http::connect(&server.endpoint());
-        for (path, body) in COUNTED {
+        for (path, body) in SAMPLE_REQUESTS {
             let response = http.request("POST", &format!("/v3/{path}"), &[], body);
             assert_eq!(response.status, 200, "{path} {body}: {}", response.body);
         }
@@ -288,14 +293,14 @@ fn requests_are_counted_as_by_etcd() {
             .body;
         assert!(status.contains(r#""dbSizeQuota":"-1""#), "{status}");
         // Wait for the lease to expire.
-        let end = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             let text = scrape(&server.endpoint());
             let is_counted = |name| text.contains(&format!("\netcd_debugging_{name}_total 1\n"));
             if is_counted("lease_revoked") && is_counted("server_lease_expired") {
                 break request_counters(&text, &names);
             }
-            assert!(Instant::now() < end, "timed out: {text}");
+            assert!(Instant::now() < deadline, "timed out: {text}");
             std::thread::sleep(Duration::from_millis(200));
         }
     });
@@ -313,17 +318,17 @@ fn scrapes_are_compressed_on_request_and_do_not_block_others() {
     let length = head
         .header("content-length")
         .and_then(|text| text.parse().ok());
-    let packed = http.take(length.expect("invalid length"));
+    let compressed = http.take(length.expect("invalid length"));
     let mut text = String::new();
-    let mut unpacking = flate2::read::GzDecoder::new(&packed[..]);
-    unpacking
+    let mut decoder = flate2::read::GzDecoder::new(&compressed[..]);
+    decoder
         .read_to_string(&mut text)
         .expect("invalid gzip data");
     assert!(text.contains("\netcd_server_has_leader 1\n"), "{text}");
     assert!(
-        packed.len() * 5 < text.len(),
+        compressed.len() * 5 < text.len(),
         "{} bytes compressed, {} uncompressed",
-        packed.len(),
+        compressed.len(),
         text.len()
     );
     // Clients that scrape repeatedly without reading the responses are delayed, and do not block other clients.

@@ -127,10 +127,10 @@ fn responses_match_etcd() {
     for (name, requests) in SESSIONS {
         let launches = [Launch::program(oracle.etcd()), Launch::under_test()];
         let mut servers = launches.map(Launch::start);
-        let [mut etcd, mut own] = servers.each_ref().map(Side::of);
+        let [mut etcd, mut under_test] = servers.each_ref().map(Side::of);
         let mut differences = Vec::new();
         for request in *requests {
-            let (expected, actual) = (etcd.response(request), own.response(request));
+            let (expected, actual) = (etcd.response(request), under_test.response(request));
             if actual.0 == 501 && expected.0 != 501 {
                 notice(&format!("{name}: {request:?} is not served yet"));
                 break;
@@ -162,7 +162,7 @@ fn every_path_is_compared() {
     }
 }
 
-fn fresh() -> (Server, Http) {
+fn start_and_connect() -> (Server, Http) {
     let server = Launch::under_test().start();
     let http = Http::connect(&server.endpoint());
     (server, http)
@@ -171,7 +171,7 @@ fn fresh() -> (Server, Http) {
 #[test]
 fn headers_reach_the_method() {
     let _permit = scheduler::shared();
-    let (_server, mut http) = fresh();
+    let (_server, mut http) = start_and_connect();
     let mut timeout = |value: &str| {
         let header = format!("Grpc-Timeout: {value}");
         http.request("POST", "/v3/kv/range", &[&header], r#"{"key":"YQ"}"#)
@@ -187,7 +187,7 @@ fn headers_reach_the_method() {
 #[test]
 fn large_responses_are_chunked_and_complete() {
     let _permit = scheduler::shared();
-    let (_server, mut http) = fresh();
+    let (_server, mut http) = start_and_connect();
     let value = "A".repeat(1_000_000);
     for key in ["YQ==", "Yg==", "Yw==", "ZA=="] {
         let put = format!(r#"{{"key":"{key}","value":"{value}"}}"#);
@@ -215,7 +215,7 @@ fn large_responses_are_chunked_and_complete() {
 #[test]
 fn chunked_bodies_and_expect_continue() {
     let _permit = scheduler::shared();
-    let (_server, mut http) = fresh();
+    let (_server, mut http) = start_and_connect();
     let head = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let body = "8\r\n{\"key\":\"\r\n7;x=y\r\nYQ==\"} \r\n0\r\nTrailer: x\r\n\r\n";
     assert!(http.send(format!("{head}{body}").as_bytes()));
@@ -267,11 +267,11 @@ fn http_1_0_and_absolute_urls_are_handled_as_in_etcd() {
                 mask.apply(&response.body),
             )
         });
-        assert!(!http.more(), "the connection is still open");
+        assert!(!http.fill_buffer(), "the connection is still open");
         responses
     });
-    for ((_, bytes), [etcd, own]) in requests.iter().zip(pairs(responses)) {
-        assert_eq!(own, etcd, "{}", String::from_utf8_lossy(bytes));
+    for ((_, bytes), [etcd, under_test]) in requests.iter().zip(pairs(responses)) {
+        assert_eq!(under_test, etcd, "{}", String::from_utf8_lossy(bytes));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Streaming through the gateway: watches over chunked responses and WebSockets.
 
 use super::requests::STREAMS;
-use super::{Mask, fresh};
+use super::{Mask, start_and_connect};
 use reeve_testing::http1::Http;
 use reeve_testing::programs::Oracle;
 use reeve_testing::scheduler;
@@ -68,7 +68,7 @@ fn first_stream_responses_match_etcd() {
 #[test]
 fn a_watch_streams_events() {
     let _permit = scheduler::shared();
-    let (mut server, mut http) = fresh();
+    let (mut server, mut http) = start_and_connect();
     let head = "POST /v3/watch HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let chunk = |text: &str| format!("{:x}\r\n{text}\r\n", text.len());
     http.send((head.to_owned() + &chunk(r#"{"create_request":{"key":"YQ=="}}"#)).as_bytes());
@@ -100,7 +100,7 @@ fn a_watch_streams_events() {
 #[test]
 fn an_invalid_watch_request_is_rejected() {
     let _permit = scheduler::shared();
-    let (_server, mut http) = fresh();
+    let (_server, mut http) = start_and_connect();
     let response = http.request("POST", "/v3/watch", &[], r#"{"create_request":{"key":1}}"#);
     assert_eq!(response.status, 400);
     let text = r#"{"error":{"code":3,"message":"proto: (line 1:26): invalid value for bytes field key: 1"}}"#;
@@ -155,13 +155,13 @@ fn a_watch_over_a_websocket() {
     assert!(next_frame(&mut http).1.contains(r#""watch_id":"1""#));
     http.send(&frame(8, &1000_u16.to_be_bytes()));
     assert_eq!(next_frame(&mut http).0, 8);
-    assert!(!http.more(), "the connection must close");
+    assert!(!http.fill_buffer(), "the connection must close");
 }
 
 #[test]
 fn a_single_call_over_a_websocket() {
     let _permit = scheduler::shared();
-    let (_server, mut http) = fresh();
+    let (_server, mut http) = start_and_connect();
     assert_eq!(http.request("GET", "/v3/kv/put", UPGRADE, "").status, 101);
     http.send(&frame(1, br#"{"key":"YQ=="}"#));
     assert!(next_frame(&mut http).1.contains(r#""revision":"2""#));

@@ -55,11 +55,11 @@ impl Drop for Cgroup {
 pub struct Fixture {
     name: &'static str,
     pub server: Server,
-    is_over: Arc<AtomicBool>,
+    is_finished: Arc<AtomicBool>,
     peak: JoinHandle<u64>,
     bystander: Option<JoinHandle<Duration>>,
     _cgroup: Option<Cgroup>,
-    _turn: RwLockWriteGuard<'static, ()>,
+    _permit: RwLockWriteGuard<'static, ()>,
 }
 
 impl Fixture {
@@ -69,7 +69,7 @@ impl Fixture {
 
     pub fn with_flags(name: &'static str, flags: &[&str]) -> Fixture {
         let reactors = env_number("REEVE_MEMORY_REACTORS", 2);
-        let turn = scheduler::exclusive();
+        let permit = scheduler::exclusive();
         let cgroup = Cgroup::create();
         let mut launch = Launch::under_test()
             .memory(MEMORY_MEGABYTES)
@@ -82,8 +82,8 @@ impl Fixture {
             launch = launch.cgroup(&cgroup.0);
         }
         let server = launch.start();
-        let is_over = Arc::<AtomicBool>::default();
-        let (pid, stop) = (server.pid(), Arc::clone(&is_over));
+        let is_finished = Arc::<AtomicBool>::default();
+        let (pid, stop) = (server.pid(), Arc::clone(&is_finished));
         let peak = thread::spawn(move || {
             let mut peak = resident_bytes(pid);
             while !stop.load(Ordering::Relaxed) {
@@ -95,11 +95,11 @@ impl Fixture {
         Fixture {
             name,
             server,
-            is_over,
+            is_finished,
             peak,
             bystander: None,
             _cgroup: cgroup,
-            _turn: turn,
+            _permit: permit,
         }
     }
 
@@ -109,7 +109,7 @@ impl Fixture {
 
     /// Starts a client that repeatedly puts a small value.
     pub fn start_bystander(&mut self, token: Option<String>) {
-        let (endpoint, stop) = (self.server.endpoint(), Arc::clone(&self.is_over));
+        let (endpoint, stop) = (self.server.endpoint(), Arc::clone(&self.is_finished));
         let put = async move {
             let mut client = Client::connect(&endpoint).await;
             if let Some(token) = token {
@@ -117,12 +117,12 @@ impl Fixture {
             }
             let mut slowest = Duration::ZERO;
             while slowest.is_zero() || !stop.load(Ordering::Relaxed) {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 client
                     .put(b"bystander", b"value")
                     .await
                     .expect("the bystander's put failed");
-                slowest = slowest.max(begun.elapsed());
+                slowest = slowest.max(started_at.elapsed());
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
             slowest
@@ -132,10 +132,10 @@ impl Fixture {
 
     /// Waits until the sum of a metric's samples meets a condition.
     pub fn wait_for_metric(&self, name: &str, is_reached: impl Fn(f64) -> bool) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         while !is_reached(self.metric(name)) {
             assert!(
-                begun.elapsed() < Duration::from_secs(120),
+                started_at.elapsed() < Duration::from_secs(120),
                 "{name} stays at {}",
                 self.metric(name)
             );
@@ -157,7 +157,7 @@ impl Fixture {
 
     /// Checks the member's peak memory use and the longest latency of the bystander's puts.
     pub fn finish(mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.is_finished.store(true, Ordering::Relaxed);
         assert!(self.server.is_running(), "{}", self.server.printed());
         let peak = self.peak.join().expect("the member must be running");
         let slowest = self

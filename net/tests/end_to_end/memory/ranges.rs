@@ -86,9 +86,9 @@ fn a_compaction_does_not_affect_a_range_that_has_begun() {
     run(async {
         let mut client = fixture.client().await;
         load(&mut client, KEYS, 1000).await;
-        let mut begun = Vec::new();
+        let mut open_responses = Vec::new();
         for method in METHODS {
-            begun.push((method, fetch(&fixture, method, everything()).await));
+            open_responses.push((method, fetch(&fixture, method, everything()).await));
         }
         let delete = DeleteRangeRequest {
             key: FIRST,
@@ -108,7 +108,7 @@ fn a_compaction_does_not_affect_a_range_that_has_begun() {
             .call::<CompactionResponse>(kv_methods::COMPACT, &compaction)
             .await
             .expect("compaction failed");
-        for (method, responses) in begun {
+        for (method, responses) in open_responses {
             check(method, responses, 0..KEYS, 1000).await;
         }
     });
@@ -160,8 +160,8 @@ fn clients_that_do_not_read_do_not_starve_others() {
         ));
         unread.push(connection);
     }
-    let held = "reeve_client_memory_bytes{pool=\"responses\"}";
-    fixture.wait_for_metric(held, |bytes| bytes >= 30e6);
+    let memory_metric = "reeve_client_memory_bytes{pool=\"responses\"}";
+    fixture.wait_for_metric(memory_metric, |bytes| bytes >= 30e6);
     run(async {
         for method in METHODS {
             check(
@@ -174,7 +174,7 @@ fn clients_that_do_not_read_do_not_starve_others() {
         }
     });
     drop(unread);
-    fixture.wait_for_metric(held, |bytes| bytes == 0.0);
+    fixture.wait_for_metric(memory_metric, |bytes| bytes == 0.0);
     fixture.finish();
 }
 
@@ -185,13 +185,14 @@ fn ranges_in_transactions_are_not_held_in_memory() {
     run(async { load(&mut fixture.client().await, keys, MEGABYTE).await });
     fixture.start_bystander(None);
     run(async {
-        let mut begun = Vec::new();
+        let mut open_responses = Vec::new();
         for _ in 0..scaled(12).max(12) {
-            begun.push(fetch(&fixture, kv_methods::TXN, everything()).await);
+            open_responses.push(fetch(&fixture, kv_methods::TXN, everything()).await);
         }
         // Read only twelve responses, to limit the test's own memory and time. The others stay pending in the server.
-        let some = begun.drain(..12);
-        let checks = some.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));
+        let first_responses = open_responses.drain(..12);
+        let checks =
+            first_responses.map(|responses| check(kv_methods::TXN, responses, 0..keys, MEGABYTE));
         checks.collect::<JoinSet<()>>().join_all().await;
     });
     fixture.finish();
@@ -211,12 +212,12 @@ fn a_range_sorted_by_value_does_not_hold_the_values() {
     };
     run(async {
         let method = kv_methods::RANGE;
-        let mut begun = Vec::new();
+        let mut open_responses = Vec::new();
         // All values differ only in their last bytes, so every comparison reads two of them. Large runs have time for few sorts.
         for _ in 0..(1000 / keys).clamp(1, 12) {
-            begun.push(fetch(&fixture, method, sorted(SortOrder::Ascend, 0)).await);
+            open_responses.push(fetch(&fixture, method, sorted(SortOrder::Ascend, 0)).await);
         }
-        check(method, begun.remove(0), (0..keys).rev(), MEGABYTE).await;
+        check(method, open_responses.remove(0), (0..keys).rev(), MEGABYTE).await;
         check(
             method,
             fetch(&fixture, method, sorted(SortOrder::Descend, 7)).await,

@@ -131,11 +131,11 @@ fn compressed_requests_count_at_their_full_size() {
     };
     let body = gzipped(&put);
     // The server holds a request until it has applied the Raft index in the request's token. This index is never reached.
-    let more = header_block(&[
+    let extra_headers = header_block(&[
         ("grpc-encoding", "gzip"),
         ("token", "abcdefghijklmnop.99999999"),
     ]);
-    let headers = [call_headers(kv_methods::PUT), more].concat();
+    let headers = [call_headers(kv_methods::PUT), extra_headers].concat();
     let mut connections = Vec::new();
     for _ in 0..scaled(10).max(2) * 4 {
         let mut connection = Connection::open(&fixture.server.endpoint());

@@ -13,7 +13,7 @@ use reeve_testing::http2::*;
 use reeve_testing::run;
 
 const MEGABYTE: usize = 1_000_000;
-const RESERVED: &str = "reeve_client_memory_bytes{pool=\"results\"}";
+const RESERVED_METRIC: &str = "reeve_client_memory_bytes{pool=\"results\"}";
 
 fn everything() -> RangeRequest {
     RangeRequest {
@@ -60,7 +60,7 @@ fn failing_guarded_write(key_bytes: usize) -> TxnRequest {
     let mut key = key(0).to_vec();
     key.resize(key_bytes, b'x');
     let key = bytes::Bytes::from(key);
-    let only = |request| {
+    let branch_with = |request| {
         let request = Some(request);
         vec![RequestOp { request }]
     };
@@ -71,11 +71,11 @@ fn failing_guarded_write(key_bytes: usize) -> TxnRequest {
             target_union: Some(compare::TargetUnion::ModRevision(1)),
             ..Compare::default()
         }],
-        success: only(Request::RequestPut(PutRequest {
+        success: branch_with(Request::RequestPut(PutRequest {
             key: key.clone(),
             ..PutRequest::default()
         })),
-        failure: only(Request::RequestRange(RangeRequest {
+        failure: branch_with(Request::RequestRange(RangeRequest {
             key,
             ..RangeRequest::default()
         })),
@@ -128,7 +128,7 @@ fn concurrent_writes_with_large_responses_take_turns() {
         }
         calls.join_all().await;
     });
-    fixture.wait_for_metric(RESERVED, |bytes| bytes == 0.0);
+    fixture.wait_for_metric(RESERVED_METRIC, |bytes| bytes == 0.0);
     fixture.finish();
 }
 
@@ -162,7 +162,7 @@ fn a_response_that_outgrows_its_estimate_is_dropped_when_memory_is_short() {
     fixture.wait_for_metric("grpc_server_handled_total", |calls| calls >= 200.0);
     assert!(fixture.metric(dropped) > 0.0);
     drop(unread);
-    fixture.wait_for_metric(RESERVED, |bytes| bytes == 0.0);
+    fixture.wait_for_metric(RESERVED_METRIC, |bytes| bytes == 0.0);
     fixture.finish();
 }
 
@@ -178,7 +178,7 @@ fn clients_that_do_not_read_lose_their_reservations() {
         send_without_reading(&fixture, kv_methods::TXN, &txn),
         send_without_reading(&fixture, kv_methods::RANGE, &newest_first().encode_to_vec()),
     ];
-    fixture.wait_for_metric(RESERVED, |bytes| bytes >= 24e6);
+    fixture.wait_for_metric(RESERVED_METRIC, |bytes| bytes >= 24e6);
     run(async {
         let mut client = fixture.client().await;
         let small = read_and_write(one_key());
@@ -188,7 +188,7 @@ fn clients_that_do_not_read_lose_their_reservations() {
         let response = client.call::<TxnResponse>(kv_methods::TXN, &guarded).await;
         let response = response.expect("a guarded write must not wait");
         assert!(!response.succeeded && response.encoded_len() > 120_000);
-        assert!(fixture.metric(RESERVED) >= 24e6);
+        assert!(fixture.metric(RESERVED_METRIC) >= 24e6);
     });
     // These requests keep the pool contended until both clients have been evicted.
     let sorted = newest_first().encode_to_vec();
@@ -221,7 +221,7 @@ fn concurrent_sorted_ranges_take_turns() {
         }
         calls.join_all().await;
     });
-    fixture.wait_for_metric(RESERVED, |bytes| bytes == 0.0);
+    fixture.wait_for_metric(RESERVED_METRIC, |bytes| bytes == 0.0);
     fixture.finish();
 }
 

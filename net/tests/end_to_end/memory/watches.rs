@@ -230,7 +230,7 @@ fn watchers_of_previous_values_get_every_update() {
         let mut client = fixture.client().await;
         load(&mut client, keys, BYTES).await;
         let (mut readers, mut writers) = (JoinSet::new(), JoinSet::new());
-        let begun = Instant::now();
+        let started_at = Instant::now();
         for _ in 0..3 {
             let mut responses = watch(&fixture, 1, everything()).await;
             readers.spawn(async move {
@@ -247,7 +247,7 @@ fn watchers_of_previous_values_get_every_update() {
                         );
                         let sent =
                             u64::from_be_bytes(*pair.value.first_chunk().expect("invalid time"));
-                        lag = lag.max(begun.elapsed() - Duration::from_micros(sent));
+                        lag = lag.max(started_at.elapsed() - Duration::from_micros(sent));
                         events += 1;
                     }
                 }
@@ -259,7 +259,8 @@ fn watchers_of_previous_values_get_every_update() {
             writers.spawn(async move {
                 let mut value = value(0, BYTES).to_vec();
                 for number in (writer..keys).step_by(WRITERS as usize) {
-                    value[..8].copy_from_slice(&(begun.elapsed().as_micros() as u64).to_be_bytes());
+                    value[..8]
+                        .copy_from_slice(&(started_at.elapsed().as_micros() as u64).to_be_bytes());
                     // Update the keys in a scattered order, so that consecutive events have their previous values on different
                     // pages.
                     client
@@ -270,7 +271,7 @@ fn watchers_of_previous_values_get_every_update() {
             });
         }
         writers.join_all().await;
-        let written = begun.elapsed();
+        let written = started_at.elapsed();
         let lags = readers.join_all().await;
         notice(&format!(
             "{keys} updates in {written:?}; greatest lag of each watcher {lags:?}"

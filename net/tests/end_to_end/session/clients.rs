@@ -39,9 +39,9 @@ fn compare_clients(names: &[&str]) {
             run(&script, launch.start(), client)
         };
         let (expected, actual) = std::thread::scope(|scope| {
-            let theirs = scope.spawn(|| run_with(oracle.etcdctl()));
-            let own = scope.spawn(|| run_with(reevectl.clone()));
-            (theirs.join(), own.join())
+            let etcdctl_run = scope.spawn(|| run_with(oracle.etcdctl()));
+            let reevectl_run = scope.spawn(|| run_with(reevectl.clone()));
+            (etcdctl_run.join(), reevectl_run.join())
         });
         let expected = expected.expect("the etcdctl session panicked");
         let actual = actual.expect("the reevectl session panicked");
@@ -116,10 +116,10 @@ fn make_mirror_and_snapshot_save_work() {
     ];
     let mirror = source.start(&words.map(str::to_owned));
     let await_copy = |expected: &str| {
-        let end = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(30);
         while run(&copy, "get a --from-key") != expected {
             assert!(
-                Instant::now() < end,
+                Instant::now() < deadline,
                 "timed out: {}",
                 run(&copy, "get a --from-key")
             );

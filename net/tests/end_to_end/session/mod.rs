@@ -36,8 +36,8 @@ fn compare(name: &str, arguments: &[&str]) {
     };
     let (expected, actual) = std::thread::scope(|scope| {
         let etcd = scope.spawn(|| run(Launch::program(oracle.etcd())));
-        let own = scope.spawn(|| run(Launch::under_test()));
-        (etcd.join(), own.join())
+        let reeve_run = scope.spawn(|| run(Launch::under_test()));
+        (etcd.join(), reeve_run.join())
     });
     let expected = expected.expect("the session against etcd panicked");
     let actual = actual.expect("the session against the server under test panicked");

@@ -61,7 +61,7 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
             "http://a.example:80",
         ),
     ];
-    let [etcd, own] = fetch_from_both(&oracle, &arguments, |endpoint| {
+    let [etcd, actual] = fetch_from_both(&oracle, &arguments, |endpoint| {
         requests.map(|(method, path, host, origin)| {
             let origin = format!("Origin: {origin}");
             let response = Http::connect(endpoint).request(method, path, &[host, &origin], "");
@@ -71,12 +71,12 @@ fn cors_host_whitelist_and_gateway_flags_restrict_access() {
             (response.status, allowed.map(str::to_owned), body)
         })
     });
-    assert_eq!(own, etcd);
+    assert_eq!(actual, etcd);
     assert_eq!(
-        own.each_ref().map(|(status, ..)| *status),
+        actual.each_ref().map(|(status, ..)| *status),
         [200, 200, 421, 404]
     );
-    assert!(own[0].1.is_some() && own[1].1.is_none(), "{own:?}");
+    assert!(actual[0].1.is_some() && actual[1].1.is_none(), "{actual:?}");
 }
 
 #[test]
@@ -165,10 +165,10 @@ fn self_signed_certificates_have_the_configured_validity() {
             .argument("--self-signed-cert-validity=3")
             .spawn();
         let generated = server.data_dir().join("fixtures/client/cert.pem");
-        let end = std::time::Instant::now() + Duration::from_secs(30);
+        let deadline = std::time::Instant::now() + Duration::from_secs(30);
         while !generated.exists() {
             assert!(
-                std::time::Instant::now() < end,
+                std::time::Instant::now() < deadline,
                 "timed out: {}",
                 server.stderr.lines_so_far().concat()
             );

@@ -90,7 +90,7 @@ fn a_full_log_file_is_rotated() {
 }
 
 /// The process's locked memory in kilobytes.
-fn locked(server: &Server) -> u64 {
+fn locked_kilobytes(server: &Server) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", server.pid()))
         .expect("failed to read the file");
     let line = status.lines().find_map(|line| line.strip_prefix("VmLck:"));
@@ -111,9 +111,9 @@ fn memory_is_locked_but_not_the_page_file() {
         notice(&format!("skipped {name}: it needs root"));
         return;
     }
-    let plain = locked(&Launch::under_test().start());
+    let plain = locked_kilobytes(&Launch::under_test().start());
     let server = Launch::under_test().argument("--memory-mlock").start();
-    let all = locked(&server);
+    let all = locked_kilobytes(&server);
     assert!(all > plain + (16 << 10), "{all} kB instead of {plain} kB");
     // The page file's mapping covers its maximum size, and must not be locked.
     assert!(all < 64 << 20, "too much memory: {all} kB");
@@ -140,14 +140,14 @@ fn auto_compaction_removes_old_revisions() {
         let mut http = Http::connect(&server.endpoint());
         let mut fetch = |path: &str, body: &str| http.request("POST", path, &[], body);
         let old = r#"{"key":"YQ==","revision":"2"}"#;
-        let end = Instant::now() + Duration::from_secs(30);
+        let deadline = Instant::now() + Duration::from_secs(30);
         assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
         assert_eq!(fetch("/v3/kv/range", old).status, 200);
         while !fetch("/v3/kv/range", old)
             .body
             .contains("required revision has been compacted")
         {
-            assert!(Instant::now() < end, "no compaction happened");
+            assert!(Instant::now() < deadline, "no compaction happened");
             assert_eq!(fetch("/v3/kv/put", r#"{"key":"YQ=="}"#).status, 200);
             std::thread::sleep(Duration::from_millis(100));
         }

@@ -127,23 +127,23 @@ fn reason(stderr: &str) -> String {
 }
 
 /// Whether to regenerate `etcd.json`.
-fn regenerates() -> bool {
+fn should_regenerate() -> bool {
     std::env::var_os("REEVE_WRITE_SETTINGS").is_some()
 }
 
 /// The cases to run: all of them in a thorough run, and otherwise a small random sample, because etcd does not change with this
 /// repository.
-fn chosen(test: &str) -> Vec<Case> {
+fn cases_to_run(test: &str) -> Vec<Case> {
     let mut cases = cases::all();
     let all = cases.len() as u64;
     let first = Random::with_logged_seed(test).below(all) as usize;
     cases.rotate_left(first);
-    let wanted = if regenerates() {
+    let case_count = if should_regenerate() {
         all
     } else {
         rounds("REEVE_SETTINGS", 12, all)
     };
-    let others = cases.split_off(wanted.min(all) as usize);
+    let others = cases.split_off(case_count.min(all) as usize);
     // The other results are stored as differences from the defaults.
     cases.extend(
         others
@@ -210,8 +210,8 @@ fn the_recorded_results_match_etcd() {
         ));
         return;
     }
-    let found = results(&oracle, &chosen(name));
-    if regenerates() {
+    let found = results(&oracle, &cases_to_run(name));
+    if should_regenerate() {
         let path =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/end_to_end/settings/etcd.json");
         let text = serde_json::to_string_pretty(&found).expect("failed to encode JSON");

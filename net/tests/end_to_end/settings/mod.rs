@@ -26,7 +26,7 @@ fn expected_results() -> Results {
     serde_json::from_str(text).expect("invalid etcd.json")
 }
 
-fn described(config: &Config) -> Map<String, Value> {
+fn settings_of(config: &Config) -> Map<String, Value> {
     let value = |value: &dyn reeve_net::log::LogValue| {
         let mut text = String::new();
         value.push_json(&mut text);
@@ -51,8 +51,8 @@ fn reeve(case: &Case, folder: &Path) -> (Value, Vec<String>) {
     let refusal = |exit: u8, text: &str| json!({ "exit": exit, "text": text });
     match config::load(&arguments, &environment.collect()) {
         Ok(Outcome::Run(loaded)) => {
-            let defaults = described(&Config::default());
-            let fields = described(&loaded.config).into_iter();
+            let defaults = settings_of(&Config::default());
+            let fields = settings_of(&loaded.config).into_iter();
             let fields = fields.filter(|(name, value)| defaults.get(name) != Some(value));
             let warnings = loaded
                 .notices
@@ -80,24 +80,24 @@ fn settings_are_read_as_etcd_reads_them() {
     let folder =
         tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
     let expected = expected_results();
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for case in cases::all() {
         let (result, warnings) = reeve(&case, folder.path());
         let etcd = expected.get(case.name).unwrap_or(&Value::Null);
         let difference = differences::ALL
             .iter()
             .find(|(name, ..)| *name == case.name);
-        let known =
+        let known_difference =
             difference.map(|(_, _, result)| serde_json::from_str(result).expect("invalid JSON"));
-        let wanted: &Value = known.as_ref().unwrap_or(etcd);
-        if !agree(&case, wanted, &result) {
-            wrong.push(format!(
-                "{}:\n  etcd   {etcd}\n  wanted {wanted}\n  reeve  {result}",
+        let expected_result: &Value = known_difference.as_ref().unwrap_or(etcd);
+        if !agree(&case, expected_result, &result) {
+            failures.push(format!(
+                "{}:\n  etcd   {etcd}\n  wanted {expected_result}\n  reeve  {result}",
                 case.name
             ));
         }
-        if known.is_some() && agree(&case, etcd, &result) {
-            wrong.push(format!("{}: now matches etcd", case.name));
+        if known_difference.is_some() && agree(&case, etcd, &result) {
+            failures.push(format!("{}: now matches etcd", case.name));
         }
         // The expected warning is logged, and no other.
         let has_warning = |text: &str| warnings.iter().any(|warning| warning.contains(text));
@@ -109,13 +109,13 @@ fn settings_are_read_as_etcd_reads_them() {
             && (!case.warning.is_empty() && !has_warning(case.warning)
                 || case.warning.is_empty() && !is_silent)
         {
-            wrong.push(format!(
+            failures.push(format!(
                 "{}: logged {warnings:?} instead of {:?}",
                 case.name, case.warning
             ));
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 impl Case {

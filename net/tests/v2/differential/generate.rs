@@ -179,9 +179,9 @@ impl Generator {
             fields.push(format!("prevValue={}", random.pick(&VALUES)));
         }
         if random.chance(15) && !self.recent.is_empty() {
-            let own = self.recent.iter().rfind(|(recent, _)| recent == key);
-            let own = own.filter(|_| random.chance(80));
-            let (_, write) = own.unwrap_or(random.pick(&self.recent));
+            let last_write = self.recent.iter().rfind(|(recent, _)| recent == key);
+            let last_write = last_write.filter(|_| random.chance(80));
+            let (_, write) = last_write.unwrap_or(random.pick(&self.recent));
             fields.push(format!("prevIndex={{{write}}}"));
         } else if random.chance(2) {
             fields.push("prevIndex=0".to_owned());

@@ -23,7 +23,7 @@ struct Waiters {
     is_stream: bool,
     /// The number of writes before the wait began.
     writes_before: usize,
-    both: [Waiter; 2],
+    per_side: [Waiter; 2],
 }
 
 struct Comparison {
@@ -122,15 +122,15 @@ impl Comparison {
         }
         let start =
             |side: &Side| Client::new(&side.server).wait(&side.expand(&key), &side.expand(&query));
-        let both = self.sides.each_ref().map(start);
-        let heads = [0, 1].map(|side| self.sides[side].normalize_head(&both[side].head));
+        let per_side = self.sides.each_ref().map(start);
+        let heads = [0, 1].map(|side| self.sides[side].normalize_head(&per_side[side].head));
         assert_eq!(heads[0], heads[1], "wait for {key}?{query}");
         Waiters {
             key,
             query,
             is_stream,
             writes_before,
-            both,
+            per_side,
         }
     }
 
@@ -147,9 +147,9 @@ impl Comparison {
         let last = self.sides[0].writes();
         let [mut etcd, reeve] = [0, 1].map(|side| {
             let mut events = Vec::new();
-            while let Some(mut event) = waiters.both[side].next() {
+            while let Some(mut event) = waiters.per_side[side].next() {
                 self.sides[side].normalize(&mut event);
-                let is_last = waiters.is_stream && write_of(&event) == last;
+                let is_last = waiters.is_stream && write_number(&event) == last;
                 events.push(event);
                 if is_last {
                     break;
@@ -160,7 +160,7 @@ impl Comparison {
         // etcd sends the deletion of the watched node twice on a stream.
         etcd.dedup();
         if etcd != reeve && is_unrelated_past_deletion(&etcd[0], &waiters) {
-            assert!(write_of(&reeve[0]) > write_of(&etcd[0]));
+            assert!(write_number(&reeve[0]) > write_number(&etcd[0]));
             return self.count("unrelated past deletion".to_owned());
         }
         let (key, query) = (&waiters.key, &waiters.query);
@@ -176,7 +176,7 @@ impl Comparison {
     }
 }
 
-fn write_of(event: &Value) -> usize {
+fn write_number(event: &Value) -> usize {
     let index = event["node"]["modifiedIndex"].as_str().unwrap();
     index.trim_matches(['{', '}']).parse().unwrap()
 }
@@ -189,7 +189,7 @@ fn is_unrelated_past_deletion(event: &Value, waiters: &Waiters) -> bool {
     let key = waiters.key.replace("%C3%A9%20%25", "é %");
     event["action"] == "delete"
         && event["node"]["dir"] == true
-        && write_of(event) <= waiters.writes_before
+        && write_number(event) <= waiters.writes_before
         && key.starts_with(deleted)
         && key != deleted
 }

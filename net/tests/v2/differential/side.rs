@@ -78,7 +78,7 @@ impl Side {
     }
 
     pub fn normalize_head(&self, response: &HttpResponse) -> Value {
-        let present = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
+        let required_headers = ["x-etcd-cluster-id", "x-raft-index", "x-raft-term"];
         json!([
             response.status,
             response.header("content-type"),
@@ -86,7 +86,7 @@ impl Side {
             response
                 .header("x-etcd-index")
                 .map(|text| self.number_writes(text)),
-            present.map(|name| response.header(name).is_some()),
+            required_headers.map(|name| response.header(name).is_some()),
         ])
     }
 

@@ -26,7 +26,7 @@ use requests::{AdminRequest, CALLERS, LEASES, Requests};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Fields whose values legitimately differ between servers.
-const VARYING: &[&str] = &[
+const VARYING_FIELDS: &[&str] = &[
     "dbSize",
     "dbSizeInUse",
     "TTL",
@@ -39,7 +39,7 @@ const VARYING: &[&str] = &[
 ];
 
 /// Errors that a long run must produce.
-const ERRORS: &[&str] = &[
+const EXPECTED_ERRORS: &[&str] = &[
     "Peer URLs already exists",
     "authentication failed, invalid user ID or password",
     "authentication is not enabled",
@@ -107,15 +107,15 @@ impl Side {
             side.anonymous_clients
                 .push(Client::connect(&server.endpoint()).await);
         }
-        let nothing = json!({});
+        let empty_request = json!({});
         for member in 0..side.anonymous_clients.len() {
             side.servers.select(member);
-            let status = side.send(maintenance_methods::STATUS, &nothing, 0, false);
+            let status = side.send(maintenance_methods::STATUS, &empty_request, 0, false);
             let header = status.await.expect("status failed")["header"].clone();
             let id = |field: &str| header[field].as_str().expect("not a string").to_owned();
-            let own = (id("member_id"), format!("@MEMBER-{member}"));
+            let member_entry = (id("member_id"), format!("@MEMBER-{member}"));
             let cluster = (id("cluster_id"), "@CLUSTER".to_owned());
-            side.names.extend([own, cluster]);
+            side.names.extend([member_entry, cluster]);
         }
         for lease in LEASES {
             let grant = json!({"ID": lease, "TTL": "100000"});
@@ -160,7 +160,7 @@ impl Side {
     ) -> Result<Value, ErrorStatus> {
         self.servers.select(member);
         let mut request = step.request.clone();
-        self.fill_in(&mut request);
+        self.expand_placeholders(&mut request);
         let mut response = self.send(step.path, &request, step.caller, as_json).await;
         match &mut response {
             Ok(result) => {
@@ -196,14 +196,16 @@ impl Side {
         }
     }
 
-    fn fill_in(&self, request: &mut Value) {
+    fn expand_placeholders(&self, request: &mut Value) {
         match request {
             Value::String(text) if text.starts_with('@') => {
                 let mut names = self.names.iter();
                 let found = names.find(|(_, name)| name == text);
                 *text = found.expect("unknown name").0.clone();
             }
-            Value::Object(fields) => fields.values_mut().for_each(|item| self.fill_in(item)),
+            Value::Object(fields) => fields
+                .values_mut()
+                .for_each(|item| self.expand_placeholders(item)),
             _ => {}
         }
     }
@@ -211,9 +213,11 @@ impl Side {
     fn mask(&self, result: &mut Value) {
         match result {
             Value::String(text) => {
-                for (own, name) in &self.names {
-                    if text == own || (own.starts_with(':') && text.ends_with(own.as_str())) {
-                        *text = text.replace(own.as_str(), name);
+                for (original, name) in &self.names {
+                    if text == original
+                        || (original.starts_with(':') && text.ends_with(original.as_str()))
+                    {
+                        *text = text.replace(original.as_str(), name);
                     }
                 }
                 // Go's protobuf library puts one or two spaces between fields, depending on the build.
@@ -222,7 +226,7 @@ impl Side {
             Value::Array(items) => items.iter_mut().for_each(|item| self.mask(item)),
             Value::Object(fields) => {
                 for (name, value) in fields.iter_mut() {
-                    if VARYING.contains(&name.as_str()) {
+                    if VARYING_FIELDS.contains(&name.as_str()) {
                         *value = json!("varies");
                     }
                     self.mask(value);
@@ -252,13 +256,13 @@ pub fn test(setup: &Setup) {
 async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64) {
     let mut pair = ClusterPair {
         etcd: Side::new(setup, oracle.etcd()).await,
-        own: Side::new(setup, under_test()).await,
+        reeve: Side::new(setup, under_test()).await,
         random: Random::new(random.next()),
         tally: Tally::new("differential::administration"),
     };
     pair.etcd.servers.settle();
-    pair.own.servers.settle();
-    let members = pair.own.anonymous_clients.len();
+    pair.reeve.servers.settle();
+    let members = pair.reeve.anonymous_clients.len();
     let mut requests = Requests::new(random.next(), members);
     for _ in 0..count {
         let step = requests.next();
@@ -274,12 +278,12 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, count: u64
     for step in requests.downgrade() {
         let _response = pair.count(&step, false).await;
     }
-    let more = if members == 1 {
+    let extra_errors = if members == 1 {
         SINGLE_MEMBER_ERRORS
     } else {
         &[]
     };
-    pair.tally.finish(&[ERRORS, more].concat());
+    pair.tally.finish(&[EXPECTED_ERRORS, extra_errors].concat());
 }
 
 fn is_error(result: &Result<Value, ErrorStatus>, message: &str) -> bool {
@@ -289,7 +293,7 @@ fn is_error(result: &Result<Value, ErrorStatus>, message: &str) -> bool {
 /// The two clusters being compared.
 struct ClusterPair {
     etcd: Side,
-    own: Side,
+    reeve: Side,
     /// Chooses the member for each request.
     random: Random,
     tally: Tally,
@@ -305,9 +309,9 @@ impl ClusterPair {
     }
 
     async fn send(&mut self, step: &AdminRequest, as_json: bool) -> Result<Value, ErrorStatus> {
-        let member = self.random.below(self.own.anonymous_clients.len() as u64) as usize;
+        let member = self.random.below(self.reeve.anonymous_clients.len() as u64) as usize;
         let mut expected = self.etcd.response(member, step, as_json).await;
-        let actual = self.own.response(member, step, as_json).await;
+        let actual = self.reeve.response(member, step, as_json).await;
         assert_not_timed_out([&expected, &actual]);
         if step.request["action"] == "ENABLE"
             && is_error(&expected, "invalid downgrade target version")
@@ -322,7 +326,7 @@ impl ClusterPair {
             step.path,
             step.request,
             CALLERS[step.caller],
-            self.own.servers.printed(),
+            self.reeve.servers.printed(),
         );
         expected
     }

@@ -29,7 +29,7 @@ const PASSWORDS: [&str; 2] = ["first", "second"];
 const KEYS: [&str; 5] = ["a/01", "a/03", "b/01", "c", ""];
 /// The ranges of permissions. No two start at the same key, because Reeve intentionally differs from etcd in that case
 /// (docs/compatibility.md).
-const INTERVALS: [(&str, &str); 7] = [
+const PERMISSION_RANGES: [(&str, &str); 7] = [
     ("a", "b"),
     ("a/", "a0"),
     ("a/03", ""),
@@ -60,7 +60,7 @@ pub(super) struct Requests {
     /// Whether the newest learner is still a member under the URL with which it was added.
     newest_has_first_url: bool,
     /// The lease that holds each lock or leads each election.
-    held: BTreeMap<String, String>,
+    holders: BTreeMap<String, String>,
     leaders: BTreeMap<String, Value>,
     /// Whether root has to log in again.
     root_token_is_invalid: bool,
@@ -79,7 +79,7 @@ impl Requests {
             alarms: Vec::new(),
             learners: 0,
             newest_has_first_url: false,
-            held: BTreeMap::new(),
+            holders: BTreeMap::new(),
             leaders: BTreeMap::new(),
             root_token_is_invalid: false,
         }
@@ -136,7 +136,7 @@ impl Requests {
 
     fn auth_request(&mut self) -> (&'static str, Value) {
         let (user, role) = (self.text(&USERS), self.text(&ROLES));
-        let (key, range_end) = *self.random.pick(&INTERVALS);
+        let (key, range_end) = *self.random.pick(&PERMISSION_RANGES);
         match self.random.below(22) {
             0 => (auth::AUTH_ENABLE, json!({})),
             1 => (auth::AUTH_DISABLE, json!({})),
@@ -187,8 +187,8 @@ impl Requests {
     }
 
     fn log_in(&mut self, name: &str) -> Value {
-        let known = self.passwords.get(name).cloned();
-        let password = known.filter(|_| self.random.chance(80));
+        let known_password = self.passwords.get(name).cloned();
+        let password = known_password.filter(|_| self.random.chance(80));
         json!({"name": name, "password": password.unwrap_or_else(|| "wrong".to_owned())})
     }
 
@@ -218,8 +218,10 @@ impl Requests {
                     0 => ("nonsense".to_owned(), false),
                     // A member ID is derived from its URLs and the current second, so the result of reusing the URL of a
                     // removed or updated member would depend on the clock.
-                    1 if self.newest_has_first_url => (address(self.learners - 1), true),
-                    _ => (address(self.learners), true),
+                    1 if self.newest_has_first_url => {
+                        (unreachable_peer_url(self.learners - 1), true)
+                    }
+                    _ => (unreachable_peer_url(self.learners), true),
                 };
                 let request = json!({"peerURLs": [url], "isLearner": is_learner});
                 (cluster::MEMBER_ADD, request)
@@ -231,7 +233,7 @@ impl Requests {
             }
             2 if member_id != "@MEMBER-0" => (
                 cluster::MEMBER_UPDATE,
-                json!({"ID": member_id, "peerURLs": [address(self.learners)]}),
+                json!({"ID": member_id, "peerURLs": [unreachable_peer_url(self.learners)]}),
             ),
             1..4 => (cluster::MEMBER_PROMOTE, json!({"ID": member_id})),
             _ => (
@@ -270,7 +272,7 @@ impl Requests {
     fn concurrency_request(&mut self) -> (&'static str, Value) {
         let number = self.random.below(2);
         let (lock, election_name) = (format!("b/lock{number}"), format!("a/office{number}"));
-        let mut holder = |name: &String| match self.held.get(name) {
+        let mut holder = |name: &String| match self.holders.get(name) {
             Some(lease) => lease.clone(),
             None => (*self.random.pick(&LEASES)).to_owned(),
         };
@@ -352,7 +354,7 @@ impl Requests {
             }
             maintenance::ALARM if request["action"] != "GET" => {
                 let alarms = result["alarms"].as_array().cloned().unwrap_or_default();
-                self.alarms.retain(|known| !alarms.contains(known));
+                self.alarms.retain(|alarm| !alarms.contains(alarm));
                 if request["action"] == "ACTIVATE" {
                     self.alarms.extend(alarms);
                 }
@@ -362,7 +364,7 @@ impl Requests {
                     .decode(text(&request["name"]))
                     .expect("invalid base64");
                 let name = String::from_utf8(name).expect("invalid UTF-8");
-                self.held.insert(name.clone(), text(&request["lease"]));
+                self.holders.insert(name.clone(), text(&request["lease"]));
                 self.leaders.insert(name, result["leader"].clone());
             }
             lock::UNLOCK => {
@@ -370,12 +372,13 @@ impl Requests {
                     .decode(text(&request["key"]))
                     .expect("invalid base64");
                 let key = String::from_utf8(key).expect("invalid UTF-8");
-                self.held.retain(|name, _| !key.starts_with(name.as_str()));
+                self.holders
+                    .retain(|name, _| !key.starts_with(name.as_str()));
             }
             election::RESIGN => {
                 let name = STANDARD.decode(text(&request["leader"]["name"]));
                 let name = String::from_utf8(name.expect("invalid base64")).expect("invalid UTF-8");
-                self.held.remove(&name);
+                self.holders.remove(&name);
             }
             _ => {}
         }
@@ -397,6 +400,6 @@ impl Requests {
 }
 
 /// A peer URL on which nothing listens.
-fn address(number: u64) -> String {
+fn unreachable_peer_url(number: u64) -> String {
     format!("http://127.1.{}.{}:1", number / 250 % 250, 1 + number % 250)
 }

@@ -67,9 +67,9 @@ async fn ranges(client: &mut Client) -> Outcome {
     let prefix = || GetOptions::new().with_prefix();
     let all = client.get("rust/r/", Some(prefix())).await?;
     assert_eq!((all.count(), all.kvs().len(), all.more()), (50, 50, false));
-    let some = client.get("rust/r/", Some(prefix().with_limit(10))).await?;
+    let first_ten = client.get("rust/r/", Some(prefix().with_limit(10))).await?;
     assert_eq!(
-        (some.count(), some.kvs().len(), some.more()),
+        (first_ten.count(), first_ten.kvs().len(), first_ten.more()),
         (50, 10, true)
     );
     let sorted = prefix()
@@ -96,22 +96,22 @@ async fn transactions(client: &mut Client) -> Outcome {
             .and_then([TxnOp::put("rust/t", new, None), TxnOp::get("rust/t", None)])
             .or_else([TxnOp::get("rust/t", None)])
     };
-    let done = client.txn(swap("1", "2")).await?;
-    assert!(done.succeeded());
-    let not_done = client.txn(swap("1", "3")).await?;
-    assert!(!not_done.succeeded());
-    for response in [done, not_done] {
+    let swapped = client.txn(swap("1", "2")).await?;
+    assert!(swapped.succeeded());
+    let not_swapped = client.txn(swap("1", "3")).await?;
+    assert!(!not_swapped.succeeded());
+    for response in [swapped, not_swapped] {
         match response.op_responses().last() {
             Some(TxnOpResponse::Get(get)) => assert_eq!(get.kvs()[0].value(), b"2"),
             other => panic!("expected a get response, got {other:?}"),
         }
     }
-    let twice = Txn::new().and_then([
+    let duplicate_puts = Txn::new().and_then([
         TxnOp::put("rust/t", "4", None),
         TxnOp::put("rust/t", "5", None),
     ]);
     let refused = client
-        .txn(twice)
+        .txn(duplicate_puts)
         .await
         .expect_err("a duplicate put must fail");
     assert!(
@@ -164,16 +164,16 @@ async fn leases(client: &mut Client) -> Outcome {
     assert_eq!((lease.id(), lease.ttl()), (4242, 600));
     let options = PutOptions::new().with_lease(lease.id());
     client.put("rust/l", "1", Some(options)).await?;
-    let (mut keeper, mut kept) = client.lease_keep_alive(lease.id()).await?;
+    let (mut keeper, mut renewals) = client.lease_keep_alive(lease.id()).await?;
     keeper.keep_alive().await?;
-    let response = timeout(WATCH_TIMEOUT, kept.message())
+    let response = timeout(WATCH_TIMEOUT, renewals.message())
         .await??
         .ok_or("no keepalive response")?;
     assert_eq!(response.ttl(), 600);
     let options = LeaseTimeToLiveOptions::new().with_keys();
-    let left = client.lease_time_to_live(lease.id(), Some(options)).await?;
+    let lease_info = client.lease_time_to_live(lease.id(), Some(options)).await?;
     assert_eq!(
-        (left.granted_ttl(), left.keys()),
+        (lease_info.granted_ttl(), lease_info.keys()),
         (600, &[b"rust/l".to_vec()][..])
     );
     let leases = client.leases().await?;
@@ -186,16 +186,16 @@ async fn leases(client: &mut Client) -> Outcome {
 
 /// A lock built from plain keys: the first client to create the key holds it, and the next waits for its deletion.
 async fn lock(client: &mut Client) -> Outcome {
-    let take = |owner: &str| {
+    let acquire = |owner: &str| {
         Txn::new()
             .when([Compare::create_revision("rust/lock", CompareOp::Equal, 0)])
             .and_then([TxnOp::put("rust/lock", owner, None)])
             .or_else([TxnOp::get("rust/lock", None)])
     };
-    assert!(client.txn(take("first")).await?.succeeded());
-    let held = client.txn(take("second")).await?;
-    assert!(!held.succeeded());
-    let revision = held.header().ok_or("no header")?.revision();
+    assert!(client.txn(acquire("first")).await?.succeeded());
+    let second_attempt = client.txn(acquire("second")).await?;
+    assert!(!second_attempt.succeeded());
+    let revision = second_attempt.header().ok_or("no header")?.revision();
     let options = WatchOptions::new().with_start_revision(revision + 1);
     let mut stream = client.watch("rust/lock", Some(options)).await?;
     client.delete("rust/lock", None).await?;
@@ -208,7 +208,7 @@ async fn lock(client: &mut Client) -> Outcome {
         }
     };
     assert_eq!(event, EventType::Delete);
-    assert!(client.txn(take("second")).await?.succeeded());
+    assert!(client.txn(acquire("second")).await?.succeeded());
     assert_eq!(
         client.get("rust/lock", None).await?.kvs()[0].value(),
         b"second"
