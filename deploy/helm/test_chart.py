@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import uuid
 from pathlib import Path
 
 import yaml
@@ -22,6 +23,7 @@ HERE = Path(__file__).resolve().parent
 DOMAIN = "db-headless.infra.svc.cluster.local"
 PASSWORD = "it's a $ecret: `true`"
 PODS = 4
+POD_DELETION_DELAY_SECONDS = 15
 TIMEOUT_SECONDS = 120
 VALUES = (
     "image.repository=example.org/reeve,tls.enabled=true,tls.issuerRef.name=ca,auth.existingSecret=root,"
@@ -49,7 +51,7 @@ def wait_until(what, condition):
 
 class Cluster:
     def __init__(self, root, binaries):
-        self.root, self.pods = root, {}
+        self.root, self.pods, self.uids = root, {}, {}
         self.path = f"{binaries}:{HERE.parent}/image:{os.environ['PATH']}"
         self.objects = render(3, upgrade=False)
         self.make_network()
@@ -84,15 +86,16 @@ class Cluster:
             cwd=self.root / "tls",
         )
 
-    def container(self, template, pod=""):
+    def container(self, template, pod="", uid=""):
         """The command and environment of a pod's container, with its volumes below the root."""
         container = template["spec"]["containers"][0]
         env = {"PATH": self.path}
         if "envFrom" in container:
             env |= self.objects["ConfigMap"]["data"]
+        fields = {"metadata.name": pod, "metadata.uid": uid}
         for variable in container["env"]:
-            source = variable.get("valueFrom", {})
-            env[variable["name"]] = variable.get("value", pod if "fieldRef" in source else PASSWORD)
+            field = variable.get("valueFrom", {}).get("fieldRef")
+            env[variable["name"]] = variable.get("value", fields[field["fieldPath"]] if field else PASSWORD)
         command = [re.sub(r"\$\$", "$", word) for word in container["command"]]
         for mount in container["volumeMounts"]:
             volume = self.root / (pod if mount["name"] == "data" else mount["name"])
@@ -102,7 +105,8 @@ class Cluster:
         return command, env
 
     def start(self, pod):
-        command, env = self.container(self.objects["StatefulSet"]["spec"]["template"], f"db-{pod}")
+        uid = self.uids.setdefault(pod, str(uuid.uuid4()))
+        command, env = self.container(self.objects["StatefulSet"]["spec"]["template"], f"db-{pod}", uid)
         with (self.root / f"db-{pod}.log").open("a") as log:
             self.pods[pod] = subprocess.Popen(
                 ["ip", "netns", "exec", f"pod{pod}", *command],
@@ -128,11 +132,14 @@ class Cluster:
         result = subprocess.run(command, env=env, check=False, capture_output=True, text=True)
         return result.stdout if result.returncode == 0 else None
 
-    def voters(self):
-        """Member IDs by name. Meanwhile pods that have exited are restarted, as by the kubelet."""
+    def restart_exited(self):
         for pod in [pod for pod, process in self.pods.items() if process.poll() is not None]:
             self.kill(pod)
             self.start(pod)
+
+    def voters(self):
+        """Member IDs by name. Meanwhile pods that have exited are restarted, as by the kubelet."""
+        self.restart_exited()
         rows = [line.split(", ") for line in (self.ctl("member list") or "").splitlines()]
         return {row[2]: row[0] for row in rows} if all(r[4] and r[5] == "false" for r in rows) else {}
 
@@ -140,9 +147,15 @@ class Cluster:
         self.objects = render(replicas, upgrade=True)
         command, env = self.container(self.objects["Job"]["spec"]["template"])
         subprocess.run(command, env=env, check=True, timeout=TIMEOUT_SECONDS)
+        if replicas < len(self.pods):
+            # The kubelet restarts the containers of removed members until their pods are deleted.
+            for _ in range(POD_DELETION_DELAY_SECONDS):
+                self.restart_exited()
+                time.sleep(1)
         for pod in range(PODS):
             if pod >= replicas and pod in self.pods:
                 self.kill(pod)
+                del self.uids[pod]
             elif pod < replicas and pod not in self.pods:
                 self.start(pod)
         wait_until(f"the cluster has {replicas} voters", lambda: len(self.voters()) == replicas)

@@ -1,6 +1,13 @@
 #!/bin/sh
 # Starts one pod of the StatefulSet: as a founder, as the member that it was, or as a new member in its own place.
 set -eu
+# As process 1, the shell would otherwise ignore SIGTERM.
+trap 'exit 143' TERM
+
+# Longer than the deadline of the scale-down hook.
+REJOIN_DELAY_SECONDS=300
+# The UID of the pod that last started a member on this volume.
+last_pod_file=$ETCD_DATA_DIR.pod-uid
 
 peer_url() { echo "$SCHEME://$1.$DOMAIN:2380"; }
 log() { echo "member.sh: $*" >&2; }
@@ -30,6 +37,8 @@ promote_when_caught_up() {
 }
 
 start() { # cluster state, initial cluster
+    # The member must also start on a full volume.
+    echo "$POD_UID" >"$last_pod_file" || true
     [ -z "$others" ] || promote_when_caught_up &
     export ETCD_NAME="$POD_NAME" ETCD_INITIAL_CLUSTER_STATE="$1" ETCD_INITIAL_CLUSTER="$2"
     export ETCD_INITIAL_ADVERTISE_PEER_URLS="$self" ETCD_ADVERTISE_CLIENT_URLS="$SCHEME://$POD_NAME.$DOMAIN:2379"
@@ -46,6 +55,12 @@ if [ -e "$ETCD_DATA_DIR/member/reeve.pages" ] || [ -e "$ETCD_DATA_DIR/member/sna
     # Only a quorum can confirm that this member was removed.
     if ! members=$(ctl member list 2>/dev/null) || [ -n "$(own_field 1)" ]; then
         start existing "$founders"
+    fi
+    if grep -qsxF "$POD_UID" "$last_pod_file"; then
+        # In a scale-down, the kubelet restarts this container before the pod is deleted. Rejoining would leave a member without a pod.
+        log "this member was removed; waiting $REJOIN_DELAY_SECONDS s before rejoining (delete the pod to rejoin now)"
+        sleep "$REJOIN_DELAY_SECONDS" &
+        wait
     fi
     log "this volume belongs to a removed member; moving its data to member.removed"
     rm -rf "$ETCD_DATA_DIR/member.removed"

@@ -49,6 +49,7 @@ spec:
           env:
             {{- include "reeve.clientEnv" . | nindent 12 }}
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
             - { name: SCHEME, value: {{ $scheme }} }
             - { name: ETCD_DATA_DIR, value: /var/lib/reeve/data }
             - { name: ETCD_INITIAL_CLUSTER_TOKEN, value: {{ include "reeve.domain" . | quote }} }
