@@ -258,7 +258,8 @@ fn mutated_commands() {
     let mut encoder = Encoder::new();
     let (mut accepted, mut refused) = (0_u64, 0_u64);
     let end = Instant::now() + Duration::from_secs(seconds);
-    while Instant::now() < end {
+    // The minimum keeps the coverage check independent of the machine's speed.
+    while Instant::now() < end || accepted + refused < 50_000 {
         let mut bytes = corpus[random.below(corpus.len())].clone();
         for _ in 0..1 + random.below(6) {
             let other = &corpus[random.below(corpus.len())];

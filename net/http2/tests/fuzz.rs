@@ -302,7 +302,8 @@ fn arbitrary_bytes() {
     let first = env_number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut fully_consumed, mut total) = (0, 0, 0);
     let begin = Instant::now();
-    while begin.elapsed() < seconds {
+    // The minimum keeps the coverage check independent of the machine's speed.
+    while begin.elapsed() < seconds || runs < 100 {
         let seed = first + runs;
         let mut random = Random::new(seed);
         let mut frames = frames(&mut random);

@@ -148,7 +148,8 @@ fn corrupt_header_blocks() {
     let first = env_number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut accepted) = (0, 0);
     let begin = Instant::now();
-    while begin.elapsed() < seconds {
+    // The minimum keeps the coverage check independent of the machine's speed.
+    while begin.elapsed() < seconds || runs < 100 {
         let seed = first + runs;
         let Ok(requests) = std::panic::catch_unwind(|| drive(seed)) else {
             panic!("REEVE_FUZZ_SEED={seed} fails")

@@ -123,7 +123,8 @@ fn fuzz_calls() {
     let first = number("REEVE_FUZZ_SEED", 1);
     let (mut runs, mut served) = (0, 0);
     let begin = Instant::now();
-    while begin.elapsed() < seconds {
+    // The minimum keeps the coverage check independent of the machine's speed.
+    while begin.elapsed() < seconds || runs < 100 {
         let seed = first + runs;
         let Ok(calls) = std::panic::catch_unwind(|| run_random_frames(seed)) else {
             panic!("REEVE_FUZZ_SEED={seed} fails")
