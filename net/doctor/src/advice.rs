@@ -89,7 +89,15 @@ impl Findings {
             .filter(|voter| voter.status.is_ok() || voter.lacks_report)
             .count();
         let needed = all / 2 + 1;
-        if reachable < needed {
+        let has_leader = |voter: &Member| matches!(&voter.status, Ok(status) if status.leader != 0);
+        if reachable < needed && voters().any(has_leader) {
+            // A leader steps down soon after it loses its quorum. Forcing a new cluster next to a working one would split it.
+            let text = format!(
+                "{reachable} of {all} voters are reachable from here, but the cluster has a leader"
+            );
+            let advice = "The other members are probably running. Check that this host can reach their advertised URLs.";
+            self.add(Severity::Problem, text, advice);
+        } else if reachable < needed {
             let text = format!(
                 "{reachable} of {all} voters are reachable: writes need a quorum of {needed}"
             );
@@ -471,6 +479,11 @@ mod tests {
         );
         assert_eq!(found.len(), 2);
         let found = findings_after(|cluster| cluster.members[1..].iter_mut().for_each(lost));
+        assert!(found[0].1.contains("has a leader"), "{found:?}");
+        let found = findings_after(|cluster| {
+            cluster.members[1..].iter_mut().for_each(lost);
+            cluster.members[0].status.as_mut().unwrap().leader = 0;
+        });
         assert!(found[0].1.contains("writes need a quorum"), "{found:?}");
     }
 }
