@@ -40,13 +40,21 @@ enum UploadError {
     Service(#[from] Error),
 }
 
-/// Formats an error as one line, without the control characters that a response may contain.
-fn describe(error: &impl ToString) -> String {
-    let text = error.to_string().replace(char::is_control, " ");
+/// Formats an error and its root cause as one line, without the control characters that a response may contain.
+fn describe(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    // The HTTP client's own message is the same for DNS, TCP and TLS failures.
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    if let Some(cause) = causes.last().map(ToString::to_string)
+        && !text.contains(&cause)
+    {
+        text = format!("{text}: {cause}");
+    }
+    let text = text.replace(char::is_control, " ");
     text.chars().take(MAX_ERROR_CHARS).collect()
 }
 
-fn bucket_error(error: &impl ToString) -> BackupError {
+fn bucket_error(error: &dyn std::error::Error) -> BackupError {
     BackupError::Bucket(describe(error))
 }
 
@@ -141,7 +149,7 @@ impl Bucket {
             return Ok(());
         };
         let mismatch = format!("{key} has {stored} bytes instead of {length}");
-        Err(bucket_error(&match self.remove(name).await {
+        Err(BackupError::Bucket(match self.remove(name).await {
             Ok(()) => mismatch,
             Err(error) => format!("{mismatch}, and could not be deleted: {error}"),
         }))

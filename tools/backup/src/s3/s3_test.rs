@@ -256,6 +256,16 @@ async fn a_web_identity_is_exchanged_over_verified_tls() {
 }
 
 #[tokio::test]
+async fn a_connection_error_names_its_cause() {
+    let (mock, _) = Mock::start_tls();
+    let bucket = open(&mock, &KEYS).await.unwrap();
+    let listing = bucket.names().await.unwrap_err();
+    for error in [listing, upload(&bucket, 100).await.unwrap_err()] {
+        assert!(error.to_string().contains("certificate"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn invalid_settings_are_refused_before_any_request() {
     let mock = Mock::start();
     for variable in [
