@@ -103,8 +103,8 @@ pub struct Recovered {
     pub configuration: ConfigurationState,
     /// The log begins right after this point (the snapshot or compaction point).
     pub start: LogPoint,
-    /// The terms of the entries between `start` and `entries`, which are not loaded: the first point of each range of entries with
-    /// the same term, in ascending order. Empty if `entries` begin right after `start`.
+    /// The entries between `start` and `entries` are not loaded. For each term among them, this holds the index and term of the
+    /// first such entry, in ascending order. Empty if `entries` begin right after `start`.
     pub terms: Vec<LogPoint>,
     /// The tail of the log, in order and without gaps. It may begin after `start.index + 1` if `terms` covers the gap; those
     /// entries are read back when needed.
@@ -143,7 +143,7 @@ impl Recovered {
                 return invalid("entries do not begin after the start of the log");
             }
         } else if self.entries.is_empty() {
-            return invalid("term runs without entries");
+            return invalid("`terms` is not empty, but `entries` is empty");
         }
         if (self.start.index == 0) != (self.start.term == 0) {
             return invalid(

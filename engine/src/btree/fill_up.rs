@@ -82,15 +82,17 @@ impl Editor<'_> {
     /// How many of the first records of `right` fit into `left`. At least one always stays in `right`.
     fn fitting_records(&self, left: &Node<'_>, right: &Node<'_>) -> usize {
         let first = left.moved_cell(0).key();
-        let inner = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
-        let mut whole = left.whole_bytes();
+        let boundary_cells = [left.moved_cell(left.count() - 1), right.moved_cell(0)];
+        let mut uncompressed_bytes = left.whole_bytes();
         let fits = |at: &usize| {
             let cell = right.moved_cell(*at);
-            whole += cell.size_with_prefix(0);
+            uncompressed_bytes += cell.size_with_prefix(0);
             let key_prefix = self.key_prefix_for(first, cell.key());
             // In a corrupt file the two leaves may be out of order.
-            inner.iter().all(|cell| key_prefix.is_prefix_of(cell.key()))
-                && key_prefix.leaf_bytes(left.count() + at + 1, whole) <= CAPACITY
+            boundary_cells
+                .iter()
+                .all(|cell| key_prefix.is_prefix_of(cell.key()))
+                && key_prefix.leaf_bytes(left.count() + at + 1, uncompressed_bytes) <= CAPACITY
         };
         (0..right.count() - 1).take_while(fits).count()
     }

@@ -110,7 +110,7 @@ impl Count {
             if let Step::Done(_) = step {
                 return Ok(Some(Step::Done(*found)));
             }
-            if !budget.take_all(1024) {
+            if !budget.take_up_to(1024) {
                 return Ok(Some(Step::Yield));
             }
         }

@@ -114,8 +114,8 @@ impl Pins {
         self.version
     }
 
-    /// Records a finished write-out and returns its number. A partial write-out gets the same number as the next full one, because
-    /// the full one stores the checksums of the partial one's pages in their parents.
+    /// Records a finished write-out and returns its number. An early write-back writes only some dirty pages. The next full
+    /// write-out stores their checksums in the parent pages, so both get the same number.
     pub(crate) fn finish_write_out(&mut self, covers_all_dirty: bool) -> u64 {
         let number = self.write_outs + 1;
         self.write_outs += u64::from(covers_all_dirty);
@@ -128,10 +128,10 @@ impl Pins {
         self.write_outs
     }
 
-    /// Whether the published root or a pinned root may refer to pages of write-out `index` without holding their checksums. For
-    /// each root, that is possible for three write-outs: the last one that had finished when the root was published, the one that
-    /// was running then, and the next.
-    pub(crate) fn wants_write_out(&self, index: u64) -> bool {
+    /// Whether the page checksums of write-out `index` must stay in memory. They are needed while the published root or a pinned
+    /// root may refer to those pages without storing their checksums. For each root, that is possible for three write-outs: the
+    /// last one that had finished when the root was published, the one that was running then, and the next.
+    pub(crate) fn needs_checksums_of(&self, index: u64) -> bool {
         let in_window = |from: u64| (from..=from + 2).contains(&index);
         let readers = || self.pins.values().filter(|pin| !pin.is_job);
         in_window(self.published_write_outs) || readers().any(|pin| in_window(pin.write_outs))

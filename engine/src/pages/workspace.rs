@@ -524,7 +524,7 @@ impl Workspace {
     pub(super) fn record_written_pages(&mut self, written: WrittenPages, covers_all_dirty: bool) {
         let mut pins = lock(&self.pins);
         let index = pins.finish_write_out(covers_all_dirty);
-        let wanted = |index| pins.wants_write_out(index);
+        let wanted = |index| pins.needs_checksums_of(index);
         lock(&self.space.written).add(index, written, covers_all_dirty, wanted);
     }
 

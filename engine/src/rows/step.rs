@@ -69,7 +69,7 @@ impl Budget {
     }
 
     /// Spends `units` units, or all that are left if there are fewer. Returns false if none is left afterwards.
-    pub(crate) fn take_all(&mut self, units: u32) -> bool {
+    pub(crate) fn take_up_to(&mut self, units: u32) -> bool {
         if self.left != u32::MAX {
             self.left = self.left.saturating_sub(units);
         }
@@ -80,7 +80,7 @@ impl Budget {
     #[inline]
     pub(crate) fn take_bytes(&mut self, bytes: u64) {
         let units = bytes / Self::BYTES_PER_UNIT as u64;
-        self.take_all(u32::try_from(units).unwrap_or(u32::MAX));
+        self.take_up_to(u32::try_from(units).unwrap_or(u32::MAX));
     }
 
     /// The units that are left.

@@ -249,7 +249,7 @@ impl Log {
     }
 }
 
-/// Copies a snapshot point so that it does not keep its group's buffer alive.
+/// Copies a snapshot point so that it does not keep the buffer of a whole group commit alive.
 fn deep_copy(point: &SnapshotPoint) -> SnapshotPoint {
     SnapshotPoint {
         data: Bytes::copy_from_slice(&point.data),

@@ -60,7 +60,7 @@ pub fn set_synchronous_debug(enabled: bool) {
     SYNCHRONOUS_DEBUG.store(enabled, Ordering::Relaxed);
 }
 
-/// Configures logging for the process and starts the writer thread. Later calls have no effect. Until then, lines at
+/// Configures logging for the process and starts the writer thread. Later calls have no effect. Before the first call, lines at
 /// [`Level::Info`] and above are written synchronously to stderr.
 pub fn init(options: Options) -> std::io::Result<()> {
     if LOGGER.get().is_some() {

@@ -164,10 +164,10 @@ fn redacted_arguments(arguments: impl Iterator<Item = String>) -> Vec<String> {
     let mut is_user = false;
     let displayed = arguments.map(|word| {
         let joined = word.strip_prefix("--user=").map(hide);
-        let after = std::mem::replace(&mut is_user, word == "--user");
+        let follows_user_flag = std::mem::replace(&mut is_user, word == "--user");
         match joined {
             Some(user) => format!("--user={user}"),
-            None if after => hide(&word),
+            None if follows_user_flag => hide(&word),
             None => word,
         }
     });
@@ -284,7 +284,7 @@ impl Progress {
             _ => 0.0,
         };
         let ThreadUsage { busy, waiting } = self.busiest;
-        let was_the_limit = if busy > SATURATED_CPU_SHARE {
+        let bottleneck_warning = if busy > SATURATED_CPU_SHARE {
             Some(format!(
                 "the load generator was the bottleneck: one of its threads was on a CPU {:.0} % \
                  of the time; increase --threads or add a client machine",
@@ -304,7 +304,7 @@ impl Progress {
             cpu_us_per_request: per_request(cpu_seconds, completed),
             busiest: busy,
             waiting,
-            was_the_limit,
+            was_the_limit: bottleneck_warning,
         }
     }
 }
@@ -314,7 +314,7 @@ struct WorkerPool {
     handles: Vec<JoinHandle<()>>,
     starts: Vec<Sender<Schedule>>,
     reports: Receiver<Report>,
-    followers: usize,
+    watcher_threads: usize,
     writers_done: Arc<AtomicBool>,
 }
 
@@ -328,12 +328,12 @@ impl WorkerPool {
             handles: Vec::new(),
             starts: Vec::new(),
             reports,
-            followers: 0,
+            watcher_threads: 0,
             writers_done,
         };
         let deadline = now() + nanos(servers.target.dial_timeout + SETUP_TIMEOUT);
-        let followers = plan.groups.iter().filter(|group| group.follower);
-        pool.followers = followers.map(|group| group.threads).sum();
+        let watcher_groups = plan.groups.iter().filter(|group| group.follower);
+        pool.watcher_threads = watcher_groups.map(|group| group.threads).sum();
         for group in &plan.groups {
             let mut first = 0;
             for index in 0..group.threads {
@@ -390,7 +390,7 @@ impl WorkerPool {
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             let at = now();
-            let writers_done = finished >= workers - self.followers;
+            let writers_done = finished >= workers - self.watcher_threads;
             if progress.own_cpu_before.is_none() && at >= schedule.measure {
                 progress.own_cpu_before = Some(own_cpu_seconds());
                 progress.servers.sample();

@@ -166,7 +166,7 @@ pub(crate) enum TreeName {
     Members,
     /// Store metadata.
     Meta,
-    /// Superseded revisions that compaction can remove.
+    /// Compacted revisions whose space has not been reclaimed.
     Dead,
     /// Key metadata (revisions, version, lease), moved out of `keys` once a store has 262,144 keys.
     Facts,

@@ -262,7 +262,7 @@ impl SupersededScan {
         let bytes = first().map(|(_, obsolete)| obsolete.bytes).sum();
         dead.add(first().map(|(revision, _)| *revision), bytes);
         dead.save(store)?;
-        budget.take_all((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
+        budget.take_up_to((dead.count() / DEAD_ROWS_PER_UNIT) as u32);
         while let Some(entry) = self.obsolete.first_entry()
             && is_in_same_list(*entry.key())
         {

@@ -23,8 +23,8 @@ pub(crate) struct VersionProposals {
 /// format that all members support. A member that has never started is assumed to run the oldest release.
 fn format_to_propose(table: &MemberTable, own_format: u64) -> Option<u64> {
     let formats = table.members.values().map(|member| member.format);
-    let all = formats.min().unwrap_or(FIRST_FORMAT);
-    let wanted = all.max(FIRST_FORMAT).min(own_format);
+    let common_format = formats.min().unwrap_or(FIRST_FORMAT);
+    let wanted = common_format.max(FIRST_FORMAT).min(own_format);
     let agreed = table.version.as_ref().map_or(0, |version| version.format);
     (wanted > agreed).then_some(wanted)
 }

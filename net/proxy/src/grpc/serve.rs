@@ -103,7 +103,7 @@ impl Server {
             let _ = stream.set_nodelay(true);
             let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(30));
             let _ = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
-            let (server, tls, is_open) = (self.clone(), tls.clone(), open.subscribe());
+            let (server, tls, connection_guard) = (self.clone(), tls.clone(), open.subscribe());
             tokio::spawn(async move {
                 match tls {
                     // Close connections that never send anything.
@@ -120,7 +120,7 @@ impl Server {
                         None => {}
                     },
                 }
-                drop(is_open);
+                drop(connection_guard);
             });
         }
         drop(listener);

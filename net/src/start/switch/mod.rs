@@ -58,7 +58,7 @@ enum SwitchError {
     )]
     NotMember(u64),
     #[error(
-        "member {0:x} has already run Reeve in the cluster that is serving, and this directory is older than that. To restore a \
+        "member {0:x} has already joined the running Reeve cluster, and this directory dates from before it joined. To restore a \
          snapshot, stop all members first. To replace this member, move its data directory away and run `reeve rebuild`"
     )]
     AlreadyJoined(u64),

@@ -134,8 +134,8 @@ fn normalize_order(request: &RangeRequest, response: &mut RangeResponse) {
         Ok(SortTarget::Key) | Err(_) => return,
         Ok(target) => target,
     };
-    let sorted = response.count.max(response.kvs.len() as i64) as usize;
-    if sorted <= STABLE_SORT_MAX_LEN {
+    let sorted_count = response.count.max(response.kvs.len() as i64) as usize;
+    if sorted_count <= STABLE_SORT_MAX_LEN {
         return;
     }
     let by_value = target == SortTarget::Value;

@@ -114,11 +114,11 @@ fn assert_member_connects_during_flood(test: &str, payloads: &'static [&'static 
     let ports = [0, 1].map(|member: usize| cluster.members[member].peer_port());
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
-    let (complete, all_logged) = mpsc::channel();
+    let (complete, all_connected) = mpsc::channel();
     let flood = std::thread::spawn(move || {
         let mut flood = VecDeque::new();
         let mut number = 0;
-        // If the test panics, it drops its reference without setting the flag.
+        // Also stop if the test thread panics, which drops `stop` without setting it.
         while !stopped.load(Ordering::Relaxed) && Arc::strong_count(&stopped) > 1 {
             let Ok(mut one) = TcpStream::connect(("127.0.0.1", ports[number % 2])) else {
                 continue;
@@ -136,7 +136,7 @@ fn assert_member_connects_during_flood(test: &str, payloads: &'static [&'static 
             number += 1;
         }
     });
-    let _ = all_logged.recv_timeout(Duration::from_secs(3));
+    let _ = all_connected.recv_timeout(Duration::from_secs(3));
     std::thread::sleep(Duration::from_secs(1));
     // The member becomes ready only when it is connected in both directions.
     cluster.restart(2);

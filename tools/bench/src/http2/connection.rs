@@ -294,11 +294,11 @@ impl Connection {
         self.flow.forget(stream);
         let code = frame::ERROR_CANCEL.to_be_bytes();
         frame::write(&mut self.out, frame::RST_STREAM, 0, stream, &code);
-        self.start_waiting();
+        self.start_queued_calls();
     }
 
     /// Starts calls that waited for a free stream.
-    pub(super) fn start_waiting(&mut self) {
+    pub(super) fn start_queued_calls(&mut self) {
         while self.calls.len() < self.max_streams && !self.going_away {
             let Some(QueuedCall {
                 method,

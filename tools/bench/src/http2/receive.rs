@@ -252,7 +252,7 @@ impl Connection {
             frame::write(&mut self.out, frame::RST_STREAM, 0, stream, &code);
         }
         self.ended.push_back((call.tag, call.status()));
-        self.start_waiting();
+        self.start_queued_calls();
     }
 
     fn reset_by_peer(&mut self, head: FrameHeader, payload: &[u8]) -> Result<(), ProtocolError> {
@@ -267,7 +267,7 @@ impl Connection {
             );
             self.ended
                 .push_back((call.tag, Status::new(Code::UNAVAILABLE, text)));
-            self.start_waiting();
+            self.start_queued_calls();
         }
         Ok(())
     }
@@ -289,7 +289,7 @@ impl Connection {
         }
         frame::write(&mut self.out, frame::SETTINGS, frame::ACK, 0, &[]);
         self.write_queued();
-        self.start_waiting();
+        self.start_queued_calls();
         let first = !std::mem::replace(&mut self.ready, true);
         Ok(first.then_some(Event::Ready))
     }
