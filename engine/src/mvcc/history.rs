@@ -34,7 +34,7 @@ pub(crate) struct Version<'v> {
 /// Where the value of a version is stored.
 #[derive(Clone, Copy, Debug)]
 enum ValueLocation<'v> {
-    InKeyRow(&'v [u8]),
+    Inline(&'v [u8]),
     InRevisions { length: u64 },
     InBlob(Blob<'v>),
 }
@@ -101,7 +101,7 @@ impl<'v> Version<'v> {
     /// The length of the value. This never requires loading a page.
     pub(crate) fn value_length(&self) -> u64 {
         match self.value {
-            ValueLocation::InKeyRow(value) => value.len() as u64,
+            ValueLocation::Inline(value) => value.len() as u64,
             ValueLocation::InRevisions { length } => length,
             ValueLocation::InBlob(Blob {
                 packed: Some(packed),
@@ -132,7 +132,7 @@ impl<'v> Version<'v> {
     /// The value as it is stored. It needs the same pages as [`Version::value`].
     pub(crate) fn stored<V: View>(&self, view: &'v V) -> Outcome<StoredBytes<'v>> {
         let blob = match self.value {
-            ValueLocation::InKeyRow(value) => {
+            ValueLocation::Inline(value) => {
                 return Ok(StoredBytes {
                     bytes: Cow::Borrowed(value),
                     is_packed: false,
@@ -237,7 +237,7 @@ pub(crate) fn current_version<'v>(row: &KeyRow<'v>) -> Option<Version<'v>> {
         version: row.version,
         lease: row.lease,
         value: match row.value {
-            Some(value) => ValueLocation::InKeyRow(value),
+            Some(value) => ValueLocation::Inline(value),
             None => ValueLocation::InRevisions {
                 length: row.value_length,
             },

@@ -184,13 +184,17 @@ fn identical_watchers_share_a_watch_and_get_each_event_once() {
         drop(watchers);
         wait_until("no watch in the cluster", || upstream() == 0).await;
 
-        // Shutting down the proxy ends the stream, so that the client can reconnect elsewhere.
-        let (mut watching, _) = WatchStream::begin(&client, all()).await;
+        let (watching, _) = WatchStream::begin(&client, all()).await;
         proxy.terminate();
-        let ended = timeout(Duration::from_secs(60), watching.responses.message()).await;
-        let ended = ended.expect("timed out waiting for shutdown").unwrap_err();
-        assert_eq!(ended.message(), "the proxy is shutting down");
+        assert_ended_by_shutdown(watching).await;
     });
+}
+
+/// Shutting down the proxy ends the stream, so that the client can reconnect elsewhere.
+async fn assert_ended_by_shutdown(mut watching: WatchStream) {
+    let ended = timeout(Duration::from_secs(60), watching.responses.message()).await;
+    let ended = ended.expect("timed out waiting for shutdown").unwrap_err();
+    assert_eq!(ended.message(), "the proxy is shutting down");
 }
 
 #[test]

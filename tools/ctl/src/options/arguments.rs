@@ -243,7 +243,7 @@ pub(crate) struct Delete {
     /// Delete keys that are greater than or equal to the given key, in byte order
     #[arg(long)]
     pub(crate) from_key: bool,
-    /// Delete a key range without the two-second warning
+    /// Confirm that the second argument is a range end; otherwise the command warns and waits two seconds
     #[arg(long)]
     pub(crate) range: bool,
     /// Only show the keys that would be deleted
