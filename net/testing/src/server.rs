@@ -345,6 +345,17 @@ impl Launch {
             server.launch.program.display(),
             server.stderr.lines_so_far().concat()
         );
+        // A cluster decides its version only once all members run.
+        if server
+            .launch
+            .membership
+            .initial_cluster
+            .matches('=')
+            .count()
+            == 1
+        {
+            server.wait_for_etcd_versions();
+        }
         server
     }
 
@@ -395,6 +406,27 @@ impl Server {
         };
         self.stderr
             .wait(START_TIMEOUT, |lines| lines.iter().any(ready))
+    }
+
+    /// Waits until a member of a new etcd 3.7 cluster has set its cluster version and storage version. Returns at once for any other
+    /// server. etcd sets them after it is ready, and 4 s later if it was elected before its first backend commit.
+    pub fn wait_for_etcd_versions(&self) {
+        let fields = [
+            r#""caller":"embed/etcd.go:"#,
+            r#""etcd-version":"3.7."#,
+            r#""member-initialized":false"#,
+            r#""initial-cluster-state":"new""#,
+        ];
+        let is_new_etcd = |line: &String| fields.iter().all(|field| line.contains(field));
+        if !self.stderr.lines_so_far().iter().any(is_new_etcd) {
+            return;
+        }
+        let is_set = |line: &String| line.contains(r#""new-storage-version":"3.7.0""#);
+        let has_versions = |lines: &[String]| lines.iter().any(is_set);
+        assert!(
+            self.stderr.wait(START_TIMEOUT, has_versions),
+            "timed out: etcd did not set its storage version"
+        );
     }
 
     /// Waits for the server to exit by itself. Panics if it keeps running.
