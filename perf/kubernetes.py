@@ -2,15 +2,12 @@
 """Compare Reeve with etcd on the Kubernetes workload, in interleaved rounds.
 
 Needs `cargo build --release`, `perf/etcd/build` and openssl. kine is measured if `perf/kine/build` has been run, and Valkey if it
-is installed. Prints a Markdown table of medians; with --write-docs it also replaces the Kubernetes section of
-docs/performance.md.
+is installed. Prints a Markdown table of medians.
 """
 
 import argparse
-import datetime
 import itertools
 import json
-import os
 import shutil
 import statistics
 import subprocess
@@ -51,17 +48,6 @@ ROWS = [
 OPTIONAL_SCENARIOS = {"encrypted"}
 SINGLE_ROUND_SCENARIOS = {"sizes"}
 
-METHOD = """\
-The cluster has 5,000 nodes and 100,000 pods of 10 KB. Three API servers send guarded transactions over TLS and watch every
-resource with `prev_kv`. A run lasts 35 s. Every 10 s it lists all pods, and compacts the history up to the previous compaction
-request. The CPU time per GB listed is for one more list, once the server is idle. The heartbeat row uses 5 connections and one
-watcher. The sequencer rows give the CPU time of the thread that applies all writes, with four reactors so that this thread serves
-no connections. At full rate, small puts arrive faster than pods, so more of them share each fsync. The rows for puts and gets use
-plain TCP, 5 connections and 200 requests in flight. Every server fsyncs each write. kine runs on SQLite, with its own periodic
-compaction turned off. It has 12 writes in flight instead of 256, because it fails under the higher load. kine and the value sizes
-are measured once.
-"""
-
 
 def shown(value: float) -> str:
     if value >= 100:
@@ -78,22 +64,6 @@ def table(results: dict[str, Rounds]) -> str:
             ratio = shown(medians["Reeve"] / medians["etcd"]) if medians.get("etcd") else ""
             lines.append(f"| {title} | {' | '.join(cells)} | {ratio} |")
     return "\n".join(lines)
-
-
-def write_docs(figures: str, rounds: int) -> None:
-    page = ROOT / "docs/performance.md"
-    begin, end = "<!-- kubernetes -->", "<!-- end of kubernetes -->"
-    before, _, rest = page.read_text().partition(begin)
-    today = datetime.datetime.now(tz=datetime.UTC).date()
-    run = "One round" if rounds == 1 else f"Medians of {rounds} interleaved rounds"
-    section = f"""
-## Kubernetes workload
-
-{run} of `perf/kubernetes.py` on {today}, with one member and the load generator on the same {os.cpu_count()} cores.
-{METHOD}
-{figures}
-"""
-    page.write_text(f"{before}{begin}\n{section}\n{end}{rest.partition(end)[2]}")
 
 
 def programs(options: argparse.Namespace) -> dict[str, Program]:
@@ -131,7 +101,7 @@ def main() -> None:
     parser.add_argument("--scenarios", nargs="+", choices=SCENARIOS, default=default_scenarios)
     parser.add_argument("--baseline", type=Path, help="an earlier Reeve binary, for the rows of 256-byte requests")
     parser.add_argument("--valkey", type=Path, default=shutil.which("valkey-server"))
-    parser.add_argument("--write-docs", action="store_true")
+    parser.add_argument("--json", type=Path, help="also write the figures of every round to this file")
     options = parser.parse_args()
     servers = programs(options)
     results: dict[str, Rounds] = {server: {} for server in servers}
@@ -145,9 +115,8 @@ def main() -> None:
                 for name, value in measured(scenario, server, program).items():
                     results[server].setdefault(f"{scenario}.{name}", []).append(value)
     print(table(results))
-    if options.write_docs:
-        published = {server: rounds for server, rounds in results.items() if server != "Baseline"}
-        write_docs(table(published), options.rounds)
+    if options.json:
+        options.json.write_text(json.dumps(results) + "\n")
 
 
 if __name__ == "__main__":

@@ -61,3 +61,11 @@ pub fn run<T>(clients: impl Future<Output = T>) -> T {
         .expect("failed to start tokio")
         .block_on(clients)
 }
+
+/// Prints a benchmark's figures, and also writes them to the file that `REEVE_FIGURES` names, if it is set.
+pub fn report_figures(figures: &serde_json::Value) {
+    notice(&figures.to_string());
+    if let Some(path) = std::env::var_os("REEVE_FIGURES") {
+        std::fs::write(path, format!("{figures}\n")).expect("failed to write the figures");
+    }
+}

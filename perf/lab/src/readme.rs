@@ -47,6 +47,7 @@ pub(crate) fn refresh(results: &Path, readme: &Path) -> LabResult<()> {
         let notes = fs::read_to_string(&notes).map_err(LabError::file(&notes))?;
         let _ = write!(section, "\n{notes}");
     }
+    section += "\n## Small values\n";
     section += &figures(&table, &directory, &link)?;
     section += &remarks(&table);
     let updated = [
@@ -136,7 +137,7 @@ fn headlines(table: &Table) -> String {
 fn introduction(table: &Table, link: &str) -> String {
     let host = &table.environment;
     let mut text = format!(
-        "## Reeve and etcd {}\n\nThe figures in this section come from one run on {} at commit {} \
+        "Compared with etcd {} on {} at commit {} \
          ([full results]({link}/table.md)).\nHost: {}, {} cores, {} of memory, Linux {}.",
         table.etcd.trim_start_matches('v'),
         table.date.split(' ').next().unwrap_or_default(),

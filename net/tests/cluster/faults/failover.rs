@@ -12,7 +12,7 @@ use crate::members::{Cluster, Plan, statuses};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::{self, Oracle};
 use reeve_testing::random::Random;
-use reeve_testing::{env_number, notice, run, scheduler};
+use reeve_testing::{env_number, report_figures, run, scheduler};
 
 /// An election timeout so long that failover within a test cannot depend on it.
 const LONG_ELECTION: Duration = Duration::from_secs(40);
@@ -126,16 +126,16 @@ fn kill_leader(cluster: &mut Cluster) -> Duration {
     outage
 }
 
-fn median_failover(label: &str, program: PathBuf, kills: u64) -> Duration {
+/// The time of each failover, in milliseconds and in ascending order.
+fn failover_times(program: PathBuf, kills: u64) -> Vec<f64> {
     let mut cluster = Plan::new(3).program(program).without_proxies().start();
     std::thread::sleep(Duration::from_secs(3));
     let mut times: Vec<Duration> = (0..kills).map(|_| kill_leader(&mut cluster)).collect();
     times.sort_unstable();
-    let median = (times[(times.len() - 1) / 2] + times[times.len() / 2]) / 2;
-    notice(&format!(
-        "{label}: median failover {median:.1?} of {kills} kills: {times:.1?}"
-    ));
-    median
+    times
+        .iter()
+        .map(|time| time.as_micros() as f64 / 1e3)
+        .collect()
 }
 
 /// Three members with default flags. `REEVE_LEADER_KILLS` sets the number of kills.
@@ -144,10 +144,8 @@ fn median_failover(label: &str, program: PathBuf, kills: u64) -> Duration {
 fn failover_benchmark() {
     let _permit = scheduler::exclusive();
     let kills = env_number("REEVE_LEADER_KILLS", 11).max(1);
-    let reeve = median_failover("reeve", programs::under_test(), kills);
-    if let Some(oracle) = Oracle::find("failover_benchmark") {
-        let etcd = median_failover("etcd", oracle.etcd(), kills);
-        let ratio = etcd.div_duration_f64(reeve);
-        notice(&format!("etcd takes {ratio:.1} times as long"));
-    }
+    let reeve = failover_times(programs::under_test(), kills);
+    let etcd =
+        Oracle::find("failover_benchmark").map(|oracle| failover_times(oracle.etcd(), kills));
+    report_figures(&serde_json::json!({ "etcd_ms": etcd, "reeve_ms": reeve }));
 }

@@ -27,7 +27,7 @@ use crate::members::{Cluster, name};
 use reeve_testing::programs::Oracle;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
-use reeve_testing::{env_number, grpc, notice, run, scheduler};
+use reeve_testing::{env_number, grpc, notice, report_figures, run, scheduler};
 
 const QUOTA: &str = "--quota-backend-bytes=68719476736";
 const WRITERS_PER_MEMBER: usize = 8;
@@ -268,17 +268,16 @@ fn switch_pause_benchmark() {
     let writes = load.join().expect("the writers' checks pass");
     print_steps(&cluster);
 
+    let mut member_pauses = Vec::new();
     for (member, server) in cluster.members.iter().enumerate() {
         assert_has_writes(&client(server), &writes);
         assert_eq!(hash(&client(server), stored_revision), stored_hash);
         let member_writes = writes.iter().filter(|write| write.member == member);
-        let (member, pause) = (name(member), longest_pause(member_writes, period));
-        notice(&format!(
-            "longest pause for the clients of {member} alone: {pause:.2?}"
-        ));
+        member_pauses.push(longest_pause(member_writes, period).as_secs_f64());
     }
-    let (count, pause) = (writes.len(), longest_pause(writes.iter(), period));
-    notice(&format!(
-        "{megabytes} MB: all {count} acknowledged writes are on every member; longest write pause: {pause:.2?}"
-    ));
+    report_figures(&serde_json::json!({
+        "writes": writes.len(),
+        "pause_seconds": longest_pause(writes.iter(), period).as_secs_f64(),
+        "pause_seconds_by_member": member_pauses,
+    }));
 }

@@ -18,11 +18,11 @@ const START_SECONDS: u64 = 3;
 const LOAD_RATE: u64 = 12_000;
 
 /// All rows, in numerical order.
-pub(crate) const ALL: [Row; 17] = [
+pub(crate) const ALL: [Row; 18] = [
     Row {
         title: "Durable puts of 256 B: 1,000 clients on 100 connections, and one client",
         max_rounds: UNLIMITED_ROUNDS,
-        seconds: |scale| 2 * scale.seconds + scale.stall_seconds + 3 * START_SECONDS,
+        seconds: |scale| 2 * (scale.seconds + START_SECONDS),
         measure: rates::puts,
     },
     Row {
@@ -129,5 +129,11 @@ pub(crate) const ALL: [Row; 17] = [
         max_rounds: UNLIMITED_ROUNDS,
         seconds: |scale| scale.keys / 2 / LOAD_RATE + 2 * START_SECONDS,
         measure: etcd_benchmark::puts_and_gets,
+    },
+    Row {
+        title: "Put latency with one client in a new server's first minute",
+        max_rounds: UNLIMITED_ROUNDS,
+        seconds: |scale| scale.stall_seconds + START_SECONDS,
+        measure: rates::first_minute,
     },
 ];

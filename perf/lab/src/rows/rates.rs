@@ -1,4 +1,4 @@
-//! Rows 1 to 4: rates, CPU and latency of puts and gets.
+//! Rows 1 to 4 and 18: rates, CPU and latency of puts and gets.
 
 use reeve_bench::result::RunResult;
 
@@ -10,14 +10,8 @@ use crate::server::{Kind, Server, Setup};
 /// The client configuration of etcd's official benchmark.
 const MANY_CLIENTS: &str = "--conns 100 --clients 1000";
 
-/// Row 1: durable puts from 1,000 clients and from one client.
-pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
-    many_then_one(lab, kind, figures)?;
-    first_minute(lab, kind, figures)
-}
-
-/// Measures one client immediately after startup, while the server is still preallocating its files.
-fn first_minute(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
+/// Row 18: one client immediately after startup, while the server is still preallocating its files.
+pub(super) fn first_minute(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     let seconds = lab.scale.stall_seconds;
     let workload = format!("put --warm-up 0s --duration {seconds}s");
@@ -30,7 +24,8 @@ fn first_minute(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<(
     Ok(())
 }
 
-fn many_then_one(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
+/// Row 1: durable puts from 1,000 clients and from one client.
+pub(super) fn puts(lab: &Lab, kind: Kind, figures: &mut Vec<Figure>) -> LabResult<()> {
     let server = lab.server(kind)?;
     let seconds = lab.scale.seconds;
     let many = lab.generator.run(
