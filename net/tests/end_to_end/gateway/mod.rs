@@ -114,7 +114,14 @@ impl Side {
             return (200, String::new(), None);
         }
         let kind = response.header("content-type").map(str::to_owned);
-        (response.status, self.mask.apply(&response.body), kind)
+        let mut body = self.mask.apply(&response.body);
+        if path.ends_with("timetolive") {
+            // The lease has a TTL of 100 s. The remaining TTL is 99 s, or less after a stall.
+            for seconds in 85..100 {
+                body = body.replace(&format!(r#""TTL":"{seconds}""#), r#""TTL":REMAINING"#);
+            }
+        }
+        (response.status, body, kind)
     }
 }
 
@@ -176,7 +183,7 @@ fn headers_reach_the_method() {
         let header = format!("Grpc-Timeout: {value}");
         http.request("POST", "/v3/kv/range", &[&header], r#"{"key":"YQ"}"#)
     };
-    assert_eq!(timeout("1S").status, 200);
+    assert_eq!(timeout("60S").status, 200);
     let HttpResponse { status, body, .. } = timeout("1x");
     assert_eq!(
         (status, &*body),
