@@ -58,16 +58,19 @@ impl Mask {
     /// Masks these ports. Add IDs with [`Mask::hide`].
     pub fn new(client_port: u16, peer_port: u16) -> Mask {
         let pattern = |text: &str| Regex::new(text).expect("invalid regex");
+        // Match the host too: a colon and a port could also be the start of a number in JSON.
+        let address = |port: u16, name: &str| {
+            let masked = format!("127.0.0.1:<{name} port>");
+            (format!("127.0.0.1:{port}"), masked)
+        };
         Mask {
             header: None,
             hides_client_log: false,
-            values: vec![
-                (format!(":{client_port}"), ":<client port>".to_string()),
-                (format!(":{peer_port}"), ":<peer port>".to_string()),
-            ],
+            values: vec![address(client_port, "client"), address(peer_port, "peer")],
             patterns: vec![
                 // Times.
                 (pattern(r"\b[0-9]+\.[0-9]+(µs|ms|s)\b"), "<time>"),
+                (pattern(r"\b[0-9]+µs\b"), "<time>"),
                 (pattern(r"remaining\([0-9]+s\)"), "remaining(<time>)"),
                 (pattern(r#""ttl":[0-9]+"#), r#""ttl":<time>"#),
                 (pattern(r#""TTL" : [0-9]+"#), r#""TTL" : <time>"#),
