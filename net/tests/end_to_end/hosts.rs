@@ -2,6 +2,7 @@
 
 use reeve_testing::random::incompressible;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 
 use reeve_api::etcdserverpb::{CompactionRequest, CompactionResponse, kv_methods};
 
@@ -86,8 +87,13 @@ fn a_limited_address_space_is_enough() {
             tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("failed to create a temp dir");
         let script = format!("ulimit -v {} && exec \"$SERVER\" \"$@\"", gibibytes << 20);
         let wrapper = folder.path().join("limited");
-        std::fs::write(&wrapper, format!("#!/bin/sh\n{script}\n"))
-            .expect("failed to write the file");
+        // If this process opened the file for writing, a concurrent fork could inherit it and make exec fail with ETXTBSY.
+        let written = Command::new("sh")
+            .args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" > "$0""#])
+            .arg(&wrapper)
+            .arg(script)
+            .status();
+        assert!(written.expect("failed to run sh").success());
         std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755))
             .expect("chmod failed");
         let launch =
