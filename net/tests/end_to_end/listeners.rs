@@ -40,13 +40,17 @@ fn endpoint(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// Waits until the port is open, then sends a request.
-fn fetch(port: u16, method: &str, path: &str) -> HttpResponse {
+fn wait_until_open(port: u16) {
     let deadline = Instant::now() + Duration::from_secs(20);
     while TcpStream::connect(endpoint(port)).is_err() {
         assert!(Instant::now() < deadline, "nothing listens on port {port}");
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Waits until the port is open, then sends a request.
+fn fetch(port: u16, method: &str, path: &str) -> HttpResponse {
+    wait_until_open(port);
     Http::connect(&endpoint(port)).request(method, path, &[], "")
 }
 
@@ -197,6 +201,7 @@ fn ports_for_metrics_and_http_speak_tls() {
             ))
             .start();
         for (port, path) in [(metrics, "/metrics"), (http, "/version")] {
+            wait_until_open(port);
             let response = fetch_over_tls(port, &trusted_ca, path);
             assert_eq!(response.as_deref(), Ok("HTTP/1.1 200 OK"), "{path}");
         }
