@@ -252,6 +252,7 @@ async fn compare(setup: &Setup, oracle: &Oracle, random: &mut Random, requests: 
             let [etcd, reeve] = &mut sides;
             let expected = etcd.change(member, &change).await;
             let actual = reeve.change(member, &change).await;
+            super::assert_not_timed_out([&expected, &actual]);
             assert_eq!(expected, actual, "request {number}: {change:?}");
         }
         let user = random.below(USERS.len() as u64) as usize;
