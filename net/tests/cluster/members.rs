@@ -325,6 +325,11 @@ impl Cluster {
         }
     }
 
+    /// Waits until the initial members of an etcd cluster have set their cluster and storage versions. All members must be running.
+    pub fn wait_for_etcd_versions(&self) {
+        self.members.iter().for_each(Server::wait_for_etcd_versions);
+    }
+
     /// The index of a follower.
     pub fn follower(&mut self) -> usize {
         (self.leader() + 1) % self.members.len()

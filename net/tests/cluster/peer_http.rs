@@ -97,6 +97,7 @@ fn responses(
         .on_ports(ports)
         .stable_leader()
         .start();
+    cluster.wait_for_etcd_versions();
     cluster.make_leader(0);
     let etcdctl = Etcdctl {
         program: oracle.etcdctl(),

@@ -5,7 +5,7 @@
 //! % kill          kills this run's victim, and waits for the others to agree on a leader
 //! % start         restarts it
 //! % lead 2        makes the second member the leader
-//! % sync          waits until every member has applied all committed entries
+//! % sync          waits until every member has set its versions and applied all committed entries
 //! % join m4       starts a previously added member with this name on the spare ports
 //! % gone 3        waits until the third member has exited; later members move up
 //! % gone last     the same for the newest member
@@ -102,7 +102,10 @@ impl Subject for ScriptedCluster {
                 let number: usize = number.parse().expect("invalid member number");
                 self.selected_endpoint = self.cluster.members[number - 1].endpoint();
             }
-            ("sync", "") => self.cluster.await_caught_up(),
+            ("sync", "") => {
+                self.cluster.wait_for_etcd_versions();
+                self.cluster.await_caught_up();
+            }
             ("start", "") => self.cluster.restart(self.victim),
             ("lead", number) => {
                 let number: usize = number.parse().expect("invalid member number");
