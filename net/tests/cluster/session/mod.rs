@@ -33,7 +33,7 @@ use reeve_testing::{ports, rounds, scheduler, timeouts};
 
 /// The scripts that run with a long election timeout. The others wait for etcd to replace a killed leader, or must send their first
 /// request within five seconds of the start.
-const STABLE_LEADER_SCRIPTS: [&str; 3] = ["members", "changes", "learner"];
+const STABLE_LEADER_SCRIPTS: [&str; 4] = ["members", "changes", "learner", "refusals"];
 
 /// A cluster that a script controls.
 struct ScriptedCluster {
@@ -257,4 +257,9 @@ fn requests_to_a_learner() {
 #[test]
 fn rejected_membership_changes() {
     compare("rejected_membership_changes", "refusals", 3, [0]);
+}
+
+#[test]
+fn membership_change_right_after_startup() {
+    compare("membership_change_right_after_startup", "early", 3, [0]);
 }
