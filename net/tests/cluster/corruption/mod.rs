@@ -22,7 +22,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The IDs of the members with an alarm of this type, according to `endpoint`.
 async fn members_with_alarm(endpoint: &str, alarm: AlarmType) -> Result<Vec<u64>, Status> {
-    let mut client = Client::connect(endpoint).await;
+    // A restarted member may not be listening yet.
+    let connected = Client::try_connect(endpoint, ALARM_TIMEOUT).await;
+    let mut client = connected.map_err(|error| Status::unavailable(error.to_string()))?;
     let request = AlarmRequest {
         action: AlarmAction::Get as i32,
         alarm: alarm as i32,
