@@ -168,6 +168,28 @@ fn fetch(endpoint: &str, path: &str) -> String {
     Http::connect(endpoint).request("GET", path, &[], "").body
 }
 
+/// etcd's alerts interpret heartbeat send failures as a slow leader disk, so heartbeats to a member that is down must not count as
+/// failures. Heartbeats that a stall delays do count, so one second without a failure is enough.
+async fn assert_no_heartbeat_failures(leader: &str) {
+    let failures = || -> u64 {
+        let metrics = fetch(leader, "/metrics");
+        let name = "etcd_server_heartbeat_send_failures_total ";
+        let count = metrics.lines().find_map(|line| line.strip_prefix(name));
+        count
+            .expect("missing metric")
+            .parse()
+            .expect("invalid count")
+    };
+    for _ in 0..10 {
+        let before = failures();
+        sleep(Duration::from_secs(1)).await;
+        if failures() == before {
+            return;
+        }
+    }
+    panic!("heartbeat send failures keep rising: {}", failures());
+}
+
 /// Kills two of three members and collects the responses of the third.
 fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
     let mut cluster = Plan::new(3).program(program).on_ports(ports).start();
@@ -191,12 +213,7 @@ fn outcomes(program: PathBuf, ports: &[(u16, u16)]) -> Vec<String> {
             response.await.expect("the cluster must have a leader");
         }
         cluster.kill(1);
-        // etcd's alerts interpret heartbeat send failures as a slow leader disk, so heartbeats to a member that is down must not
-        // count as failures.
-        sleep(Duration::from_secs(1)).await;
-        let metrics = fetch(&cluster.members[0].endpoint(), "/metrics");
-        let failed = "\netcd_server_heartbeat_send_failures_total 0\n";
-        assert!(metrics.contains(failed), "{metrics}");
+        assert_no_heartbeat_failures(&cluster.members[0].endpoint()).await;
         cluster.kill(0);
         lose_leader(&mut plain).await;
 
