@@ -38,7 +38,7 @@ fn a_leader_with_a_slow_disk_transfers_leadership() {
         .wait(RECOVERY_TIMEOUT, |lines| lines.iter().any(is_transfer_line));
     assert!(
         has_transferred,
-        "leadership was not transferred:\n{}",
+        "timed out: leadership was not transferred:\n{}",
         cluster.printed()
     );
     let next = cluster.leader_other_than(Some(leader));

@@ -29,7 +29,7 @@ fn a_moved_member_warns_and_serves_after_its_peer_url_is_updated() {
         .wait(Duration::from_secs(30), |lines| {
             lines.iter().any(is_warning)
         });
-    assert!(logged, "{}", cluster.printed());
+    assert!(logged, "timed out: no warning:\n{}", cluster.printed());
     let endpoint = cluster.members[0].endpoint();
     let request = MemberUpdateRequest {
         id: id_of(&list(&endpoint), cluster.members[2].name()),

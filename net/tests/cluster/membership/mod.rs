@@ -23,6 +23,7 @@ use reeve_testing::grpc::Client;
 use reeve_testing::ports;
 use reeve_testing::run;
 use reeve_testing::server::Launch;
+use reeve_testing::timeouts::is_timeout_error;
 
 /// Time limit for a change that depends on other members. It only detects hangs.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -86,6 +87,7 @@ fn retry_while_unhealthy<R: prost::Message + Default>(
             Err(refusal) => refusal,
         };
         let text = refusal.message();
+        assert!(!is_timeout_error(text), "timed out: {what}: {refusal}");
         let is_retryable =
             text.contains(LEARNER_NOT_READY) || UNHEALTHY.iter().any(|error| text.contains(error));
         assert!(is_retryable, "{what}: {refusal}");
