@@ -89,7 +89,9 @@ fn a_killed_etcd_with_auth_and_a_wal_dir_is_imported_and_rolled_back() {
     let mut etcd = launch
         .argument(NO_COMMIT_FLAGS[0])
         .argument(NO_COMMIT_FLAGS[1])
-        .start();
+        .spawn();
+    // `start` would wait for the storage version, which etcd cannot set before a commit has stored its term.
+    assert!(etcd.wait_until_ready(), "{}", etcd.printed());
     populate(&oracle, &etcd);
     let expected = state(&oracle, &etcd);
     etcd.kill();
