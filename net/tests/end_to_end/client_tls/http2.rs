@@ -10,6 +10,9 @@ use reeve_testing::notice;
 use reeve_testing::programs::Oracle;
 use reeve_testing::server::Server;
 
+/// curl's exit code for a timeout. The message depends on the phase of the request.
+const CURL_TIMED_OUT: i32 = 28;
+
 /// The curl arguments of each request.
 const REQUESTS: [&[&str]; 13] = [
     &["/health"],
@@ -40,7 +43,7 @@ fn fetch(server: &Server, trust_arguments: &[String], arguments: &[&str]) -> Opt
         .ok()?;
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        output.status.success() || error.contains("timed out"),
+        output.status.success() || output.status.code() == Some(CURL_TIMED_OUT),
         "{error}"
     );
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -83,12 +86,15 @@ fn http_endpoints_are_served_over_http2() {
     send_large_bodies(&under_test, &trust_arguments, fixture.path());
     // A stream continues until curl disconnects.
     let watch = r#"{"create_request":{"key":"YQ=="}}"#;
-    let watched = fetch(
-        &under_test,
-        &trust_arguments,
-        &["-N", "-m", "0.5", "-d", watch, "/v3/watch"],
-    );
-    let watched = watched.unwrap_or_default();
+    // The time limit includes the handshake, so a stall can use up the short one.
+    let mut watched = String::new();
+    for seconds in ["0.5", "10"] {
+        let arguments = ["-N", "-m", seconds, "-d", watch, "/v3/watch"];
+        watched = fetch(&under_test, &trust_arguments, &arguments).unwrap_or_default();
+        if watched.contains('{') {
+            break;
+        }
+    }
     assert!(watched.contains(r#""created":true"#), "{watched}");
 }
 
