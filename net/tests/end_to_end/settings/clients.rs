@@ -166,7 +166,10 @@ fn self_signed_certificates_have_the_configured_validity() {
             .spawn();
         let generated = server.data_dir().join("fixtures/client/cert.pem");
         let deadline = std::time::Instant::now() + Duration::from_secs(30);
-        while !generated.exists() {
+        // The file is created before it is written.
+        while !std::fs::read_to_string(&generated)
+            .is_ok_and(|pem| pem.contains("-----END CERTIFICATE-----"))
+        {
             assert!(
                 std::time::Instant::now() < deadline,
                 "timed out: {}",
