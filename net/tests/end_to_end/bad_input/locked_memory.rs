@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use super::startup::install_program;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::server::Launch;
 use reeve_testing::{notice, programs, scheduler};
@@ -24,17 +25,18 @@ fn exceeding_the_memlock_limit_is_a_clear_startup_error() {
         return;
     }
     let temp_dir = tempfile::tempdir().expect("failed to create a temp dir");
-    let world_writable = || fs::Permissions::from_mode(0o777);
-    fs::set_permissions(temp_dir.path(), world_writable()).expect("chmod failed");
+    let world_writable = fs::Permissions::from_mode(0o777);
+    fs::set_permissions(temp_dir.path(), world_writable).expect("chmod failed");
     let program = temp_dir.path().join("server");
-    fs::copy(programs::under_test(), &program).expect("failed to copy the program");
+    install_program(&programs::under_test(), &program);
     let limited = temp_dir.path().join("limited");
     let script = format!(
         "#!/bin/sh\nulimit -l {LIMIT_KIB}\nexec {} \"$@\"\n",
         program.display()
     );
-    fs::write(&limited, script).expect("failed to write the file");
-    fs::set_permissions(&limited, world_writable()).expect("chmod failed");
+    let source = temp_dir.path().join("limited.sh");
+    fs::write(&source, script).expect("failed to write the file");
+    install_program(&source, &limited);
     let mut running_servers = Vec::new();
     for number in 0..SERVERS {
         let data = temp_dir.path().join(number.to_string());

@@ -34,6 +34,13 @@ pub fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     found
 }
 
+/// Makes an executable copy of a file, in a child process. If this process wrote the copy, a concurrent fork could inherit the
+/// descriptor, and running the copy would fail with `ETXTBSY`.
+pub fn install_program(from: &Path, to: &Path) {
+    let status = Command::new("install").arg(from).arg(to).status();
+    assert!(status.expect("failed to run install").success());
+}
+
 fn assert_exit(exit: &Exit, code: i32, texts: &[&str]) {
     assert_eq!(exit.code, Some(code), "{}", exit.stderr);
     for text in texts {
@@ -94,7 +101,7 @@ fn data_directory_that_cannot_be_written() {
     // Root can write anywhere, so run the server as an unprivileged user, from a directory that this user can access.
     let temp_dir = tempfile::tempdir().expect("failed to create a temp dir");
     let program = temp_dir.path().join("server");
-    fs::copy(programs::under_test(), &program).expect("failed to copy the program");
+    install_program(&programs::under_test(), &program);
     let world_readable = fs::Permissions::from_mode(0o755);
     fs::set_permissions(temp_dir.path(), world_readable).expect("chmod failed");
     let data = temp_dir.path().join("data");
