@@ -5,7 +5,7 @@ use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::Random;
 use reeve_testing::server::{Launch, Server};
 use reeve_testing::small_disk::SmallDisk;
-use reeve_testing::{notice, run, scheduler};
+use reeve_testing::{notice, run, scheduler, timeouts};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
@@ -43,6 +43,9 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
             match outcome {
                 Ok(revision) => {
                     revisions.insert(number, revision);
+                }
+                Err(status) if timeouts::is_timeout_error(status.message()) => {
+                    panic!("timed out: {status:?}")
                 }
                 Err(status) => {
                     assert_eq!(status.code(), tonic::Code::ResourceExhausted, "{status:?}");

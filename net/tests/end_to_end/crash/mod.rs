@@ -10,7 +10,7 @@ mod writer;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -73,8 +73,13 @@ async fn write_until_killed(server: &mut Server, round: u64, random: &mut Random
         let writer = Writer::new(client, round, number, random.next(), Arc::clone(&answered));
         writers.spawn(writer.run());
     }
+    let deadline = Instant::now() + Duration::from_secs(60);
     while answered.load(Ordering::Relaxed) < WRITERS {
         assert!(server.is_running(), "{}", server.printed());
+        assert!(
+            Instant::now() < deadline,
+            "timed out: too few writes were acknowledged"
+        );
         sleep(Duration::from_millis(1)).await;
     }
     // Kill the server at a random moment.

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::fixture::{END, FIRST, Fixture, key, load, scaled, value};
 use reeve_testing::http1::{Http, HttpResponse};
-use reeve_testing::run;
+use reeve_testing::{run, timeouts};
 
 const BODIES: &str = "reeve_client_memory_bytes{pool=\"bodies\"}";
 const RESPONSES: &str = "reeve_client_memory_bytes{pool=\"responses\"}";
@@ -58,6 +58,10 @@ fn a_burst_of_large_json_requests_is_not_refused() {
                 let mut http = Http::connect(endpoint);
                 assert!(http.send((head + &start).as_bytes()) && http.send(rest.as_bytes()));
                 let response = wait_for_response(&mut http);
+                assert!(
+                    !timeouts::is_timeout_error(&response.body),
+                    "timed out: {response:?}"
+                );
                 assert_eq!(response.status, 200, "{}", response.body);
             });
         }
