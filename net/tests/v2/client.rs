@@ -33,7 +33,7 @@ pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[track_caller]
-fn assert_no_timeout(response: &HttpResponse) {
+pub fn assert_no_timeout(response: &HttpResponse) {
     if response.status >= 500 && timeouts::is_timeout_error(&response.body) {
         panic!("timed out: {response:?}");
     }
@@ -108,6 +108,16 @@ impl Client {
         assert_no_timeout(&response);
         assert_eq!(response.status, 200, "{path}: {response:?}");
         json(&response)
+    }
+
+    /// Waits until the cluster version is set. etcd may set it after it is ready, which consumes an index.
+    pub fn wait_for_cluster_version(&mut self) {
+        eventually("the cluster version is set", || {
+            !self
+                .request("GET", "/version", "")
+                .body
+                .contains("not_decided")
+        });
     }
 
     /// Starts a `wait=true` request, and returns once the server has registered it.

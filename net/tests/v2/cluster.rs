@@ -1,6 +1,6 @@
 //! Concurrent clients on different members, failover, and the members API.
 
-use crate::client::{Client, eventually, index, json};
+use crate::client::{Client, assert_no_timeout, eventually, index, json};
 use crate::servers::{self, cluster, reeve};
 use reeve_testing::server::{Launch, Server};
 use serde_json::Value;
@@ -57,7 +57,9 @@ fn no_increment_is_lost(members: &[Server]) {
                 format!("prevIndex={}", modified_index(&node)),
             ];
             let form = format!("value={}&{}", old + 1, conditions[number % 2]);
-            match client.keys("PUT", "/counter", &form).status {
+            let response = client.keys("PUT", "/counter", &form);
+            assert_no_timeout(&response);
+            match response.status {
                 200 => values.push(old + 1),
                 status => assert_eq!(status, 412),
             }
@@ -96,6 +98,7 @@ fn responses_follow_one_serial_history(members: &[Server]) {
             let (method, key) = REQUESTS[(round * (number + 1)) % REQUESTS.len()];
             let completed_before = latest.load(ordering);
             let response = client.keys(method, key, "value=x");
+            assert_no_timeout(&response);
             assert!(index(&response) >= completed_before, "stale: {response:?}");
             latest.fetch_max(index(&response), ordering);
             let is_read = method == "GET" || response.status >= 300;
@@ -206,7 +209,12 @@ fn members_and_stats(launches: Vec<Launch>) -> Vec<String> {
         ("POST", "/v2/stats/self", ""),
         ("POST", "/v2/machines", ""),
     ];
-    let responses = requests.map(|(method, path, body)| client.request(method, path, body));
+    let responses = requests.map(|(method, path, body)| {
+        // etcd 3.4 responds to a member change before Raft marks it as applied, and drops further changes until then. A quorum read
+        // is a later Raft entry, so it waits for that.
+        client.ok("GET", "/?quorum=true", "");
+        client.request(method, path, body)
+    });
     let describe = |response: &reeve_testing::http1::HttpResponse| {
         let body: Value = serde_json::from_str(&response.body).unwrap_or_default();
         let fields = body

@@ -19,8 +19,11 @@ fn write(client: &mut Client, directory: &str) {
     let peer = format!("http://127.0.0.1:{}", ports::free());
     let learner = json!({"peerURLs": [peer], "isLearner": true});
     let added = client.v3("cluster/member/add", learner.clone());
+    // etcd 3.4 drops a member change until Raft has marked the previous one as applied. A write in between waits for that.
+    client.ok("PUT", "/_hidden", "value=added");
     let duplicate = client.request("POST", "/v3/cluster/member/add", &learner.to_string());
     assert_ne!(duplicate.status, 200);
+    client.ok("PUT", "/_hidden", "value=rejected");
     client.v3(
         "cluster/member/remove",
         json!({"ID": added["member"]["ID"]}),
@@ -77,6 +80,7 @@ fn check(reeve: &Server, expected: &Value, last_index: u64) {
 fn import(etcd: Launch, filler: usize) {
     let mut etcd = etcd.argument("--strict-reconfig-check=false").start();
     let mut client = Client::new(&etcd);
+    client.wait_for_cluster_version();
     write(&mut client, "/old");
     for _ in 0..filler {
         client.ok("PUT", "/filler", "value=x");

@@ -19,13 +19,7 @@ impl Side {
     pub fn start(launch: Launch, lists_unsorted: bool) -> Self {
         let server = launch.argument("--unsafe-no-fsync").start();
         let mut client = Client::new(&server);
-        // Setting the cluster version consumes an index in etcd, so wait for that first.
-        crate::client::eventually("the cluster version is set", || {
-            !client
-                .request("GET", "/version", "")
-                .body
-                .contains("not_decided")
-        });
+        client.wait_for_cluster_version();
         let indexes = vec![index(&client.keys("GET", "?quorum=true", ""))];
         Side {
             server,
