@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/client/v3/mirror"
@@ -72,21 +74,32 @@ func workers(ctx context.Context, client *clientv3.Client) {
 	begin := must(client.Get(ctx, "go/workers/", clientv3.WithPrefix())).Header.Revision + 1
 	present := map[string]bool{}
 	shown := client.Watch(ctx, "go/workers/", clientv3.WithPrefix(), clientv3.WithRev(begin))
+	// After a stall, one response may hold both a put and its expiry, so apply one event at a time.
+	var pending []*clientv3.Event
 	until := func(count int) {
 		for len(present) != count {
-			for _, event := range next(ctx, shown, "the watch of the workers").Events {
-				if event.Type == clientv3.EventTypePut {
-					present[string(event.Kv.Key)] = true
-				} else {
-					delete(present, string(event.Kv.Key))
-				}
+			for len(pending) == 0 {
+				pending = next(ctx, shown, "the watch of the workers").Events
 			}
+			if event := pending[0]; event.Type == clientv3.EventTypePut {
+				present[string(event.Kv.Key)] = true
+			} else {
+				delete(present, string(event.Kv.Key))
+			}
+			pending = pending[1:]
 		}
 	}
 	register := func(name string, ttl int) *concurrency.Session {
-		session := must(concurrency.NewSession(client, concurrency.WithTTL(ttl)))
-		must(client.Put(ctx, "go/workers/"+name, "ready", clientv3.WithLease(session.Lease())))
-		return session
+		for {
+			start := time.Now()
+			session := must(concurrency.NewSession(client, concurrency.WithTTL(ttl)))
+			_, err := client.Put(ctx, "go/workers/"+name, "ready", clientv3.WithLease(session.Lease()))
+			// Retry only if a stall has outlasted the lease.
+			if err != rpctypes.ErrLeaseNotFound || time.Since(start) < time.Duration(ttl)*time.Second {
+				succeeds(err)
+				return session
+			}
+		}
 	}
 	steady, proper, silent := register("steady", 60), register("proper", 60), register("silent", 1)
 	until(3)
