@@ -7,6 +7,10 @@ use std::time::{Duration, SystemTime};
 
 fn check_replacement(program: &Program) {
     let old = Server::start(program, &[]);
+    if program.name == "etcd" {
+        // A joining etcd exits if the cluster has no version yet.
+        old.wait_for_etcd_versions();
+    }
     old.ctl("put a 1");
     let peer = free_url();
     let urls = format!("--peer-urls={peer}");

@@ -258,6 +258,16 @@ impl Server {
         }
     }
 
+    /// Waits for etcd's storage version, which it sets after its cluster version and up to 8 s after it is ready.
+    pub fn wait_for_etcd_versions(&self) {
+        let end = Instant::now() + TIMEOUT;
+        let version = r#""StorageVersion" : "3.7."#;
+        while !self.ctl("endpoint status -w fields").contains(version) {
+            assert!(Instant::now() < end, "timed out waiting for {version}");
+            sleep(Duration::from_millis(50));
+        }
+    }
+
     /// A `reevectl` command for this server.
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = command(env!("CARGO_BIN_EXE_reevectl"));

@@ -169,6 +169,9 @@ impl Server {
         let cluster = format!("default={peer}");
         let mut server = Server::spawn(oracle, program, data, "default", &peer, &cluster, "new");
         server.wait();
+        if program == Program::Etcd {
+            server.wait_for_etcd_versions();
+        }
         server
     }
 
@@ -223,6 +226,16 @@ impl Server {
             let ended = self.process.try_wait().unwrap();
             assert!(ended.is_none(), "the server exited: {ended:?}");
             assert!(Instant::now() < end, "the server did not become ready");
+            sleep(Duration::from_millis(50));
+        }
+    }
+
+    /// Waits for etcd's storage version, which it sets after its cluster version and up to 8 s after it is ready.
+    fn wait_for_etcd_versions(&self) {
+        let end = Instant::now() + TIMEOUT;
+        let version = r#""StorageVersion" : "3.7."#;
+        while !self.ctl("endpoint status -w fields").contains(version) {
+            assert!(Instant::now() < end, "timed out waiting for {version}");
             sleep(Duration::from_millis(50));
         }
     }
