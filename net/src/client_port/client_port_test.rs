@@ -13,7 +13,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -39,6 +39,9 @@ impl Drop for CountDrop {
     }
 }
 
+/// Holds back `/t.T/Held` until its client has received a GOAWAY. Only the shutdown test calls that method.
+static HELD_CALL_RELEASED: AtomicBool = AtomicBool::new(false);
+
 fn router(cancelled: &Arc<AtomicUsize>, unsent: &Arc<AtomicUsize>) -> Router {
     let mut router = Router::new();
     router.unary("/t.T/Echo", |_, message| async move { Ok(message) });
@@ -47,6 +50,13 @@ fn router(cancelled: &Arc<AtomicUsize>, unsent: &Arc<AtomicUsize>) -> Router {
     });
     router.unary("/t.T/Slow", |_, message| async move {
         reactor::sleep(Duration::from_millis(300)).await;
+        Ok(message)
+    });
+    router.unary("/t.T/Held", |_, message| async move {
+        while !HELD_CALL_RELEASED.load(Ordering::SeqCst) {
+            reactor::sleep(Duration::from_millis(5)).await;
+        }
+        reactor::sleep(Duration::from_millis(250)).await;
         Ok(message)
     });
     router.unary("/t.T/Fail", |_, _| async {
@@ -341,8 +351,10 @@ fn bidirectional_streaming_works() {
 fn shutdown_finishes_unary_calls_and_aborts_streams() {
     let mut server = start(Limits::default());
     let mut busy = server.client();
-    busy.headers(1, "/t.T/Slow", &[]);
+    busy.headers(1, "/t.T/Held", &[]);
     busy.message(1, b"last", true);
+    // This response shows that the server has read the earlier request.
+    assert_eq!(busy.call(3, "/t.T/Echo", b"x").status, "0");
     let mut watcher = server.client();
     watcher.headers(1, "/t.T/Chat", &[]);
     watcher.message(1, b"x", false);
@@ -353,6 +365,8 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     sleep(Duration::from_millis(50));
     let started_at = Instant::now();
     server.stop.raise(1);
+    busy.until(7);
+    HELD_CALL_RELEASED.store(true, Ordering::SeqCst);
     let goaway = idle.until(7);
     assert_eq!(goaway.payload[4..8], [0; 4]);
     // The first GOAWAY still allows calls in flight; the second one is final.
@@ -363,7 +377,6 @@ fn shutdown_finishes_unary_calls_and_aborts_streams() {
     watcher.until(7);
     let end = watcher.until(1);
     assert_eq!(end.flags & 1, 1);
-    busy.until(7);
     let last = busy.until(0);
     assert_eq!(message_of(&last.payload), b"last");
     server.reactors.take().unwrap().join().unwrap();
