@@ -109,30 +109,24 @@ fn reads_are_loaded_and_find_their_keys() {
     let json = directory.path().join("get.json");
     let server = Fake::start(Fault::None);
     let endpoint = server.endpoint();
-    let common = [
-        "--endpoints",
-        &endpoint,
-        "--key-space-size",
-        "500",
-        "--duration",
-        "500ms",
-    ];
+    let common = ["--endpoints", &endpoint, "--key-space-size", "500"];
     let output = bench(
         &[
-            &["get", "--warm-up", "0s", "--json", json.to_str().unwrap()],
+            &["get", "--total", "1000", "--json", json.to_str().unwrap()],
             &common[..],
         ]
         .concat(),
     );
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
     let result = read_result(&json);
-    assert!(result.operations[0].count > 0);
+    assert_eq!(result.operations[0].count, 1000);
     assert!(
         result.counters.is_empty(),
         "a get found no key: {:?}",
         result.counters
     );
-    let output = bench(&[&["pages", "--limit", "100", "--pinned"], &common[..]].concat());
+    let pages = ["pages", "--limit", "100", "--pinned", "--duration", "500ms"];
+    let output = bench(&[&pages[..], &common[..]].concat());
     assert_eq!(output.status.code(), Some(0), "{}", errors(&output));
 }
 

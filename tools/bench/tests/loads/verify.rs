@@ -43,7 +43,14 @@ fn verify_for(duration: &str, keys: &str, endpoint: &str) -> (Output, String) {
 
 #[track_caller]
 fn assert_violation(fault: Fault, rule: &str, operation: &str) {
-    assert_found(&verify(fault), rule, operation);
+    let (output, text) = verify(fault);
+    // A stalled run may trigger the fault so rarely that it violates only other rules.
+    if output.status.code() == Some(4) && !text.contains(&format!("VIOLATION of \"{rule}\"")) {
+        let server = Fake::start(fault);
+        assert_found(&verify_for("10s", "3", &server.endpoint()), rule, operation);
+    } else {
+        assert_found(&(output, text), rule, operation);
+    }
 }
 
 #[track_caller]
