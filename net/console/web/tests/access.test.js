@@ -21,6 +21,7 @@ after(shutDown);
 
 async function seesOnlyAlicesKeys(ui) {
   await ui.sees('3 keys');
+  await ui.row('/shared/').waitFor();
   assert.deepEqual(await ui.texts('[role=treeitem]'), ['/app/1', '/shared/2']);
   await ui.go('#/keys?key=/private/plan');
   await ui.sees('Permission denied', '.page');
@@ -48,6 +49,7 @@ test('a user signs in and can do only what their roles allow', async (t) => {
   await ui.sees('Permission denied');
   await ui.go('#/users');
   await ui.sees('Effective permissions');
+  await ui.sees('alice', 'aside .entry');
   assert.deepEqual(await ui.texts('aside .entry'), ['alice']);
   await ui.page.reload();
   await ui.sees('Effective permissions');

@@ -6,6 +6,12 @@ import { startCluster, startCtlConsole, until } from './harness/cluster.js';
 
 after(shutDown);
 
+/** Repeats an idempotent request that was lost in an election, which a stall can cause at any time. */
+function retryAfterElection(request) {
+  const ignoreElection = (error) => assert.match(error.message, /leader changed|no leader|request timed out/);
+  return until(() => request().catch(ignoreElection));
+}
+
 test('members, charts and alarms are shown, and the console follows members that die and return', async (t) => {
   const members = await startCluster({ size: 3, flags: ['--quota-backend-bytes=1000000000'] });
   const [first, second, third] = members;
@@ -13,17 +19,17 @@ test('members, charts and alarms are shown, and the console follows members that
   await ui.sees('3 / 3');
   await ui.sees('No problems found');
   await ui.sees(/m3.*(Leader|Follower).*Reeve \d.*API 3\.\d+\.\d+.* \/ 1 GB/, 'tr');
-  assert.equal(await ui.page.locator('tbody .badge', { hasText: 'Leader' }).count(), 1);
+  await until(async () => (await ui.page.locator('tbody .badge', { hasText: 'Leader' }).count()) === 1);
   // Writes to another member count too.
   await until(async () => {
-    await third.put('/load', 'x');
+    await retryAfterElection(() => third.put('/load', 'x'));
     return /Writes [1-9].*p99 [\d.]+ m?s.*WAL fsyncp99 [\d.]+ m?s/.test(await ui.text('.thirds'));
   });
   const { header } = await second.call('maintenance/status');
   const alarm = { memberID: header.member_id, alarm: 'NOSPACE' };
-  await first.call('maintenance/alarm', { action: 'ACTIVATE', ...alarm });
+  await retryAfterElection(() => first.call('maintenance/alarm', { action: 'ACTIVATE', ...alarm }));
   await ui.sees('NOSPACE alarm on m2');
-  await first.call('maintenance/alarm', { action: 'DEACTIVATE', ...alarm });
+  await retryAfterElection(() => first.call('maintenance/alarm', { action: 'DEACTIVATE', ...alarm }));
 
   const viaCtl = await open(t, await startCtlConsole(members));
   await viaCtl.sees('1 key');

@@ -60,8 +60,16 @@ export class Process {
   }
 }
 
+/** Reserves 100 ports by listening on the first of them, because test files run concurrently. */
+async function reservePorts(first) {
+  const server = createServer().listen(first, '127.0.0.1');
+  const [error] = await once(server, 'listening').catch((failure) => [failure]);
+  server.unref();
+  return error ? reservePorts(first + 100) : first;
+}
+
 /** A port below the kernel's ephemeral range, so that no outgoing connection takes it before the member binds it. */
-let lastPort = 20_000 + (process.pid % 100) * 100;
+let lastPort = await reservePorts(20_000);
 async function freePort() {
   const server = createServer().listen(++lastPort, '127.0.0.1');
   const [error] = await once(server, 'listening').catch((failure) => [failure]);
@@ -115,7 +123,8 @@ class Member {
   }
 
   ctl(...words) {
-    return execFileSync(REEVECTL, [`--endpoints=${this.url}`, '--command-timeout=60s', ...words], { encoding: 'utf8' });
+    const flags = [`--endpoints=${this.url}`, '--dial-timeout=60s', '--command-timeout=60s'];
+    return execFileSync(REEVECTL, [...flags, ...words], { encoding: 'utf8' });
   }
 }
 
