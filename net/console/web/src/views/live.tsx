@@ -1,5 +1,5 @@
 // The Live view: the changes below a prefix as they happen.
-import { useMemo, useState } from 'preact/hooks';
+import { useMemo, useRef, useState } from 'preact/hooks';
 import { t } from '../i18n';
 import { formatBytes, formatClock, formatCount, formatRate } from '../i18n/format';
 import { Chart } from '../ui/chart';
@@ -38,9 +38,19 @@ export function WatchBadge({ activity }: { activity: Activity }) {
   return <Badge tone={activity.isConnected ? 'good' : 'warn'}>{activity.isConnected ? t('Watching') : t('Connecting…')}</Badge>;
 }
 
+/** An event keeps its row. When all events are new, the rows are reused in place, because moving them is much slower. */
+function useRowKeys(changes: Change[]) {
+  const ids = useRef({ newest: 0, skipped: 0 }).current;
+  const added = (changes[0]?.id ?? 0) - ids.newest;
+  ids.newest += added;
+  if (added >= MAX_EVENTS) ids.skipped += added % MAX_EVENTS;
+  return (change: Change) => (change.id - ids.skipped) % MAX_EVENTS;
+}
+
 function Feed({ activity }: { activity: Activity }) {
   const [frozen, setFrozen] = useState<Change[]>();
   const changes = frozen ?? activity.changes;
+  const rowKey = useRowKeys(changes);
   const series = [
     { name: t('Puts'), values: activity.samples.map((sample) => sample.puts) },
     { name: t('Deletes'), values: activity.samples.map((sample) => sample.deletes) },
@@ -65,7 +75,7 @@ function Feed({ activity }: { activity: Activity }) {
           {changes.length ? (
             <Table headings={[t('Time'), t('Event'), t('Key'), t('Value'), `>${t('Size')}`, `>${t('Revision')}`]}>
               {changes.map((change) => (
-                <EventRow key={change.id % MAX_EVENTS} change={change} />
+                <EventRow key={rowKey(change)} change={change} />
               ))}
             </Table>
           ) : (
