@@ -6,6 +6,7 @@
 //! % start         restarts it
 //! % lead 2        makes the second member the leader
 //! % sync          waits until every member has set its versions and applied all committed entries
+//! % early         reports a timeout if the cluster is more than five seconds old
 //! % join m4       starts a previously added member with this name on the spare ports
 //! % gone 3        waits until the third member has exited; later members move up
 //! % gone last     the same for the newest member
@@ -19,6 +20,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use crate::members::{
     Cluster, LONG_ELECTION_TIMEOUT, Plan, new_member, server_supports_clustering,
@@ -48,6 +50,7 @@ struct ScriptedCluster {
     selected_endpoint: String,
     /// The endpoints of the initial members.
     initial_endpoints: String,
+    started_at: Instant,
 }
 
 impl Subject for ScriptedCluster {
@@ -106,6 +109,10 @@ impl Subject for ScriptedCluster {
                 self.cluster.wait_for_etcd_versions();
                 self.cluster.await_caught_up();
             }
+            ("early", "") => assert!(
+                self.started_at.elapsed() < Duration::from_secs(5),
+                "timed out: a slow start"
+            ),
             ("start", "") => self.cluster.restart(self.victim),
             ("lead", number) => {
                 let number: usize = number.parse().expect("invalid member number");
@@ -184,6 +191,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
     let script = script(name);
     let ports = Ports::free(members);
     let run_script = |program: PathBuf, victim: usize| {
+        let started_at = Instant::now();
         let cluster = ports.start(program, name);
         let initial_endpoints = cluster.endpoints().join(",");
         let scripted = ScriptedCluster {
@@ -193,6 +201,7 @@ fn compare(test: &str, name: &str, members: usize, victims: impl IntoIterator<It
             victim,
             selected_endpoint: initial_endpoints.clone(),
             initial_endpoints,
+            started_at,
         };
         run::run(&script, scripted, oracle.etcdctl())
     };
