@@ -297,6 +297,12 @@ impl ClientComparison<'_> {
         {
             etcdctl_output = run(self, etcdctl, line_count(&reevectl_output.bytes));
         }
+        // The database size and the Raft index can change in the background, so accept etcdctl's status from before or after.
+        if case.words.starts_with("endpoint status")
+            && etcdctl_output.bytes != reevectl_output.bytes
+        {
+            etcdctl_output = run(self, etcdctl, 0);
+        }
         if (
             &etcdctl_output.bytes,
             &etcdctl_output.stderr,
