@@ -228,11 +228,18 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
     let Some(disk) = SlowDisk::of(test, server.pid(), server.data_dir()) else {
         return;
     };
+    let throttled_at = Instant::now();
     disk.limit(1);
     run(async {
         let mut client = Client::connect(&server.endpoint()).await;
-        let write = client.put(b"in flight", b"");
-        let _ = tokio::time::timeout(Duration::from_millis(200), write).await;
+        let mut write = std::pin::pin!(client.put(b"in flight", b""));
+        // Wait in steps, so that one stall cannot use up the server's time to submit the write.
+        let step = Duration::from_millis(20);
+        for _ in 0..10 {
+            if tokio::time::timeout(step, &mut write).await.is_ok() {
+                break;
+            }
+        }
     });
     let lock = File::options()
         .write(true)
@@ -245,6 +252,11 @@ fn a_killed_server_holds_its_lock_until_its_last_write_completes() {
         // Without io_uring, a thread performs the write, and the process exits only after all its threads have exited.
         assert!(first_attempt.is_ok(), "{first_attempt:?}");
     } else {
+        // The throttle delays the write by about 1 s. After that, a free lock proves nothing.
+        assert!(
+            first_attempt.is_err() || throttled_at.elapsed() < Duration::from_millis(900),
+            "timed out: the write may have completed before the lock was checked"
+        );
         assert!(
             matches!(first_attempt, Err(TryLockError::WouldBlock)),
             "the lock was released with a write in flight"
