@@ -173,7 +173,9 @@ fn keys_expire_when_the_leader_does_not_serve_v2() {
 
 /// The statuses and the JSON field names of the responses.
 fn members_and_stats(launches: Vec<Launch>) -> Vec<String> {
-    let members = cluster(launches);
+    // An election would fail the requests in flight.
+    let stable = |launch: Launch| launch.argument("--election-timeout=3000");
+    let members = cluster(launches.into_iter().map(stable).collect());
     let mut client = Client::new(&members[0]);
     let mut urls: Vec<_> = members
         .iter()
