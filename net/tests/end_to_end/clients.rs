@@ -2,10 +2,13 @@
 //! are in `net/tests/clients`, and `net/tests/clients/build` installs their dependencies.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use reeve_testing::server::{Launch, Server};
-use reeve_testing::{notice, ports, scheduler};
+use reeve_testing::server::{Launch, Log, Server};
+use reeve_testing::{etcdctl, notice, ports, scheduler};
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Finds a file that `net/tests/clients/build` creates. If it is missing, prints a skip notice, or panics if
 /// `REEVE_REQUIRE_CLIENTS` is set.
@@ -24,12 +27,24 @@ fn built(path: &str, test: &str) -> Option<PathBuf> {
 
 /// Runs a session, which must print `ok` last and leave the server running.
 fn run(mut session: Command, server: &mut Server) {
-    let output = session.output().expect("failed to start the session");
-    let printed = String::from_utf8_lossy(&output.stdout);
+    session
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child = session.spawn().expect("failed to start the session");
+    let stdout = Log::read(child.stdout.take().expect("missing pipe"));
+    let stderr = Log::read(child.stderr.take().expect("missing pipe"));
+    let status = etcdctl::wait(&mut child, SESSION_TIMEOUT);
+    let (printed, errors) = (stdout.finished(), stderr.finished());
+    let Some(status) = status else {
+        panic!(
+            "timed out: {session:?}\n{printed}{errors}\n{}",
+            server.printed()
+        );
+    };
     assert!(
-        output.status.success() && printed.ends_with("ok\n"),
-        "{session:?}\n{printed}{}\n{}",
-        String::from_utf8_lossy(&output.stderr),
+        status.success() && printed.ends_with("ok\n"),
+        "{session:?}\n{printed}{errors}\n{}",
         server.printed()
     );
     assert!(server.is_running());
