@@ -39,8 +39,8 @@ impl Tally {
         }
     }
 
-    /// Prints the counts and checks coverage. Each method must make up at least 1% of the requests, less a margin for chance, and
-    /// errors at least 10%. A long run must produce all of `expected`, which are messages without the `etcdserver: ` prefix.
+    /// Prints the counts and checks coverage. Each method must make up at least 1% of the requests and errors at least 10%, less a
+    /// margin for chance. A long run must produce all of `expected`, which are messages without the `etcdserver: ` prefix.
     pub(super) fn finish(&self, expected: &[&str]) {
         let mut text = format!("{}: {} responses matched", self.test, self.total);
         for (kind, count) in &self.kinds {
@@ -73,8 +73,9 @@ impl Tally {
             self.test,
             self.total
         );
+        // About 12.5% of key-value requests fail, so the square root of the total is three standard deviations.
         assert!(
-            refused >= self.total / 10,
+            refused + self.total.isqrt() >= self.total / 10,
             "only {refused} of {} requests failed",
             self.total
         );
