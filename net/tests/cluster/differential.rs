@@ -21,11 +21,10 @@ struct ThreeMembers {
 
 fn start(program: PathBuf, arguments: &[&str]) -> Box<dyn Members> {
     let plan = Plan::new(3).program(program).without_proxies();
-    let cluster = plan.start_with(|_, launch| {
-        // A spurious election on a busy machine would change the responses.
-        let launch = launch.argument("--election-timeout=3000");
-        arguments.iter().copied().fold(launch, Launch::argument)
-    });
+    // An unplanned election would change the term in the responses.
+    let cluster = plan
+        .stable_leader()
+        .start_with(|_, launch| arguments.iter().copied().fold(launch, Launch::argument));
     let mut members = ThreeMembers {
         cluster,
         started: Instant::now(),
@@ -39,7 +38,11 @@ impl ThreeMembers {
     fn make_leader(&mut self) {
         // `Cluster::make_leader` starts a tokio runtime, and this thread may already be inside one.
         thread::scope(|scope| {
-            let transfer = scope.spawn(|| self.cluster.make_leader(0));
+            let transfer = scope.spawn(|| {
+                self.cluster.make_leader(0);
+                // etcd fails a read with "leader changed" if the member learns of the new leader during that read.
+                self.cluster.await_caught_up();
+            });
             transfer.join().expect("the thread panicked");
         });
     }
