@@ -75,10 +75,12 @@ fn a_majority_is_paused() {
         let first = leader + usize::from(!with_the_leader);
         let paused = [first % 3, (first + 1) % 3];
         paused.iter().for_each(|member| cluster.pause(*member));
-        thread::sleep(pause_length(&mut random));
-        let before = workload.acknowledged();
-        thread::sleep(Duration::from_millis(500));
-        let without_a_majority = workload.acknowledged() - before;
+        thread::sleep(pause_length(&mut random).saturating_sub(Duration::from_secs(1)));
+        // Count writes by their send time, because a stalled client can read a response from before the pause much later. The
+        // window is longer than the clients' request timeout, so they send new requests in it.
+        let window_start = std::time::Instant::now();
+        thread::sleep(Duration::from_millis(1500));
+        let without_a_majority = workload.acknowledged_sent_since(window_start);
         paused.iter().for_each(|member| cluster.resume(*member));
         assert_eq!(without_a_majority, 0, "a write succeeded without quorum");
         assert_writes(&workload, &mut cluster, "after the pause of a majority");
