@@ -1,11 +1,13 @@
 //! Finds the process that opened a connection, using /proc/net/tcp and /proc/PID/fd (proc(5)).
 
 use std::fs;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A member's process ID is registered shortly after it starts, so the lookup is retried.
 const ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
+/// Time limit for all members of a new cluster to be spawned and registered.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The index in `processes` of the process that opened a connection from `port` to `proxy_port`, or `None` if none of them did.
 pub async fn find(
@@ -19,6 +21,11 @@ pub async fn find(
     let inode = tokio::task::spawn_blocking(lookup).await;
     // Without an inode, the connection is already closed.
     let inode = inode.ok()??;
+    // The first member can dial while the others are still being spawned. An unattributed connection would bypass all rules.
+    let deadline = Instant::now() + REGISTRATION_TIMEOUT;
+    while processes().contains(&None) && Instant::now() < deadline {
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
     for _ in 0..ATTEMPTS {
         let owns = |process: &Option<u32>| process.is_some_and(|process| owns(process, &inode));
         if let Some(index) = processes().iter().position(owns) {
