@@ -99,7 +99,13 @@ impl Drop for NameServer {
 }
 
 fn script(path: &Path, text: &str) {
-    fs::write(path, format!("#!/bin/sh\nset -e\n{text}\n")).expect("failed to write the file");
+    // If this process opened the file for writing, a concurrent fork could inherit it and make exec fail with ETXTBSY.
+    let written = Command::new("sh")
+        .args(["-c", r#"printf '#!/bin/sh\nset -e\n%s\n' "$1" > "$0""#])
+        .arg(path)
+        .arg(text)
+        .status();
+    assert!(written.expect("failed to run sh").success());
     fs::set_permissions(path, fs::Permissions::from_mode(0o700)).expect("chmod failed");
 }
 
