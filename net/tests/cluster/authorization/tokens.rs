@@ -1,6 +1,6 @@
 //! A restart must not make an expired simple token valid again.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tonic::Code;
 
@@ -37,8 +37,17 @@ async fn assert_refused(endpoint: &str, token: &str) {
 
 async fn assert_login_works(endpoint: &str) {
     let mut client = Client::connect(endpoint).await;
+    let started_at = Instant::now();
     let token = log_in(&mut client, "root").await;
-    let read = client.with("token", token).get(b"key").await;
+    let mut read = client.clone().with("token", token).get(b"key").await;
+    let is_refused = read
+        .as_ref()
+        .is_err_and(|status| status.code() == Code::Unauthenticated);
+    if is_refused && started_at.elapsed() >= TOKEN_TTL {
+        // The token may have expired during a stall.
+        let token = log_in(&mut client, "root").await;
+        read = client.with("token", token).get(b"key").await;
+    }
     read.expect("a new token must be valid");
 }
 
@@ -61,7 +70,8 @@ fn catching_up_after_a_restart_does_not_issue_an_expired_token() {
         return;
     }
     let mut cluster = start(3);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
     let endpoints = cluster.endpoints();
     cluster.kill(follower);
     let token = run(expired_token(&endpoints[leader]));
