@@ -167,7 +167,11 @@ fn invalid_handshakes_are_rejected() {
         return;
     }
     let mut cluster = Plan::new(3).without_proxies().stable_leader().start();
-    cluster.leader();
+    // The second member must be connected to the first. Linearizable reads prove that only if one of the two is the leader.
+    if cluster.leader() == 2 {
+        cluster.make_leader(1);
+    }
+    cluster.await_caught_up();
     let (id, members) = identifiers(&cluster);
     let before = LeaderView::of(&cluster, &[0, 1, 2]);
     let valid_hello = hello(id, members[1], members[0]);
