@@ -1,5 +1,7 @@
 //! The peer port promotes a learner only for an administrator.
 
+use std::time::{Duration, Instant};
+
 use reeve_api::etcdserverpb::{self as pb, cluster_methods};
 
 use super::{add_user, call, enable_auth, log_in, post};
@@ -13,6 +15,25 @@ async fn is_learner(client: &mut Client, id: u64) -> bool {
     let list: pb::MemberListResponse = call(client, cluster_methods::MEMBER_LIST, request).await;
     let mut members = list.members.iter();
     members.any(|member| member.id == id && member.is_learner)
+}
+
+/// Promotes a learner as soon as it has caught up.
+async fn promote(client: &mut Client, id: u64) {
+    let request = pb::MemberPromoteRequest { id };
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let result: Result<pb::MemberPromoteResponse, _> =
+            client.call(cluster_methods::MEMBER_PROMOTE, &request).await;
+        let is_behind = result
+            .as_ref()
+            .is_err_and(|status| status.message().contains("in sync with leader"));
+        if !is_behind {
+            result.expect("member promote failed");
+            return;
+        }
+        assert!(Instant::now() < deadline, "the learner did not catch up");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 #[test]
@@ -58,9 +79,7 @@ fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
             assert!(response.body.contains("can only promote a learner"));
         }
 
-        let promote = pb::MemberPromoteRequest { id };
-        let path = cluster_methods::MEMBER_PROMOTE;
-        let _: pb::MemberPromoteResponse = call(&mut root, path, promote).await;
+        promote(&mut root, id).await;
         assert!(!is_learner(&mut root, id).await);
     });
 }

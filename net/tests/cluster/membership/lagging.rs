@@ -196,6 +196,11 @@ fn the_page_file_replaced_by_a_snapshot_is_released() {
         });
         counts.collect::<BTreeMap<_, _>>()
     };
+    // The log line does not imply that the metrics are updated, so wait until the member has applied a later entry.
+    run(async {
+        let mut client = Client::connect(&cluster.members[lagging].endpoint()).await;
+        client.put(b"key", b"value").await.expect("put failed");
+    });
     let received = counts(lagging);
     assert_eq!(received["etcd_network_snapshot_receive_success"], "1");
     let in_progress_metric = "etcd_server_snapshot_apply_in_progress_total";

@@ -89,6 +89,8 @@ fn a_leftover_force_new_cluster_flag_loses_no_data() {
     for number in 3..5 {
         add_voter(&mut cluster, number);
     }
+    // The other two can elect a leader only if they know of the last promotion.
+    cluster.await_caught_up();
     cluster.kill(0);
     let leader = cluster.leader();
     let leader = cluster.members[leader].endpoint();

@@ -70,6 +70,9 @@ fn a_cluster_is_upgraded_member_by_member() {
     assert_writes(&workload, &mut cluster, "with all members upgraded");
     thread::sleep(UPGRADE_DELAY);
     cluster.assert_all_running();
+    // A stall can use up the delay, so also wait until every member has applied later entries.
+    assert_writes(&workload, &mut cluster, "after the upgrade");
+    cluster.await_caught_up();
     // From now on the old release must refuse to start, because it could not decode new commands.
     cluster.members[second].terminate();
     let older = cluster.members[second]
