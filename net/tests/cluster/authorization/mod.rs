@@ -20,7 +20,7 @@ fn encoded(message: &impl Message) -> Bytes {
 /// Sends a request that must succeed, and returns its response.
 async fn call<R: Message + Default>(client: &mut Client, path: &str, request: impl Message) -> R {
     let response = client.call(path, &request).await;
-    response.unwrap_or_else(|status| panic!("{path}: {status}"))
+    response.expect(path)
 }
 
 async fn add_user(client: &mut Client, name: &str, is_admin: bool) {

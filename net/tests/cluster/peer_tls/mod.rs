@@ -274,7 +274,7 @@ fn repeated_handshakes_do_not_disturb_the_cluster() {
         std::thread::sleep(Duration::from_secs(1));
         let has_writes = workload.await_writes(20, WAIT_TIMEOUT);
         stop.store(true, Ordering::Relaxed);
-        assert!(has_writes, "no writes during the handshakes");
+        assert!(has_writes, "timed out: no writes during the handshakes");
         let counts = handshakers.into_iter().map(|thread| thread.join());
         counts.map(|count| count.expect("the task panicked")).sum()
     });
