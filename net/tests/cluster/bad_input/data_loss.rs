@@ -27,10 +27,13 @@ fn add(cluster: &Cluster, peer_port: u16) -> u64 {
         };
         let added: Result<MemberAddResponse, _> =
             client.call(cluster_methods::MEMBER_ADD, &request).await;
-        added
-            .expect("member add failed")
-            .member
-            .map_or(0, |member| member.id)
+        let added = added.expect("member add failed");
+        // The new member exits if it fetches the member list from a member that has not applied the change.
+        for founding_member in &cluster.members[..3] {
+            let mut client = Client::connect(&founding_member.endpoint()).await;
+            client.get(b"any").await.expect("read failed");
+        }
+        added.member.map_or(0, |member| member.id)
     })
 }
 

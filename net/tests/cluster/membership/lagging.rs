@@ -140,6 +140,8 @@ fn a_new_member_begins_with_a_snapshot() {
     let launch = with_short_log(new_member(&cluster, 3));
     let endpoint = cluster.members[0].endpoint();
     let added = add(&endpoint, launch.peer_listen_port(), true);
+    // The new member exits if it fetches the member list from a member that has not applied the change.
+    cluster.await_caught_up();
     for _ in 0..3 {
         let mut starting = launch.clone().spawn();
         std::thread::sleep(Duration::from_millis(100 + random.below(400)));

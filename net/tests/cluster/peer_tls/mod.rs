@@ -177,6 +177,8 @@ fn members_with_certificates_from_one_ca() {
             .expect("member add failed");
         added.member.expect("no member in the response").id
     });
+    // The new member exits if it fetches the member list from a member that has not applied the change.
+    cluster.await_caught_up();
     let launch = tls_launch(Launch::under_test(), 3, &ports, pki.arguments(3));
     let launch = launch.argument("--initial-cluster-state=existing");
     cluster.members.push(launch.spawn());
