@@ -104,8 +104,9 @@ pub(crate) async fn read_pages(
         if let Ok(Page {
             date: Some(date), ..
         }) = &page
+            && let Some(offset) = clock_offset(*date, started.0, started.1.elapsed())
         {
-            member.clock_offset_seconds = Some(clock_offset(*date, started.0, started.1.elapsed()));
+            member.clock_offset_seconds = Some(offset);
         }
         member
             .http_responses
@@ -114,12 +115,28 @@ pub(crate) async fn read_pages(
 }
 
 /// Estimates the offset of a member's clock. The member read the time `reported`, truncated to seconds, at some point during a
-/// request that was sent at `sent` and lasted `took`.
-fn clock_offset(reported: SystemTime, sent: SystemTime, took: Duration) -> f64 {
+/// request that was sent at `sent` and lasted `took`. Returns `None` for a slow request, whose delay would look like an offset.
+fn clock_offset(reported: SystemTime, sent: SystemTime, took: Duration) -> Option<f64> {
+    if took > Duration::from_secs(1) {
+        return None;
+    }
     let middle = sent + took / 2;
     let reported = reported + Duration::from_millis(500);
-    match reported.duration_since(middle) {
+    Some(match reported.duration_since(middle) {
         Ok(ahead) => ahead.as_secs_f64(),
         Err(behind) => -behind.duration().as_secs_f64(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_response_is_not_a_clock_offset() {
+        let sent = SystemTime::UNIX_EPOCH;
+        let reported = sent + Duration::from_secs(5);
+        assert_eq!(clock_offset(reported, sent, Duration::ZERO), Some(5.5));
+        assert_eq!(clock_offset(reported, sent, Duration::from_secs(5)), None);
     }
 }
