@@ -155,10 +155,11 @@ fn discovery_works_through_etcd_and_reeve() {
 fn etcd_and_the_server_under_test_register_under_the_same_keys() {
     let _permit = scheduler::shared();
     let test = "etcd_and_the_server_under_test_register_under_the_same_keys";
-    let registry = Launch::under_test().start();
     let member_ports = (ports::free(), ports::free());
     let mut all = Vec::new();
     for program in programs_for(test) {
+        // In a shared registry, the second program would seem to have made the first one's registration.
+        let registry = Launch::under_test().start();
         // Both members wait for further members, which never register.
         let token = "waiting";
         run(async {
