@@ -47,8 +47,6 @@ fn the_peer_port_promotes_a_learner_only_for_an_administrator() {
     let endpoint = cluster.members[follower].endpoint();
     let launch = new_member(&cluster, 2);
     let id = add(&endpoint, launch.peer_listen_port(), true).id;
-    // The new member exits if it fetches the member list from a member that has not applied the change.
-    cluster.await_caught_up();
     cluster.start_member(launch);
     let peer_port = |member: usize| format!("127.0.0.1:{}", cluster.members[member].peer_port());
     run(async {
