@@ -49,7 +49,7 @@ def write_headlines(results: dict[str, Rounds]) -> None:
         sys.exit("README.md lacks the markers of the Kubernetes table")
     servers = ["etcd", "Reeve"]
     rows = {title: [statistics.median(results[server][name]) for server in servers] for title, name in HEADLINES}
-    heading = "The same run, with a [Kubernetes workload](docs/performance.md#kubernetes-workload) of 100,000 pods of 10 KB"
+    heading = "[Kubernetes workload](docs/performance.md#kubernetes-workload) on the same host: 100,000 pods, 10 KB each"
     readme.write_text(f"{before}{begin}\n\n{markdown_table([heading, *servers], rows)}\n\n{end}{after}")
 
 

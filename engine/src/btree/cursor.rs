@@ -322,7 +322,7 @@ impl<'v> Cursor<'v> {
                 return;
             };
             if !self.pages.is_present(reference.page) {
-                faults.push(self.pages.fault_for(&reference, 1));
+                faults.push(self.pages.load_request_for(&reference, 1));
             }
         }
     }

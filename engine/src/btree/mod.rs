@@ -14,16 +14,15 @@ mod descent;
 mod editor;
 #[cfg(test)]
 mod epoch_test;
-mod fill_up;
 #[cfg(test)]
 mod fill_up_test;
 mod insert;
 mod inspect;
 #[cfg(test)]
 mod key_prefix_test;
-mod lent;
 mod reader;
 mod record;
+mod refill_leaves;
 mod remove;
 mod root;
 mod run;
@@ -35,6 +34,7 @@ mod split;
 mod store;
 mod store_maintenance;
 mod tree_end;
+mod value_arena;
 mod verify;
 mod view;
 

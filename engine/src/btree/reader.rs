@@ -2,8 +2,8 @@
 //!
 //! Readers see a *root*: an immutable state of all trees that the writer has published. Roots are numbered by increasing *stamps*.
 
-use super::lent::ValueArena;
 use super::root::{Root, TreeRoot};
+use super::value_arena::ValueArena;
 use super::view::View;
 use super::view::sealed::Rooted;
 use crate::pages::{EpochCell, EpochGuard, PageSpace, Pages, Participant, Pins, TreeId, lock};

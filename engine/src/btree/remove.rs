@@ -60,7 +60,7 @@ impl Editor<'_> {
         self.free_run(key_run);
         self.free_run(blob_run);
         if TreeId::is_append_only(self.tree) {
-            self.fill_up(&path);
+            self.refill_leaves(&path);
         }
         self.rebalance(&path, 0);
         Ok(true)

@@ -14,8 +14,8 @@ const SKIPS_PER_PAGE: usize = 32;
 
 /// Cycles through all trees and verifies each cached page against the checksum in its parent. It never reads from disk.
 ///
-/// Its position consists of cell indexes rather than keys. If a tree changes, some pages may be skipped or verified twice, and the
-/// next round starts from the beginning.
+/// Its position consists of cell indexes rather than keys. If a tree changes during a round, some pages may be skipped or verified
+/// twice. This is acceptable because every round walks all trees again.
 #[derive(Debug)]
 pub struct Scrub {
     reader: Reader,
@@ -62,7 +62,7 @@ impl Scrub {
         }
         loop {
             match self.walk(budget) {
-                Ok(is_round) => return Ok(is_round),
+                Ok(is_round_complete) => return Ok(is_round_complete),
                 Err(PageAccessError::NeedPages(faults)) => {
                     self.reader.space().find_corruption(&faults)?
                 }
@@ -143,7 +143,7 @@ impl Step<'_> {
         // Verify a long separator key only after its child. The key may use up a whole step's budget, and every step must make
         // progress.
         if let Some(key) = &cell.key.run {
-            self.run(key)?;
+            self.verify_overflow_pages(key)?;
         }
         Ok(true)
     }
@@ -153,15 +153,15 @@ impl Step<'_> {
             return Err(malformed(leaf, "a cell is malformed").into());
         };
         if let Some(key) = &cell.key.run {
-            self.run(key)?;
+            self.verify_overflow_pages(key)?;
         }
         if let CellBlob::Run(blob) = &cell.blob {
-            self.run(blob)?;
+            self.verify_overflow_pages(blob)?;
         }
         Ok(())
     }
 
-    fn run(&mut self, reference: &Reference) -> Outcome<()> {
+    fn verify_overflow_pages(&mut self, reference: &Reference) -> Outcome<()> {
         let count = RunShape::of(reference).pages;
         let is_present = self.pages.inspect(reference, count)?.is_some();
         self.spend(if is_present {

@@ -5,9 +5,9 @@
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
-use super::lent::ValueArena;
 use super::reader::{Reader, Shared};
 use super::root::{Root, TreeRoot};
+use super::value_arena::ValueArena;
 use super::view::View;
 use super::view::sealed::Rooted;
 use crate::disk::{Disk, FileHandle};

@@ -11,15 +11,15 @@ const ALIGNMENT: usize = 4096;
 
 /// The buffer for `pages` contiguous pages.
 #[derive(Debug)]
-pub(crate) struct Image {
+pub(crate) struct PageImage {
     bytes: NonNull<u8>,
     pages: u16,
 }
 
 // SAFETY: an image owns its memory and has no interior mutability.
-unsafe impl Send for Image {}
+unsafe impl Send for PageImage {}
 // SAFETY: as above; shared access is read-only.
-unsafe impl Sync for Image {}
+unsafe impl Sync for PageImage {}
 
 fn layout(pages: u16) -> Layout {
     assert!(pages > 0, "an image must have at least one page");
@@ -29,20 +29,20 @@ fn layout(pages: u16) -> Layout {
     layout
 }
 
-impl Image {
+impl PageImage {
     /// Zeroed memory for `pages` pages.
-    pub(crate) fn zeroed(pages: u16) -> Image {
+    pub(crate) fn zeroed(pages: u16) -> PageImage {
         let layout = layout(pages);
         // SAFETY: the layout's size is not zero, as asserted in `layout`.
         let bytes = unsafe { alloc_zeroed(layout) };
         let Some(bytes) = NonNull::new(bytes) else {
             handle_alloc_error(layout)
         };
-        Image { bytes, pages }
+        PageImage { bytes, pages }
     }
 
     /// A copy of `page`.
-    fn copy_of(page: &PageBytes) -> Image {
+    fn copy_of(page: &PageBytes) -> PageImage {
         let layout = layout(1);
         // SAFETY: the layout's size is not zero, as asserted in `layout`.
         let bytes = unsafe { alloc(layout) };
@@ -51,7 +51,7 @@ impl Image {
         };
         // SAFETY: the allocation is new and one page long, and the copy initializes all of it.
         unsafe { std::ptr::copy_nonoverlapping(page.as_ptr(), bytes.as_ptr(), PAGE_BYTES) };
-        Image { bytes, pages: 1 }
+        PageImage { bytes, pages: 1 }
     }
 
     /// Number of pages in the image.
@@ -78,7 +78,7 @@ impl Image {
         unsafe { &mut *self.bytes.as_ptr().cast::<PageBytes>() }
     }
 
-    /// Converts the image into raw parts, for [`Image::from_raw`].
+    /// Converts the image into raw parts, for [`PageImage::from_raw`].
     pub(crate) fn into_raw(self) -> (NonNull<u8>, u16) {
         let parts = (self.bytes, self.pages);
         std::mem::forget(self);
@@ -88,13 +88,13 @@ impl Image {
     /// Rebuilds an image from raw parts.
     ///
     /// # Safety
-    /// The parts must come from one call of [`Image::into_raw`] and be used only once.
-    pub(crate) unsafe fn from_raw(bytes: NonNull<u8>, pages: u16) -> Image {
-        Image { bytes, pages }
+    /// The parts must come from one call of [`PageImage::into_raw`] and be used only once.
+    pub(crate) unsafe fn from_raw(bytes: NonNull<u8>, pages: u16) -> PageImage {
+        PageImage { bytes, pages }
     }
 }
 
-impl Drop for Image {
+impl Drop for PageImage {
     fn drop(&mut self) {
         // SAFETY: allocated with the same layout, and owned.
         unsafe { dealloc(self.bytes.as_ptr(), layout(self.pages)) }
@@ -104,7 +104,7 @@ impl Drop for Image {
 /// A bounded pool of single-page images for reuse.
 #[derive(Debug)]
 pub(crate) struct ImagePool {
-    free: Vec<Image>,
+    free: Vec<PageImage>,
     limit: usize,
 }
 
@@ -118,29 +118,29 @@ impl ImagePool {
     }
 
     /// Returns a copy of `page`.
-    pub(crate) fn copy_of(&mut self, page: &PageBytes) -> Image {
+    pub(crate) fn copy_of(&mut self, page: &PageBytes) -> PageImage {
         match self.free.pop() {
             Some(mut image) => {
                 image.page_mut().copy_from_slice(page);
                 image
             }
-            None => Image::copy_of(page),
+            None => PageImage::copy_of(page),
         }
     }
 
     /// Returns a zeroed image.
-    pub(crate) fn zeroed(&mut self) -> Image {
+    pub(crate) fn zeroed(&mut self) -> PageImage {
         match self.free.pop() {
             Some(mut image) => {
                 image.page_mut().fill(0);
                 image
             }
-            None => Image::zeroed(1),
+            None => PageImage::zeroed(1),
         }
     }
 
     /// Returns an unreferenced image to the pool, or frees it.
-    pub(crate) fn release(&mut self, image: Image) {
+    pub(crate) fn release(&mut self, image: PageImage) {
         if image.pages() == 1 && self.free.len() < self.limit {
             self.free.push(image);
         }

@@ -5,7 +5,7 @@
 //! lines modified since, so the next copy moves a few hundred bytes instead of 8 KiB.
 
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
-use super::image::{Image, ImagePool};
+use super::image::{ImagePool, PageImage};
 use super::lines::Lines;
 
 /// Maximum number of chains, each with one spare (32 MiB). A chain ends when its page is written.
@@ -40,7 +40,7 @@ struct Chain {
     /// The lines that each recent version modified, indexed by version modulo the length.
     changes: [Lines; HISTORY_LENGTH],
     /// An unreferenced buffer and the version that it holds.
-    spare: Option<(Image, u64)>,
+    spare: Option<(PageImage, u64)>,
 }
 
 impl Chain {
@@ -102,7 +102,7 @@ impl BufferRecycler {
         (page, bytes): (PageNumber, &PageBytes),
         copy: PageNumber,
         pool: &mut ImagePool,
-    ) -> (Image, Option<ChainVersion>) {
+    ) -> (PageImage, Option<ChainVersion>) {
         let Some(number) = self.find(page).or_else(|| self.begin()) else {
             return (pool.copy_of(bytes), None);
         };
@@ -154,7 +154,7 @@ impl BufferRecycler {
     }
 
     /// Keeps a buffer that no reader uses any more as its chain's spare, or returns it to the pool.
-    pub(super) fn keep(&mut self, image: Image, origin: ChainVersion, pool: &mut ImagePool) {
+    pub(super) fn keep(&mut self, image: PageImage, origin: ChainVersion, pool: &mut ImagePool) {
         let chain = &mut self.chains[usize::from(origin.chain)];
         let newer = chain
             .spare
@@ -198,7 +198,7 @@ mod tests {
         let mut below = |limit: usize| random.draw() as usize % limit;
         let (mut recycler, mut pool) = (BufferRecycler::new(u64::MAX), ImagePool::new(4));
         let numbers = (1..=MAX_CHAINS as u32 + 4).map(PageNumber);
-        let mut pages: Vec<_> = numbers.map(|page| (page, Image::zeroed(1))).collect();
+        let mut pages: Vec<_> = numbers.map(|page| (page, PageImage::zeroed(1))).collect();
         let (mut still_read, mut recycled) = (Vec::new(), 0);
         for step in 0..30_000 {
             let candidate_count = [3, pages.len()][below(2)];

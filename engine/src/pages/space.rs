@@ -223,7 +223,7 @@ impl<'a> Pages<'a> {
         if !self.space.residency.has_run(page, count) {
             return Ok(None);
         }
-        let fault = self.fault_for(reference, count);
+        let fault = self.load_request_for(reference, count);
         if fault.generation != Generation::NONE {
             match self.space.verify_again(&fault) {
                 Recheck::Same => {}
@@ -241,7 +241,7 @@ impl<'a> Pages<'a> {
         if presence == Presence::Absent {
             return false;
         }
-        let fault = self.fault_for(reference, count);
+        let fault = self.load_request_for(reference, count);
         // The view is so old that the page's checksum is no longer known. Accept the page; a newer view will verify it.
         if fault.generation == Generation::NONE {
             return true;
@@ -254,7 +254,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Builds the page fault for `reference`.
-    pub(crate) fn fault_for(&self, reference: &Reference, count: u32) -> PageFault {
+    pub(crate) fn load_request_for(&self, reference: &Reference, count: u32) -> PageFault {
         let (mut checksum, mut generation) = (reference.checksum, reference.generation);
         if !reference.is_filled() {
             (checksum, generation) = lock(&self.space.written)
@@ -284,6 +284,6 @@ impl<'a> Pages<'a> {
         if page == PageNumber::NONE || u64::from(page.0) + u64::from(count) > u64::from(range) {
             return Corruption::malformed(page, "reference to an invalid page number").into();
         }
-        PageAccessError::NeedPages(vec![self.fault_for(reference, count)])
+        PageAccessError::NeedPages(vec![self.load_request_for(reference, count)])
     }
 }

@@ -7,13 +7,13 @@
 use super::check::compare;
 use super::fault::{Corruption, Outcome};
 use super::identity::{Generation, PageBytes, PageNumber, Reference};
-use super::image::Image;
+use super::image::PageImage;
 use super::space::Pages;
 use super::workspace::Workspace;
 use crate::checksum::xxh3_64;
 
 /// One operation's copies: one per tree level, plus a few siblings.
-pub(super) type Staged = Vec<(PageNumber, Image)>;
+pub(super) type Staged = Vec<(PageNumber, PageImage)>;
 
 impl Workspace {
     /// Makes the page available to [`Workspace::staged`] and [`Workspace::writable`] until the operation ends.
@@ -25,7 +25,7 @@ impl Workspace {
         // SAFETY: as in `Workspace::pages`; nothing is modified while `pages` is in use.
         let pages = unsafe { Pages::new(&self.space, self.participant.hold(), self.stamp) };
         let mut image = self.pool.copy_of(pages.page(reference)?);
-        let expected = pages.fault_for(reference, 1);
+        let expected = pages.load_request_for(reference, 1);
         let copy = image.page_mut();
         let is_valid = compare(&expected, xxh3_64(&copy[..]), copy).is_ok();
         if is_valid {
@@ -41,7 +41,7 @@ impl Workspace {
         Err(pages.fault(reference, 1))
     }
 
-    /// The bytes of a page that is staged, or that is dirty and so already has an in-memory buffer.
+    /// Returns the page's in-memory buffer if the page is dirty, and otherwise its staged copy.
     pub(crate) fn staged(&self, page: PageNumber) -> Option<&PageBytes> {
         if let Some(found) = self.space.table.get(page, self.participant.hold()) {
             // SAFETY: this is the writer, and the borrow of `self` prevents it from modifying the page.
@@ -60,7 +60,7 @@ impl Workspace {
         if pages.has_image(page) {
             return Ok(copy);
         }
-        let expected = pages.fault_for(reference, u32::from(count));
+        let expected = pages.load_request_for(reference, u32::from(count));
         let first = copy.first_chunk();
         if first.is_some_and(|first| compare(&expected, xxh3_64(&copy), first).is_ok()) {
             return Ok(copy);
@@ -74,7 +74,7 @@ impl Workspace {
     }
 
     /// Takes the copy of a staged page.
-    pub(super) fn take_staged(&mut self, page: PageNumber) -> Option<Image> {
+    pub(super) fn take_staged(&mut self, page: PageNumber) -> Option<PageImage> {
         let index = self.staged.iter().position(|(number, _)| *number == page)?;
         Some(self.staged.swap_remove(index).1)
     }

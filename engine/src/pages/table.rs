@@ -5,7 +5,7 @@
 //! only where there are images. The table's size therefore depends on the number of images rather than the file size.
 
 use super::identity::{PAGE_BYTES, PageBytes, PageNumber};
-use super::image::Image;
+use super::image::PageImage;
 use crate::sync::{AtomicPtr, AtomicU32, AtomicU64, Ordering, zeros};
 use crossbeam_epoch::Guard;
 use std::ptr::NonNull;
@@ -147,7 +147,7 @@ impl PageTable {
     ///
     /// # Safety
     /// The caller must be the only writer.
-    pub(crate) unsafe fn insert(&self, page: PageNumber, created_stamp: u64, image: Image) {
+    pub(crate) unsafe fn insert(&self, page: PageNumber, created_stamp: u64, image: PageImage) {
         assert!(created_stamp < 1 << 48, "the stamp must fit in 48 bits");
         let (directory_index, slot_index) =
             (page.0 as usize / CHUNK_SLOTS, page.0 as usize % CHUNK_SLOTS);
@@ -180,7 +180,7 @@ impl PageTable {
     ///
     /// # Safety
     /// The caller must be the only writer, and must keep the image for a grace period if a reader may hold it.
-    pub(crate) unsafe fn take(&self, page: PageNumber, guard: &Guard) -> Option<Image> {
+    pub(crate) unsafe fn take(&self, page: PageNumber, guard: &Guard) -> Option<PageImage> {
         let entry = self.chunks.get(page.0 as usize / CHUNK_SLOTS)?;
         let address = entry.load(Ordering::Relaxed);
         // SAFETY: only the writer (the caller) frees chunks.
@@ -197,7 +197,7 @@ impl PageTable {
             unsafe { guard.defer_unchecked(move || drop(Box::from_raw(address))) };
         }
         // SAFETY: the parts were stored together by `insert` and are taken once, by the swap.
-        Some(unsafe { Image::from_raw(bytes, pages) })
+        Some(unsafe { PageImage::from_raw(bytes, pages) })
     }
 }
 
@@ -214,7 +214,7 @@ impl Drop for PageTable {
                 if let Some(bytes) = NonNull::new(*slot.bytes.get_mut()) {
                     let pages = (*slot.metadata.get_mut() & 0xFFFF) as u16;
                     // SAFETY: the table owns the image, and no reader can look it up any more.
-                    drop(unsafe { Image::from_raw(bytes, pages) });
+                    drop(unsafe { PageImage::from_raw(bytes, pages) });
                 }
             }
         }

@@ -11,7 +11,7 @@ use super::epoch::Participant;
 use super::fault::{NoSpace, Outcome};
 use super::header;
 use super::identity::{Generation, PAGE_BYTES, PageBytes, PageNumber, Reference};
-use super::image::{Image, ImagePool};
+use super::image::{ImagePool, PageImage};
 use super::limbo::{FreedRun, Limbo};
 use super::lines::{Lines, TrackedPage};
 use super::pins::Pins;
@@ -64,7 +64,7 @@ pub(crate) struct Workspace {
     /// Pages freed since the last publication. Published roots can still see them.
     freed: Vec<FreedRun>,
     /// Images of written pages, kept until their grace period ends.
-    written: VecDeque<(u64, Vec<Image>)>,
+    written: VecDeque<(u64, Vec<PageImage>)>,
     ticket: u64,
     /// The number of free pages reserved for operations that do not grow the store.
     reserve: u64,
@@ -262,7 +262,7 @@ impl Workspace {
         self.runs.swap_remove(index).0
     }
 
-    fn install(&mut self, page: PageNumber, image: Image) {
+    fn install(&mut self, page: PageNumber, image: PageImage) {
         self.has_changed = true;
         self.images += u64::from(image.pages());
         let is_settled = header::is_settled(image.page());
@@ -298,7 +298,7 @@ impl Workspace {
         let page = self.take_run(u32::from(count));
         let mut image = match count {
             1 => self.pool.zeroed(),
-            _ => Image::zeroed(count),
+            _ => PageImage::zeroed(count),
         };
         header::set_number_raw(image.page_mut(), page.0);
         header::set_born(image.page_mut(), self.stamp);
@@ -326,7 +326,11 @@ impl Workspace {
     }
 
     /// Builds the image for `copy`, the successor of `page`.
-    fn image_for(&mut self, page: PageNumber, copy: PageNumber) -> (Image, Option<ChainVersion>) {
+    fn image_for(
+        &mut self,
+        page: PageNumber,
+        copy: PageNumber,
+    ) -> (PageImage, Option<ChainVersion>) {
         let Some(found) = self.space.table.get(page, self.participant.hold()) else {
             let Some(image) = self
                 .take_staged(page)
@@ -529,14 +533,14 @@ impl Workspace {
     }
 
     /// Removes an image from the table. Readers may still hold it.
-    pub(super) fn take_image(&mut self, page: PageNumber) -> Option<Image> {
+    pub(super) fn take_image(&mut self, page: PageNumber) -> Option<PageImage> {
         self.recycler.end(page, &mut self.pool);
         // SAFETY: this is the only writer; the image goes to `retire_images`.
         unsafe { self.space.table.take(page, self.participant.hold()) }
     }
 
     /// Frees images after a grace period.
-    pub(super) fn retire_images(&mut self, images: Vec<Image>) {
+    pub(super) fn retire_images(&mut self, images: Vec<PageImage>) {
         self.participant.release();
         self.ticket += 1;
         self.written.push_back((self.ticket, images));

@@ -8,7 +8,7 @@ use super::bitmap::Bitmap;
 use super::checkpoint::{CheckpointJob, CheckpointParts, WritePlan};
 use super::frozen::{FrozenPage, FrozenPages};
 use super::identity::{Generation, PAGE_BYTES, Reference};
-use super::image::Image;
+use super::image::PageImage;
 use super::meta::{CheckpointSummary, Meta};
 use super::space::lock;
 use super::used_map::{MapLocations, write_maps};
@@ -129,7 +129,7 @@ impl Workspace {
         if reference.is_filled() || pages.has_image(reference.page) {
             return *reference;
         }
-        let expected = pages.fault_for(reference, 1);
+        let expected = pages.load_request_for(reference, 1);
         Reference {
             checksum: expected.checksum,
             generation: expected.generation,
@@ -193,7 +193,7 @@ impl Workspace {
 
     /// Replaces written images with their pages in the file.
     fn make_clean(&mut self, pages: &[FrozenPage]) {
-        let mut images: Vec<Image> = Vec::with_capacity(pages.len());
+        let mut images: Vec<PageImage> = Vec::with_capacity(pages.len());
         let space = Arc::clone(self.space());
         let sees_writes = space
             .source

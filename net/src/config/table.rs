@@ -298,7 +298,7 @@ const REEVE: &[Flag] = &[
     Flag::new("io", "auto", text!(io, str::parse), "Disk I/O backend: 'uring' (io_uring), 'threads' (a thread pool; 'epoll' is an alias), or 'auto' (io_uring if available, otherwise the thread pool)."),
     Flag::new("import-etcd", "true", switch!(import_etcd), "If the data directory contains etcd's data, import it. If false, refuse to start on such a directory."),
     Flag::new("trace-puts", "false", switch!(trace_puts), "Log the median and p99 latency of each stage of a put, every 500 puts or 10 s. Only puts that overlap with no other put are measured, so use a single client."),
-    Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. Values that are already compressed stay readable if this is disabled."),
+    Flag::new("compress-values", "true", switch!(compress_values), "Compress values of 768 bytes or more that are written through this member. If you disable this flag, values that Reeve compressed earlier remain readable."),
     Flag::new("checkpoint-bytes", "0", number!(checkpoint_bytes), "Bytes of dirty pages that trigger a checkpoint. Dirty pages can use up to three times this much memory. 0 means 1/16 of the memory limit, clamped to between 16 MiB and 1 GiB. The memory limit is the lowest of RAM, the cgroup limit and the RSS limit (ulimit -m)."),
 ];
 

@@ -47,7 +47,7 @@ pub(super) struct Incoming {
     /// The memory used by `waiting`.
     pub(super) waiting_bytes: usize,
     /// The bytes of this call's incomplete and queued messages that are currently counted in the connection's total.
-    pub(super) held: usize,
+    pub(super) accounted_bytes: usize,
     /// The memory reserved for the incomplete message. With a reservation, the message can arrive even while the connection is
     /// throttled.
     pub(super) reserved: usize,
@@ -85,7 +85,7 @@ pub(super) struct Outgoing {
     pub(super) queue: VecDeque<Bytes>,
     /// Bytes in `queue`.
     pub(super) unsent: usize,
-    /// For each message whose length prefix has been queued, the number of bytes not sent yet, including the prefix.
+    /// The unsent bytes of each message, including its length prefix. An entry is added when the prefix is queued.
     messages: VecDeque<usize>,
     /// The first of those messages is partly sent.
     is_mid_message: bool,
@@ -165,7 +165,7 @@ impl Outgoing {
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) id: CallId,
-    pub(super) purpose: BodyHandling,
+    pub(super) body_handling: BodyHandling,
     head: Rc<RequestHead>,
     /// The client's deadline.
     pub(super) deadline: Option<Instant>,
@@ -181,10 +181,10 @@ pub(super) struct Call {
 
 impl Call {
     /// Creates the state of a new call.
-    pub(super) fn new(id: CallId, head: Rc<RequestHead>, purpose: BodyHandling) -> Self {
+    pub(super) fn new(id: CallId, head: Rc<RequestHead>, body_handling: BodyHandling) -> Self {
         Call {
             id,
-            purpose,
+            body_handling,
             head,
             deadline: None,
             incoming: Incoming::default(),
@@ -204,7 +204,7 @@ impl Call {
     /// Whether a handler still wants messages from the request body.
     pub(super) fn wants_messages(&self) -> bool {
         matches!(
-            self.purpose,
+            self.body_handling,
             BodyHandling::Unary(..) | BodyHandling::Streaming
         ) && self.takes_input()
     }

@@ -304,7 +304,7 @@ impl Calls {
         call.deadline = deadline;
         call.incoming.complete = complete;
         if !streaming {
-            call.purpose = BodyHandling::Unary(index, context);
+            call.body_handling = BodyHandling::Unary(index, context);
             self.table.insert(call);
             if complete {
                 self.abort(id, Status::internal("the request has no message"));
@@ -333,7 +333,7 @@ impl Calls {
         let failure = split_messages(call, body, limit, &mut self.inflow, ready);
         self.inflow.recount(&mut call.incoming);
         let is_truncated = complete && !call.incoming.messages.at_boundary();
-        let empty = complete && matches!(call.purpose, BodyHandling::Unary(..));
+        let empty = complete && matches!(call.body_handling, BodyHandling::Unary(..));
         if complete {
             call.wake_message();
         }
@@ -407,8 +407,8 @@ impl Calls {
         };
         self.recount_unsent(call.outgoing.counted, UnsentData::default());
         self.inflow.forget(&call.incoming);
-        self.streaming -= usize::from(matches!(call.purpose, BodyHandling::Streaming));
-        self.plain -= usize::from(matches!(call.purpose, BodyHandling::Plain { .. }));
+        self.streaming -= usize::from(matches!(call.body_handling, BodyHandling::Streaming));
+        self.plain -= usize::from(matches!(call.body_handling, BodyHandling::Plain { .. }));
         call.wake_all();
     }
 
@@ -436,7 +436,7 @@ impl Calls {
         self.connection.shut_down();
         let endless = |call: &&Call| {
             matches!(
-                call.purpose,
+                call.body_handling,
                 BodyHandling::Streaming | BodyHandling::Plain { is_endless: true }
             )
         };
@@ -526,7 +526,7 @@ fn split_messages(
     inflow: &mut Inflow,
     ready: &mut Vec<ReadyCall>,
 ) -> Option<Status> {
-    if matches!(call.purpose, BodyHandling::Plain { .. }) && !body.is_empty() {
+    if matches!(call.body_handling, BodyHandling::Plain { .. }) && !body.is_empty() {
         call.incoming.push(Bytes::copy_from_slice(body), false);
         call.wake_message();
     }
@@ -539,7 +539,7 @@ fn split_messages(
         };
         let is_compressed = call.incoming.messages.is_compressed();
         let reserved = inflow.end_reservation(&mut call.incoming);
-        match std::mem::replace(&mut call.purpose, BodyHandling::Served) {
+        match std::mem::replace(&mut call.body_handling, BodyHandling::Served) {
             BodyHandling::Unary(method, context) => {
                 let request = UnaryRequest {
                     message,
@@ -554,8 +554,8 @@ fn split_messages(
                     request,
                 });
             }
-            purpose => {
-                call.purpose = purpose;
+            body_handling => {
+                call.body_handling = body_handling;
                 call.incoming.push(message, is_compressed);
                 call.wake_message();
             }

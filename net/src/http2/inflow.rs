@@ -36,7 +36,7 @@ const RESERVATION_TIMEOUT_CHECKS: u32 = 10;
 #[derive(Debug)]
 pub(super) struct Inflow {
     /// Incomplete messages, and complete messages that a streaming handler has not taken yet.
-    held: usize,
+    accounted_bytes: usize,
     /// Complete unary requests that have no reservation and have not been started.
     ready: usize,
     /// Reservations for incomplete messages.
@@ -55,7 +55,7 @@ pub(super) struct Inflow {
 impl Inflow {
     pub(super) fn new(budget: &'static MemoryBudget) -> Self {
         Inflow {
-            held: 0,
+            accounted_bytes: 0,
             ready: 0,
             reserved: 0,
             in_service: 0,
@@ -70,9 +70,9 @@ impl Inflow {
 
     /// Updates the total after a call's messages have changed.
     pub(super) fn recount(&mut self, incoming: &mut Incoming) {
-        let held = incoming.waiting_bytes + incoming.messages.held_bytes();
-        self.held = self.held + held - incoming.held;
-        incoming.held = held;
+        let accounted_bytes = incoming.waiting_bytes + incoming.messages.held_bytes();
+        self.accounted_bytes = self.accounted_bytes + accounted_bytes - incoming.accounted_bytes;
+        incoming.accounted_bytes = accounted_bytes;
     }
 
     /// Ends the reservation of a complete message, and returns its size.
@@ -91,7 +91,7 @@ impl Inflow {
 
     /// Stops counting a call that has ended.
     pub(super) fn forget(&mut self, incoming: &Incoming) {
-        self.held -= incoming.held;
+        self.accounted_bytes -= incoming.accounted_bytes;
         self.reserved -= incoming.reserved;
     }
 
@@ -107,7 +107,12 @@ impl Inflow {
     #[cfg(test)]
     pub(super) fn assert_empty(&self) {
         assert_eq!(
-            [self.held, self.ready, self.reserved, self.in_service],
+            [
+                self.accounted_bytes,
+                self.ready,
+                self.reserved,
+                self.in_service
+            ],
             [0; 4]
         );
     }
@@ -183,7 +188,7 @@ impl Calls {
     #[inline]
     pub(super) fn update_back_pressure(&mut self) {
         let inflow = &mut self.inflow;
-        let buffered = inflow.held + inflow.ready;
+        let buffered = inflow.accounted_bytes + inflow.ready;
         inflow.buffered_charge.set(buffered);
         inflow.count_serving();
         if inflow.is_throttled || buffered >= LIGHT_CONNECTION_BYTES {
@@ -236,7 +241,7 @@ impl Calls {
             return;
         };
         let incoming = &mut call.incoming;
-        let full = match call.purpose {
+        let full = match call.body_handling {
             _ if !self.inflow.is_throttled => self.inflow.stream_window as usize,
             BodyHandling::Unary(..) => THROTTLED_WINDOW,
             _ => (STREAMING_WINDOWS / (self.streaming + self.plain).max(1))

@@ -93,7 +93,7 @@ impl Calls {
         if is_endless && is_draining {
             return Err(Disconnected);
         }
-        call.purpose = BodyHandling::Plain { is_endless };
+        call.body_handling = BodyHandling::Plain { is_endless };
         call.outgoing.headers_sent = true;
         let sent = self.connection.send_headers(id, status, fields, !has_body);
         if !has_body || sent.is_err() {

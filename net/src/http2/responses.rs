@@ -27,7 +27,7 @@ impl Calls {
         if call.outgoing.end.is_some() {
             return;
         }
-        if matches!(call.purpose, BodyHandling::Plain { .. }) {
+        if matches!(call.body_handling, BodyHandling::Plain { .. }) {
             // A plain HTTP client would mistake gRPC trailers for a successful end.
             return self.reset_stream(id);
         }
@@ -58,7 +58,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        if matches!(call.purpose, BodyHandling::Plain { .. }) {
+        if matches!(call.body_handling, BodyHandling::Plain { .. }) {
             // A plain HTTP response has no trailers to carry the error.
             return self.reset_stream(id);
         }
@@ -105,7 +105,7 @@ impl Calls {
         let Some(call) = self.table.get(id) else {
             return;
         };
-        let BodyHandling::Refused(http, text) = &mut call.purpose else {
+        let BodyHandling::Refused(http, text) = &mut call.body_handling else {
             return;
         };
         let fields = [("content-type", &b"text/plain; charset=utf-8"[..])];
@@ -205,7 +205,7 @@ impl Calls {
             }
             call.wake_space();
         }
-        let is_streaming = matches!(call.purpose, BodyHandling::Streaming);
+        let is_streaming = matches!(call.body_handling, BodyHandling::Streaming);
         let counted = UnsentData {
             bytes: if is_streaming {
                 0

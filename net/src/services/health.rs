@@ -166,8 +166,7 @@ async fn health(handle: Rc<SequencerHandle>, request: HealthRequest) -> Health {
     if is_full && is_included("NOSPACE") {
         return unhealthy("ALARM NOSPACE".to_owned());
     }
-    // A CORRUPT alarm that names a diverged member does not make this member unhealthy: the diverged member stops serving, and the
-    // others are unaffected.
+    // `is_corrupt` ignores CORRUPT alarms that identify the diverged member, because only that member stops serving.
     if alarms.is_corrupt() && is_included("CORRUPT") {
         return unhealthy("ALARM CORRUPT".to_owned());
     }

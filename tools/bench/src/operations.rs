@@ -205,7 +205,7 @@ impl<S: Session> OperationDriver<S> {
         let slot = &mut self.clients[client as usize];
         slot.activity = Activity::Idle;
         let since = slot.since;
-        // Another client may have used up the total. In an open loop, a request that was due before the end is still sent after it.
+        // Another client may have used up the total. In an open loop, retry even after the run, because the request was due in it.
         let due = self.load.arrivals.is_some() && self.load.total != Some(0);
         if due || self.may_begin(now) {
             self.begin(pool, client, since, now);
@@ -373,7 +373,7 @@ impl<S: Session> OperationDriver<S> {
         if self.failure.is_some() || self.load.stop.load(Ordering::Relaxed) {
             return true;
         }
-        let waits = match self.load.total {
+        let is_drained = match self.load.total {
             Some(left) => left == 0 && self.in_flight == 0,
             None => {
                 now >= schedule.end
@@ -382,7 +382,7 @@ impl<S: Session> OperationDriver<S> {
                     && self.unsent() == 0
             }
         };
-        waits
+        is_drained
             || now
                 >= schedule
                     .accept_until

@@ -143,7 +143,7 @@ pub(crate) fn single_argument<'a>(args: &'a [String], message: &str) -> Result<&
 }
 
 /// Fails with `message` if there are any arguments.
-pub(crate) fn none(args: &[String], message: &str) -> Result<(), Failure> {
+pub(crate) fn require_no_arguments(args: &[String], message: &str) -> Result<(), Failure> {
     match args {
         [] => Ok(()),
         _ => Err(Failure::arguments(message)),
@@ -155,7 +155,7 @@ pub(crate) fn is_serializable(consistency: &str) -> Result<bool, Failure> {
     match consistency {
         "s" => Ok(true),
         "l" => Ok(false),
-        other => Err(Failure::feature(format!(
+        other => Err(Failure::unsupported_value(format!(
             "unknown consistency flag {other:?}"
         ))),
     }

@@ -38,7 +38,7 @@ impl Failure {
     }
 
     /// An unsupported flag value.
-    pub(crate) fn feature(text: impl Into<String>) -> Self {
+    pub(crate) fn unsupported_value(text: impl Into<String>) -> Self {
         Self::new(BAD_FEATURE, text)
     }
 

@@ -203,7 +203,7 @@ impl Globals {
 
     pub(crate) fn format(&self) -> Result<Format, Failure> {
         let format = Format::from_str(&self.write_out, false);
-        format.map_err(|_| Failure::feature("unsupported output format"))
+        format.map_err(|_| Failure::unsupported_value("unsupported output format"))
     }
 
     /// The user name and password. A missing password is prompted for once, and shared by all clones.

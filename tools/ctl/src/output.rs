@@ -222,7 +222,7 @@ impl Display {
             Format::Protobuf => "protobuf",
             Format::Table => "table",
         };
-        Failure::feature(format!("{name} not supported as output format"))
+        Failure::unsupported_value(format!("{name} not supported as output format"))
     }
 
     /// Prints the output of `write`, or nothing if it fails.

@@ -61,7 +61,7 @@ impl World {
         if turn.work_left {
             self.schedule(20 * MICROSECOND, Event::Work(id));
         } else if turn.work_later && self.deferred.insert(id) {
-            self.schedule(MILLISECOND, Event::Later(id));
+            self.schedule(MILLISECOND, Event::DeferredWork(id));
         }
         for answered in turn.answers.drain(..) {
             self.respond_to_command(id, answered);

@@ -20,7 +20,7 @@ use reeve_raft::{ConfigurationState, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A pending load of pages from the store that a member had when it requested them.
+/// A pending page load. It reads from `space`, even if the member has replaced its store since the request.
 pub(crate) struct Fetch {
     pub(crate) id: MemberId,
     pub(crate) incarnation: u64,
@@ -37,7 +37,7 @@ pub(crate) enum Event {
     /// A member runs a turn because it has work left or its pause has ended.
     Work(MemberId),
     /// A member runs a turn for throttled work that it had deferred.
-    Later(MemberId),
+    DeferredWork(MemberId),
     /// The pages that a member requested are loaded.
     Pages(Fetch),
     /// A member crashes, unless it has restarted since.
@@ -241,7 +241,7 @@ impl World {
             Event::Tick(id) => self.tick(id),
             Event::Deliver(sent) => self.deliver(*sent),
             Event::Work(id) => self.run_turn(id),
-            Event::Later(id) => {
+            Event::DeferredWork(id) => {
                 self.deferred.remove(&id);
                 self.run_turn(id)
             }
@@ -420,9 +420,9 @@ impl World {
                 "recovery: {leaders} leaders after the faults stopped"
             ));
         }
-        // Ignore requests sent within the snapshot timeout after the faults stopped. A snapshot transfer whose recipient restarted
-        // is retried only after this timeout, and the recipient sends no responses for the entries that the snapshot covers. A
-        // learner may also need this long to catch up if messages are small and many are lost.
+        // Ignore requests sent within the snapshot timeout after the faults stopped. If a follower restarts during a snapshot
+        // transfer, the leader retries only after this timeout. The follower never responds to requests whose entries that snapshot
+        // covers. A learner may also need this long to catch up if messages are small and many are lost.
         let timeout = self.options.snapshots.patience_ticks * TICK;
         let recovered_by = self.options.fault_phase + 5 * SECOND + timeout;
         let late =

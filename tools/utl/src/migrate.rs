@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::follow::follow;
 use crate::initial_cluster::InitialCluster;
 use crate::options::{ConnectionFlags, Membership, Migrate, Rollback};
-use crate::restore::{PostImport, make};
+use crate::restore::{PostImport, create_data_directory};
 use reeve_import::etcd::EtcdMember;
 use reeve_import::layout::{Kind, Layout};
 use reeve_import::{Version, rollback};
@@ -35,7 +35,7 @@ pub(crate) fn migrate(options: &Migrate) -> Result<String, Failure> {
     }
     let initial_cluster = InitialCluster::new(&membership(&options.membership, &member)?)?;
     let (data, wal) = (&options.data_dir, options.wal_dir.as_deref());
-    make(
+    create_data_directory(
         &member.file,
         &initial_cluster,
         PostImport::ReplayWal(&member),
@@ -88,7 +88,7 @@ fn membership(options: &Membership, source: &EtcdMember) -> Result<Membership, F
     }
     let members: Vec<_> = source.membership.members.values().collect();
     let [member] = members[..] else {
-        let what = "etcd had several members. Choose one of their data directories and migrate it once for each new member, with \
+        let what = "etcd had several members. Run this command for each new member, with the same --from and with that member's \
                     --name, --initial-cluster and --initial-advertise-peer-urls";
         return Err(Failure::Arguments(what.to_owned()));
     };

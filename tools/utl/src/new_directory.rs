@@ -103,7 +103,7 @@ impl NewDirectory {
     }
 
     /// Creates the staging directory if it does not exist.
-    pub(crate) fn make(&self) -> Result<(), Failure> {
+    pub(crate) fn create(&self) -> Result<(), Failure> {
         make_directory(&self.member[0])
     }
 

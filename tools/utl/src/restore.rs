@@ -50,7 +50,7 @@ pub(crate) fn restore(options: &Restore) -> Result<String, Failure> {
     if !options.skip_hash_check {
         file.check_hash()?;
     }
-    make(&file, &initial_cluster, post_import, &data, wal)
+    create_data_directory(&file, &initial_cluster, post_import, &data, wal)
 }
 
 /// Converts a copy of Reeve's `member/snap/db`, which is a page file, to a temporary snapshot file. The snapshot is unlinked once
@@ -77,7 +77,7 @@ fn warn(text: &str) {
 }
 
 /// Creates a data directory, and removes it again on failure.
-pub(crate) fn make(
+pub(crate) fn create_data_directory(
     file: &SnapshotFile,
     initial_cluster: &InitialCluster,
     post_import: PostImport<'_>,
@@ -96,7 +96,7 @@ fn complete(
     fill: impl FnOnce() -> Result<String, Failure>,
 ) -> Result<String, Failure> {
     directory.remove();
-    let created = directory.make().and_then(|()| fill());
+    let created = directory.create().and_then(|()| fill());
     let outcome = created.and_then(|outcome| directory.commit().map(|()| outcome));
     if outcome.is_err() {
         directory.remove();

@@ -4,8 +4,9 @@
 //! ```text
 //! key      stretch number: main revision / 1024, 8 bytes big-endian
 //! inline   three varints: size of the stretch when last measured, approximate size of its dead rows, number of dead rows
-//! blob     the dead rows in revision order, one or two varints each. The first is twice the difference from the previous
-//!          main revision (or from the start of the stretch), plus 1 if a sub revision follows. The default sub revision is 0.
+//! blob     the dead rows in revision order, one or two varints each. The first is `delta << 1 | has_sub`, where `delta` is the
+//!          distance from the previous main revision, or from the start of the stretch. If `has_sub` is 1, a second varint holds
+//!          the sub revision, which is otherwise 0.
 //! ```
 
 use crate::btree::{Entry, Record, TreeId, View};

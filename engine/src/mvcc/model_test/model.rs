@@ -39,7 +39,7 @@ impl HistoryEntry {
     }
 
     /// Whether this change created one of the key-values in `pairs`.
-    fn is_in(&self, pairs: &Pairs) -> bool {
+    fn is_live_in(&self, pairs: &Pairs) -> bool {
         let made = |own: &Rc<Pair>| {
             pairs
                 .get(&self.key)
@@ -162,7 +162,7 @@ impl Model {
         newest.pair.as_deref().cloned()
     }
 
-    fn now(&self) -> i64 {
+    fn revision_after_changes(&self) -> i64 {
         self.revision + i64::from(self.changes > 0)
     }
 
@@ -183,7 +183,7 @@ impl Model {
                 unreachable!("the model does not support members, alarms or users")
             }
         };
-        self.revision = self.now();
+        self.revision = self.revision_after_changes();
         self.changes = 0;
         response
     }
@@ -244,7 +244,7 @@ impl Model {
             self.record_change(&pair.key, None);
         }
         Reply::Delete {
-            revision: self.now(),
+            revision: self.revision_after_changes(),
             deleted: deleted.len() as i64,
             previous: if delete.prev_kv { deleted } else { Vec::new() },
         }
@@ -273,7 +273,7 @@ impl Model {
         self.kept_tombstones = newest.values().filter(is_kept_tombstone).count();
         self.history = after;
         self.base = before;
-        self.base.retain(|change| change.is_in(&kept));
+        self.base.retain(|change| change.is_live_in(&kept));
         self.compacted = revision;
         Ok(Reply::Compacted {
             revision: self.revision,
@@ -315,7 +315,7 @@ impl Model {
             self.record_change(key, None);
         }
         Ok(Reply::Revoked {
-            revision: self.now(),
+            revision: self.revision_after_changes(),
             id: revoke.id,
             deleted: attached.len() as i64,
         })
@@ -327,7 +327,7 @@ impl Model {
         self.check_branch(txn, &mut path.iter())?;
         let (succeeded, replies) = self.run(txn, &mut path.iter());
         Ok(Reply::Txn {
-            revision: self.now(),
+            revision: self.revision_after_changes(),
             succeeded,
             replies,
         })
@@ -397,7 +397,9 @@ impl Model {
             replies.push(match operation {
                 Operation::Put(put) => self.put(put),
                 Operation::DeleteRange(delete) => self.delete(delete),
-                Operation::Range(range) => self.range_at(range, self.now()).unwrap(),
+                Operation::Range(range) => {
+                    self.range_at(range, self.revision_after_changes()).unwrap()
+                }
                 Operation::Txn(nested) => {
                     let (succeeded, replies) = self.run(nested, path);
                     Reply::Txn {
@@ -452,7 +454,7 @@ impl Model {
                 key,
                 pair,
             } = change;
-            let kept = *main > self.compacted || live.is_empty() || change.is_in(&live);
+            let kept = *main > self.compacted || live.is_empty() || change.is_live_in(&live);
             if *main > revision || !kept {
                 continue;
             }

@@ -28,7 +28,7 @@ pub(crate) fn validate(
     }
     let is_member = configuration.contains(id);
     // In a cluster founded by an early release, a member has no record until its first change.
-    let known = || MemberRecord {
+    let current_record = || MemberRecord {
         learner: configuration.is_learner(id),
         ..table
             .members
@@ -40,7 +40,7 @@ pub(crate) fn validate(
         && change.kind == ChangeKind::AddVoter
         && configuration.is_learner(id);
     let record = match &requested.action {
-        MemberAction::Add { .. } if bare_promotion => Some(promoted(known())),
+        MemberAction::Add { .. } if bare_promotion => Some(promoted(current_record())),
         MemberAction::Add {
             record,
             max_learners,
@@ -60,14 +60,14 @@ pub(crate) fn validate(
             if !configuration.is_learner(id) {
                 return Err(Refusal::MemberNotLearner);
             }
-            Some(promoted(known()))
+            Some(promoted(current_record()))
         }
         MemberAction::Remove => None,
         MemberAction::Update { peer_urls } => {
             check_urls(table, id, peer_urls)?;
             Some(MemberRecord {
                 peer_urls: peer_urls.clone(),
-                ..known()
+                ..current_record()
             })
         }
     };

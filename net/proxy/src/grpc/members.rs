@@ -130,7 +130,7 @@ pub(super) async fn register(proxy: Arc<Proxy>, shutdown: impl Future<Output = (
     }
     if let Some(id) = lease {
         let request = reeve_api::etcdserverpb::LeaseRevokeRequest { id };
-        let call = Call::own(lease_methods::LEASE_REVOKE);
+        let call = Call::internal(lease_methods::LEASE_REVOKE);
         // If this fails, the lease expires shortly afterwards.
         let _ = proxy
             .cluster
@@ -146,7 +146,7 @@ async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Statu
         ttl: advertisement.ttl,
         id: 0,
     };
-    let granted = Call::own(lease_methods::LEASE_GRANT).retryable();
+    let granted = Call::internal(lease_methods::LEASE_GRANT).retryable();
     let granted = cluster
         .unary(&granted, request.encode_to_vec().into())
         .await?;
@@ -164,7 +164,10 @@ async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Statu
         ..PutRequest::default()
     };
     cluster
-        .unary(&Call::own(kv_methods::PUT), request.encode_to_vec().into())
+        .unary(
+            &Call::internal(kv_methods::PUT),
+            request.encode_to_vec().into(),
+        )
         .await?;
     log::info!("registered session with lease", "addr" => advertisement.url, "lease-ttl" => granted.ttl);
     let ttl = Duration::from_secs(u64::try_from(granted.ttl).unwrap_or(1).max(1));
@@ -184,7 +187,7 @@ async fn run_session(proxy: &Proxy, lease: &mut Option<i64>) -> Result<(), Statu
 pub(super) async fn auto_sync_endpoints(cluster: Arc<Cluster>, pause: Duration) {
     loop {
         sleep(pause).await;
-        let call = Call::own(cluster_methods::MEMBER_LIST).retryable();
+        let call = Call::internal(cluster_methods::MEMBER_LIST).retryable();
         let request = MemberListRequest { linearizable: true };
         let response = cluster.unary(&call, request.encode_to_vec().into()).await;
         let response = response.and_then(|response| {

@@ -182,7 +182,7 @@ impl Metrics {
                 .split_once('/')
                 .unwrap_or_default();
             let kind = match kind {
-                Kind::Once | Kind::Retryable => "unary",
+                Kind::NonRetryable | Kind::Retryable => "unary",
                 Kind::ServerStream => "server_stream",
                 Kind::KeepAlive | Kind::Watch => "bidi_stream",
             };

@@ -99,7 +99,7 @@ async fn check_read(proxy: &Proxy) -> Result<(), String> {
     proxy
         .namespace
         .add_to_range(&mut request.key, &mut request.range_end);
-    let call = Call::own(kv_methods::RANGE).retryable();
+    let call = Call::internal(kv_methods::RANGE).retryable();
     let response = proxy.cluster.unary(&call, request.encode_to_vec().into());
     match timeout(READ_TIMEOUT, response).await {
         Ok(Ok(_)) => Ok(()),
@@ -121,7 +121,7 @@ async fn check_watch(proxy: &Proxy) -> Result<(), String> {
     };
     let requests = tokio_stream::once(Message::encode(&request)).chain(tokio_stream::pending());
     let started = async {
-        let call = Call::own(watch_methods::WATCH);
+        let call = Call::internal(watch_methods::WATCH);
         let (_member, mut responses) = proxy.cluster.stream(&call, requests).await?;
         responses.message().await?;
         Ok::<_, Status>(())

@@ -48,7 +48,7 @@ pub(super) async fn handle(
         .max_encoding_message_size(usize::MAX);
     let meter = RequestMeter::begin(proxy, method);
     match method.kind {
-        Kind::Once | Kind::Retryable => {
+        Kind::NonRetryable | Kind::Retryable => {
             let mut meter = Some(meter);
             let service = service_fn(move |request: Request<Message>| {
                 let meter = meter.take();

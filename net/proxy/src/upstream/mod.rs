@@ -65,7 +65,7 @@ impl Call {
     }
 
     /// A request by the proxy itself, without metadata.
-    pub(crate) fn own(path: &'static str) -> Self {
+    pub(crate) fn internal(path: &'static str) -> Self {
         Self::new(path, &MetadataMap::new())
     }
 
@@ -406,7 +406,7 @@ mod tests {
         let silent = [listen(), listen()];
         let cluster = cluster(&silent);
         let before = cluster.current.load(Ordering::Relaxed);
-        let mut call = Call::own("/nothing/Nothing");
+        let mut call = Call::internal("/nothing/Nothing");
         call.metadata
             .insert("grpc-timeout", "1100m".parse().unwrap());
         let status = cluster.unary(&call, Bytes::new()).await.unwrap_err();
@@ -422,7 +422,7 @@ mod tests {
             let (mut stream, _) = listener.accept().unwrap();
             stream.read_exact(&mut [0; 100]).unwrap();
         });
-        let call = Call::own("/nothing/Nothing");
+        let call = Call::internal("/nothing/Nothing");
         let status = cluster.unary(&call, Bytes::new()).await.unwrap_err();
         assert_eq!(status.code(), Code::Unavailable, "{status:?}");
     }

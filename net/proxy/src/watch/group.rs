@@ -480,7 +480,7 @@ mod tests {
             client: Arc::clone(client),
             id: 7,
             next: *next,
-            call: Arc::new(Call::own("")),
+            call: Arc::new(Call::internal("")),
             is_created: true,
             is_confirmed: true,
             progress_notify_enabled: false,

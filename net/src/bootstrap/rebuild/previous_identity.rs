@@ -1,6 +1,6 @@
 //! Recovers a member's previous identity, and the state of any unfinished rebuild, from what is left in its directories.
 
-use super::quarantine::prepared;
+use super::quarantine::load_pending_rebuild;
 use crate::bootstrap::{Bootstrap, Rebuilt, wal_identity};
 use crate::storage::DataDirectory;
 use reeve_engine::wal::Identity;
@@ -38,7 +38,7 @@ impl PreviousIdentity {
         PreviousIdentity {
             log,
             saved: Bootstrap::load(directory.member()).unwrap_or_default(),
-            pending: prepared(data),
+            pending: load_pending_rebuild(data),
         }
     }
 
@@ -99,7 +99,7 @@ impl PreviousIdentity {
             .is_some_and(|saved| saved.member == id && !saved.begun)
     }
 
-    /// The role that the rebuilt member should get. `own` is the cluster's member record with this member's peer URLs. The new
+    /// The role that the rebuilt member should get. `own` is the member list entry whose peer URLs match this member's. The new
     /// member becomes a voter only if the old one was a voter, or was a rebuilt voter still awaiting promotion.
     pub(super) fn role(&self, own: Option<&MemberRecord>) -> Rebuilt {
         let pending = self.pending.iter();
@@ -113,11 +113,11 @@ impl PreviousIdentity {
             }
             None => {
                 let saved = self.saved.iter();
-                let began = saved.clone().filter(|record| started_as_voter(record));
+                let voter_record = saved.clone().filter(|record| started_as_voter(record));
                 pending
                     .chain(saved)
                     .find_map(|record| record.rebuilt)
-                    .or(began.map(|_| Rebuilt::Voter).next())
+                    .or(voter_record.map(|_| Rebuilt::Voter).next())
             }
         };
         role.unwrap_or(Rebuilt::Learner)

@@ -104,7 +104,7 @@ impl<'a> Quarantine<'a> {
 }
 
 /// The record or plan of an earlier rebuild that did not finish.
-pub(super) fn prepared(data: &Path) -> Option<Bootstrap> {
+pub(super) fn load_pending_rebuild(data: &Path) -> Option<Bootstrap> {
     Bootstrap::prepared(&data.join(STAGING_DIRECTORY)).unwrap_or_default()
 }
 

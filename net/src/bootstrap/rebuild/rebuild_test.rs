@@ -311,7 +311,7 @@ fn the_old_data_is_quarantined_and_the_record_is_written() {
     let quarantine = Quarantine::prepare(&data, Some(&wal), &plan).unwrap();
     // Nothing has moved yet, and the plan is available to another run.
     assert!(!DataDirectory::is_fresh(&data, Some(&wal)));
-    assert_eq!(quarantine::prepared(&data), Some(plan));
+    assert_eq!(quarantine::load_pending_rebuild(&data), Some(plan));
     finish_interrupted(&data).unwrap();
     assert!(data.join("member/reeve.pages").exists());
     let bootstrap = Bootstrap {

@@ -318,7 +318,9 @@ impl Hub {
             .watchers
             .values()
             .filter_map(|number| state.watchers.get(number));
-        if open.watchers.is_empty() || !watchers.all(|watcher| watcher.is_at(state.revision)) {
+        if open.watchers.is_empty()
+            || !watchers.all(|watcher| watcher.can_report_progress(state.revision))
+        {
             return;
         }
         let response = self.progress(-1, state.revision);
@@ -373,7 +375,7 @@ impl Hub {
             let is_quiet =
                 now.saturating_duration_since(watcher.last_sent) >= self.progress_interval;
             if is_quiet
-                && watcher.is_at(state.revision)
+                && watcher.can_report_progress(state.revision)
                 && let Some(stream) = state.streams.get(&watcher.stream)
                 && !stream.sink.is_full()
             {

@@ -47,7 +47,7 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// Whether `revision` may be reported as the watcher's progress: the watcher is live and its start revision is not later.
-    pub(super) fn is_at(&self, revision: i64) -> bool {
+    pub(super) fn can_report_progress(&self, revision: i64) -> bool {
         (self.live || is_planted(Bug::ProgressWhileLagging)) && self.start <= revision
     }
 

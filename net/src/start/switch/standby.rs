@@ -1,5 +1,6 @@
-//! The standby server, which runs during a migration from etcd until the member has a store. It serves the health endpoints, and
-//! this member's election status and etcd log on the peer port. While etcd has a quorum, it forwards client connections to etcd.
+//! The standby server, which runs during a migration from etcd until the member has a store. It serves the health endpoints. On
+//! the peer port, it serves this member's election status and its Raft log from etcd. While etcd has a quorum, it forwards client
+//! connections to etcd.
 
 use super::forward::{self, MAX_CLIENTS, OpenSockets, Upstream, accept};
 use super::log_transfer::{self, CHUNK_TIMEOUT, LogServer};
@@ -242,7 +243,7 @@ impl LocalServer {
 
     fn serve(&self, mut arrival: Arrival) {
         if !arrival.is_secure {
-            // Treating the port as HTTP-only closes gRPC connections, so that their clients try other members. That is not possible
+            // Mark the connection as HTTP-only, so that a gRPC client is dropped and tries another member. That is not possible
             // with TLS, where health probes also use HTTP/2.
             arrival.traffic = Traffic::Http;
         }

@@ -1,6 +1,6 @@
 //! The `auth`, `user` and `role` commands.
 
-use super::{Context, interval, none, single_argument};
+use super::{Context, interval, require_no_arguments, single_argument};
 use crate::failure::Failure;
 use crate::options::{AuthCommand, Format, RoleCommand, UserCommand, ask_password};
 use crate::output::{Text, print, role as write_role};
@@ -12,7 +12,7 @@ const NO_ROOT_ROLE: &str = "etcdserver: root user does not have root role";
 
 pub(super) async fn auth(context: &Context, command: AuthCommand) -> Result<(), Failure> {
     let accepts_none = |args: &[String], name: &str| {
-        none(
+        require_no_arguments(
             args,
             &format!("auth {name} command does not accept any arguments"),
         )
@@ -84,7 +84,7 @@ pub(super) async fn user(context: &Context, command: UserCommand) -> Result<(), 
         }
         UserCommand::Get { detail, args } => get_user(context, detail, &args).await,
         UserCommand::List { args } => {
-            none(&args, "user list command requires no arguments")?;
+            require_no_arguments(&args, "user list command requires no arguments")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthUserListRequest {};
             let response = client.call(auth_methods::USER_LIST, &request).await?;
@@ -260,7 +260,7 @@ pub(super) async fn role(context: &Context, command: RoleCommand) -> Result<(), 
             show_role(&client, &display, name.to_owned()).await
         }
         RoleCommand::List { args } => {
-            none(&args, "role list command requires no arguments")?;
+            require_no_arguments(&args, "role list command requires no arguments")?;
             let (client, display) = context.connect().await?;
             let request = pb::AuthRoleListRequest {};
             let response = client.call(auth_methods::ROLE_LIST, &request).await?;

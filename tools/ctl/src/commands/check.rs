@@ -86,7 +86,7 @@ pub(super) async fn run(context: &Context, command: CheckCommand) -> Result<(), 
 fn load(all: &[Load], name: &str) -> Result<(usize, u32), Failure> {
     let found = all.iter().find(|(names, ..)| names.contains(&name));
     let found = found.map(|(_, clients, writes)| (*clients, *writes));
-    found.ok_or_else(|| Failure::feature(format!("unknown load option {name}")))
+    found.ok_or_else(|| Failure::unsupported_value(format!("unknown load option {name}")))
 }
 
 fn with_prefix(mut check: Check, default: &str) -> Check {

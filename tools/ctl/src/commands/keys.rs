@@ -93,7 +93,7 @@ pub(super) fn range(get: &Get) -> Result<pb::RangeRequest, Failure> {
     ] {
         if max > 0 && min > max {
             let text = format!("getMin{name}(={min}) > getMax{name}(={max})");
-            return Err(Failure::feature(text));
+            return Err(Failure::unsupported_value(text));
         }
     }
     Ok(pb::RangeRequest {
@@ -118,7 +118,12 @@ fn sort_options(get: &Get) -> Result<(SortTarget, SortOrder), Failure> {
         "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
         "" => SortOrder::None,
-        _ => return Err(Failure::feature(format!("bad sort order {}", get.order))),
+        _ => {
+            return Err(Failure::unsupported_value(format!(
+                "bad sort order {}",
+                get.order
+            )));
+        }
     };
     let target = match get.sort_by.to_uppercase().as_str() {
         "CREATE" => SortTarget::Create,
@@ -126,7 +131,12 @@ fn sort_options(get: &Get) -> Result<(SortTarget, SortOrder), Failure> {
         "MODIFY" => SortTarget::Mod,
         "VALUE" => SortTarget::Value,
         "VERSION" => SortTarget::Version,
-        _ => return Err(Failure::feature(format!("bad sort target {}", get.sort_by))),
+        _ => {
+            return Err(Failure::unsupported_value(format!(
+                "bad sort target {}",
+                get.sort_by
+            )));
+        }
     };
     // This is the server's natural order. Requesting it explicitly would make the server read the whole range.
     let is_natural = target == SortTarget::Key && order == SortOrder::Ascend;

@@ -29,7 +29,7 @@ pub(super) async fn run(context: &Context, command: LeaseCommand) -> Result<(), 
             let response =
                 response.map_err(|failure| failure.with_context("failed to revoke lease"))?;
             if display.format == Format::Protobuf {
-                return Err(Failure::feature(
+                return Err(Failure::unsupported_value(
                     "marshal unsupported for type *clientv3.LeaseRevokeResponse",
                 ));
             }

@@ -1,6 +1,6 @@
 //! The `alarm`, `move-leader` and `downgrade` commands.
 
-use super::{Context, endpoint, none, single_argument};
+use super::{Context, endpoint, require_no_arguments, single_argument};
 use crate::failure::Failure;
 use crate::options::{AlarmCommand, DowngradeCommand};
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
@@ -11,7 +11,7 @@ pub(super) async fn alarm(context: &Context, command: AlarmCommand) -> Result<()
         AlarmCommand::Disarm { args } => (AlarmAction::Deactivate, args, "disarm"),
         AlarmCommand::List { args } => (AlarmAction::Get, args, "list"),
     };
-    none(&args, &format!("alarm {name} command accepts no arguments"))?;
+    require_no_arguments(&args, &format!("alarm {name} command accepts no arguments"))?;
     let (client, display) = context.connect().await?;
     let request = pb::AlarmRequest::default();
     let listed = client.call(maintenance_methods::ALARM, &request).await?;

@@ -34,7 +34,7 @@ pub(super) async fn txn(
     interactive: bool,
     words: &[String],
 ) -> Result<(), Failure> {
-    super::none(words, "txn command does not accept argument")?;
+    super::require_no_arguments(words, "txn command does not accept argument")?;
     let mut globals = context.globals.clone();
     // No timeout, because the input may be typed interactively.
     globals.command_timeout = Some(GoDuration(UNLIMITED));

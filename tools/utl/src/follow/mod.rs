@@ -193,7 +193,7 @@ impl Staging {
                         running (etcdctl member add)";
             return Err(Failure::Members(what.to_owned()));
         }
-        directory.make()?;
+        directory.create()?;
         let in_use = "another migration into this directory is in progress";
         let lock = lock(directory.staging(), MEMBER_LOCK, in_use)?;
         if MigrationRecord::read(directory.staging())? != earlier {

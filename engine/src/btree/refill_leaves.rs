@@ -24,7 +24,7 @@ struct Move {
 impl Editor<'_> {
     /// Moves records between the two leaves that precede the leaf of `path`. The pages on `path` must be writable. At most those
     /// two leaves are copied.
-    pub(super) fn fill_up(&mut self, path: &TreePath) {
+    pub(super) fn refill_leaves(&mut self, path: &TreePath) {
         let parent_step = path.steps[1];
         if path.top == 0 || parent_step.index < 2 {
             return;
