@@ -5,9 +5,7 @@ name: reeve
 
 x-member: &member
   image: reeve
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  pull_policy: never
   user: reeve
   restart: on-failure
   stop_grace_period: 30s
@@ -23,6 +21,10 @@ x-member: &member
 services:
   reeve1:
     <<: *member
+    # Only one service builds the shared image. Otherwise Compose may compile it three times in parallel.
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     hostname: reeve1
     ports: ["127.0.0.1:2379:2379"]
     volumes: ["reeve1:/var/lib/reeve"]
