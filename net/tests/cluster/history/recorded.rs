@@ -45,7 +45,7 @@ pub async fn check(history: &[Operation], endpoints: &[String]) -> Result<usize,
     // This last write marks the end of the event stream on every member.
     let mut client = Client::connect(&endpoints[0]).await;
     let last = client.put(LAST_KEY.as_bytes(), b"").await;
-    let revision = last.expect("the final put failed");
+    let revision = last.map_err(|status| format!("{}: {status}", endpoints[0]))?;
     let mut first: Option<Changes> = None;
     for endpoint in endpoints {
         let changes = tokio::time::timeout(WATCH_TIMEOUT, changes(endpoint, revision))
