@@ -5,6 +5,7 @@ import statistics
 import string
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -54,13 +55,6 @@ def write_headlines(results: dict[str, Rounds]) -> None:
 
 
 def render(run: Path) -> None:
-    # `perf/run readme` publishes the newest run, and the page must not combine two.
-    newest = max(
-        (path for path in run.parent.glob("*/results.json") if not path.parent.name.endswith("-quick")),
-        key=lambda path: json.loads(path.read_text())["date"],
-    )
-    if newest.parent != run:
-        sys.exit(f"{newest.parent} is newer than {run}; remove it first")
     figures = {name: json.loads((run / f"{name}.json").read_text()) for name in ("kubernetes", "failover", "migration")}
     page = string.Template((ROOT / "perf/page.md.in").read_text()).substitute(
         kubernetes=table(figures["kubernetes"]),
@@ -69,4 +63,7 @@ def render(run: Path) -> None:
     )
     write_headlines(figures["kubernetes"])
     (ROOT / "docs/performance.md").write_text(page)
-    subprocess.run([ROOT / "perf/run", "readme", f"--results={run.parent}"], check=True)
+    # `perf/run readme` publishes the newest run in a directory, so give it a directory with only this run.
+    with tempfile.TemporaryDirectory() as results:
+        (Path(results) / run.name).symlink_to(run)
+        subprocess.run([ROOT / "perf/run", "readme", f"--results={results}"], check=True)

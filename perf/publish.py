@@ -14,16 +14,19 @@ import sys
 from pathlib import Path
 
 from page import render
-from servers import ROOT
+from servers import BENCH, ROOT
 
 # The number of rounds for each row of perf/run. Row 7 is slow, and its sizes hardly vary.
 ROUNDS_BY_ROW = {1: 3, 2: 3, 3: 3, 4: 3, 6: 3, 7: 1}
+REEVE = ROOT / "target/release/reeve"
 CLUSTER_TESTS = "cargo test --workspace --locked --test cluster"
 CLUSTER_BENCHMARKS = {"failover.json": "failover_benchmark", "migration.json": "switch_pause_benchmark"}
 
 
 def execute(command: str, *arguments: Path, **environment: str) -> None:
-    subprocess.run([*command.split(), *arguments], cwd=ROOT, env=os.environ | environment, check=True)
+    # The page describes the default settings, and the scripts expect the binaries in `target`.
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith(("REEVE_", "CARGO_TARGET_DIR"))}
+    subprocess.run([*command.split(), *arguments], cwd=ROOT, env=inherited | environment, check=True)
 
 
 def git(arguments: str) -> str:
@@ -40,7 +43,9 @@ def run_directory() -> Path:
 
 def measured_rows(run: Path) -> set[int]:
     results = run / "results.json"
-    return {row["number"] for row in json.loads(results.read_text())["rows"]} if results.exists() else set()
+    rows = json.loads(results.read_text())["rows"] if results.exists() else []
+    # A remark reports a failed measurement.
+    return {row["number"] for row in rows if not row["measured"]["remarks"]}
 
 
 def measure() -> Path:
@@ -53,11 +58,10 @@ def measure() -> Path:
         if row not in measured_rows(run):
             if run_directory() != run:
                 sys.exit("the commit or the date (UTC) has changed during the run; start it again")
-            execute(f"perf/run row {row} --rounds={rounds}")
+            execute(f"perf/run row {row} --rounds={rounds}", REEVE_LAB_REEVE=str(REEVE), REEVE_LAB_BENCH=str(BENCH))
     for file, test in CLUSTER_BENCHMARKS.items():
         if not (run / file).exists():
-            environment = {"REEVE_BIN": str(ROOT / "target/release/reeve"), "REEVE_FIGURES": str(run / file)}
-            execute(f"{CLUSTER_TESTS} -- --ignored {test}", **environment)
+            execute(f"{CLUSTER_TESTS} -- --ignored {test}", REEVE_BIN=str(REEVE), REEVE_FIGURES=str(run / file))
     if not (run / "kubernetes.json").exists():
         execute("perf/kubernetes.py --json", run / "kubernetes.json")
     return run
