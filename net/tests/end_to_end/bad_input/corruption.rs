@@ -1,8 +1,9 @@
 //! Startup with a corrupt data file. The server must either start with every acknowledged write, or name the file and offset, exit
-//! and change nothing.
+//! and change nothing. After a kill, WAL recovery may run before the server finds corruption in the page file, but must lose nothing.
 //!
 //! The parsers have their own exhaustive tests on small files. This test covers the behavior of the process.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ use reeve_testing::server::{EXIT_CORRUPT, Launch, Server};
 use reeve_testing::{notice, rounds, run, scheduler};
 
 const KEYS: u64 = 1000;
+
+const WAL: &str = "member/reeve-wal";
 
 fn value(number: u64) -> Vec<u8> {
     format!("value {number} ").repeat(20).into_bytes()
@@ -89,6 +92,22 @@ fn offsets_to_corrupt(bytes: &[u8], count: u64, random: &mut Random) -> Vec<usiz
     offsets_to_corrupt
 }
 
+fn write_byte(path: &Path, offset: usize, byte: u8) {
+    let file = File::options().write(true).open(path);
+    let written = file.and_then(|file| file.write_all_at(&[byte], offset as u64));
+    written.expect("failed to write the file");
+}
+
+/// The files that were created, modified or removed.
+fn changed_files(
+    before: &BTreeMap<PathBuf, Vec<u8>>,
+    after: &BTreeMap<PathBuf, Vec<u8>>,
+) -> BTreeSet<PathBuf> {
+    let paths = before.keys().chain(after.keys());
+    let changed = paths.filter(|path| before.get(*path) != after.get(*path));
+    changed.cloned().collect()
+}
+
 fn start_with_corruption(clean: bool) {
     let mut random = Random::with_logged_seed("bad_input::corruption");
     let mut server = Launch::under_test().start();
@@ -97,6 +116,13 @@ fn start_with_corruption(clean: bool) {
         server.terminate();
     } else {
         server.kill();
+        // The kernel may still be completing the server's I/O, and releases the lock only afterwards.
+        let lock = File::open(server.data_dir().join("member/reeve.lock"));
+        lock.and_then(|file| file.lock())
+            .expect("failed to lock the data directory");
+        // A kill sometimes interrupts the preparation of a WAL segment. Make every run cover that case.
+        let spare = server.data_dir().join(WAL).join("next.spare");
+        fs::write(spare, []).expect("failed to write the file");
     }
     let original = server.data_dir().to_path_buf();
     let (mut refused, mut survived) = (0, 0);
@@ -109,14 +135,28 @@ fn start_with_corruption(clean: bool) {
             let data = folder.path().join("data");
             copy(&original, &data);
             let target = data.join(file.strip_prefix(&original).expect("not a subpath"));
-            let changed = [bytes[offset] ^ 1 << random.below(8)];
-            let file = File::options().write(true).open(&target);
-            let written = file.and_then(|file| file.write_all_at(&changed, offset as u64));
-            written.expect("failed to write the file");
-            if starts_complete_or_refuses(server.launch().data_dir(&data), &target, offset) {
+            write_byte(&target, offset, bytes[offset] ^ 1 << random.below(8));
+            let (before, launch) = (contents(&data), || server.launch().data_dir(&data));
+            if starts_complete_or_refuses(launch(), &target, offset) {
                 survived += 1;
-            } else {
-                refused += 1;
+                continue;
+            }
+            refused += 1;
+            let changed = changed_files(&before, &contents(&data));
+            if !changed.is_empty() {
+                let wal = data.join(WAL);
+                let is_wal_recovery = !clean
+                    && !target.starts_with(&wal)
+                    && changed.iter().all(|path| path.starts_with(&wal));
+                assert!(
+                    is_wal_recovery,
+                    "{target:?}: byte {offset}: {changed:?} changed"
+                );
+                write_byte(&target, offset, bytes[offset]);
+                assert!(
+                    run(has_all_keys(&launch().start())),
+                    "WAL recovery lost data"
+                );
             }
         }
     }
@@ -126,10 +166,8 @@ fn start_with_corruption(clean: bool) {
     ));
 }
 
-/// Returns whether the server started with all data. If it refuses, it must name the file and offset and change nothing.
+/// Returns whether the server started with all data. If it refuses, it must name the file and offset.
 fn starts_complete_or_refuses(launch: Launch, file: &Path, offset: usize) -> bool {
-    let data = launch.folder().to_path_buf();
-    let before = contents(&data);
     let mut server = launch.spawn();
     if server.wait_until_ready() {
         assert!(
@@ -152,12 +190,6 @@ fn starts_complete_or_refuses(launch: Launch, file: &Path, offset: usize) -> boo
         "{}: byte {offset}: does not name the file and the offset:\n{}",
         file.display(),
         exit.stderr
-    );
-    let after = contents(&data);
-    assert!(
-        before == after,
-        "{}: byte {offset}: files changed",
-        file.display()
     );
     false
 }
