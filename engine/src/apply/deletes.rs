@@ -1,33 +1,28 @@
 //! Deletes many keys in one revision. The work is done in slices (bounded steps).
 //!
-//! Keys are read in small batches, because the tree cannot be modified while a cursor is open and a separate seek for each key
-//! would double the cost. The batch is kept in the task. A deletion that is retried therefore still knows its key, even if the
-//! first attempt has already removed the lease attachment through which the key was found.
+//! Keys are read and their tombstones written in small batches, because the tree cannot be modified while a cursor is open, and
+//! separate descents for each key would multiply the cost. The batch is kept in the task, so the work can resume after any page fault.
 
 use super::Context;
-use crate::btree::{Entry, TreeId, View};
+use crate::btree::{TreeId, View};
 use crate::command::Interval;
 use crate::lease;
-use crate::mvcc::KeyValues;
+use crate::mvcc::{BatchedDelete, KeyValues, Tombstones};
 use crate::pages::Outcome;
 use crate::rows::{Step, Writer};
-use std::borrow::Cow;
+use std::ops::Range;
 
 /// The maximum number of keys in a batch.
 const BATCH_KEYS: usize = 64;
 
-/// The maximum bytes of keys in a batch, excluding its last key.
+/// The maximum bytes of keys and rows in a batch, excluding its last key.
 const BATCH_BYTES: usize = 64 << 10;
 
 /// The progress of a deletion, kept between slices.
 #[derive(Debug, Default)]
 pub(crate) struct Deletes {
-    keys: Vec<u8>,
-    key_end_offsets: Vec<usize>,
-    next: usize,
-    /// Where the next batch starts, or `None` before the first batch.
-    resume: Option<Vec<u8>>,
-    exhausted: bool,
+    /// Boxed so that the tasks of all other commands stay small.
+    batch: Option<Box<Batch>>,
     deleted: i64,
 }
 
@@ -42,21 +37,15 @@ impl Deletes {
         &mut self,
         interval: &Interval<'_>,
         context: &mut Context<'_, W>,
-        mut previous: Option<&mut KeyValues>,
+        previous: Option<&mut KeyValues>,
     ) -> Outcome<Step<()>> {
         if let Interval::Key(key) = *interval {
-            self.deleted += i64::from(context.delete(key, previous)?);
+            self.deleted += i64::from(context.delete(key, None, previous)?);
             return Ok(Step::Done(()));
         }
-        loop {
-            if !self.delete_batch(context, previous.as_deref_mut())? {
-                return Ok(Step::Yield);
-            }
-            if self.exhausted {
-                return Ok(Step::Done(()));
-            }
-            self.gather(context.store, interval)?;
-        }
+        self.delete_batches(context, previous, |batch, store| {
+            batch.gather(store, interval)
+        })
     }
 
     /// Deletes the keys attached to a lease.
@@ -65,146 +54,129 @@ impl Deletes {
         lease: i64,
         context: &mut Context<'_, W>,
     ) -> Outcome<Step<()>> {
-        loop {
-            if !self.delete_batch(context, None)? {
-                return Ok(Step::Yield);
-            }
-            if self.exhausted {
-                return Ok(Step::Done(()));
-            }
-            self.gather_attached(context.store, lease)?;
-        }
+        self.delete_batches(context, None, |batch, store| {
+            batch.gather_attached(store, lease)
+        })
     }
 
-    /// Deletes the current batch. Returns false if the budget ran out first.
-    fn delete_batch<W: Writer>(
+    fn delete_batches<W: Writer>(
         &mut self,
         context: &mut Context<'_, W>,
         mut previous: Option<&mut KeyValues>,
-    ) -> Outcome<bool> {
-        while let Some(&end) = self.key_end_offsets.get(self.next) {
-            if !context.budget.take() {
-                return Ok(false);
-            }
-            let start = match self.next {
-                0 => 0,
-                next => self.key_end_offsets.get(next - 1).copied().unwrap_or(end),
-            };
-            let key = self.keys.get(start..end).unwrap_or_default();
-            self.deleted += i64::from(context.delete(key, previous.as_deref_mut())?);
-            self.next += 1;
-        }
-        Ok(true)
-    }
-
-    /// Reads the next batch of live keys in the range.
-    fn gather(&mut self, view: &impl View, interval: &Interval<'_>) -> Outcome<()> {
-        let resume = self.resume.take();
-        let start = resume.as_deref().unwrap_or(interval.start());
-        let mut batch = Batch::default();
-        let mut cursor = view.cursor(TreeId::Keys);
-        let outcome = (|| {
-            let mut entry = if interval.is_empty() {
-                None
-            } else {
-                cursor.seek_live(start)?
-            };
-            while let Some(current_entry) = live_key(entry, interval)? {
-                if !batch.push(&current_entry) {
-                    return Ok(());
+        gather: impl Fn(&mut Batch, &W) -> Outcome<()>,
+    ) -> Outcome<Step<()>> {
+        let batch = self.batch.get_or_insert_default();
+        loop {
+            while let Some(gathered) = batch.keys.get(batch.next) {
+                if !context.budget.take() {
+                    return Ok(Step::Yield);
                 }
-                entry = cursor.next_live()?;
-            }
-            batch.exhausted = true;
-            Ok(())
-        })();
-        self.take_batch(outcome, batch, resume)
-    }
-
-    /// Reads the next batch of keys attached to the lease.
-    fn gather_attached(&mut self, view: &impl View, lease: i64) -> Outcome<()> {
-        let prefix = lease::lease_row_key(lease);
-        let resume = self.resume.take();
-        let mut start = prefix.to_vec();
-        start.extend_from_slice(resume.as_deref().unwrap_or_default());
-        let mut batch = Batch::default();
-        let mut cursor = view.cursor(TreeId::LeaseKeys);
-        let outcome = (|| {
-            let mut entry = cursor.seek(&start)?;
-            while let Some(current_entry) = entry {
-                let row = current_entry.key()?;
-                let Some(key) = row.strip_prefix(&prefix[..]) else {
-                    break;
+                let key = &batch.bytes[gathered.key.clone()];
+                let batched = BatchedDelete {
+                    row: gathered.row.clone().map(|row| &batch.bytes[row]),
+                    tombstones: &mut batch.tombstones,
                 };
-                if !batch.push(key) {
-                    return Ok(());
-                }
-                entry = cursor.next()?;
+                let existed = context.delete(key, Some(batched), previous.as_deref_mut())?;
+                self.deleted += i64::from(existed);
+                batch.next += 1;
             }
-            batch.exhausted = true;
-            Ok(())
-        })();
-        self.take_batch(outcome, batch, resume)
-    }
-
-    fn take_batch(
-        &mut self,
-        outcome: Outcome<()>,
-        batch: Batch,
-        resume: Option<Vec<u8>>,
-    ) -> Outcome<()> {
-        if outcome.is_err() && batch.key_end_offsets.is_empty() {
-            self.resume = resume;
-            return outcome;
+            batch.tombstones.write(context.store)?;
+            if batch.is_last {
+                return Ok(Step::Done(()));
+            }
+            batch.advance();
+            let gathered = gather(batch, context.store);
+            // If the scan stopped at a page that is not in memory, continue with the keys read so far.
+            if batch.keys.is_empty() {
+                gathered?;
+            }
         }
-        // If the scan stopped at a page that is not in memory, continue with the keys read so far.
-        self.resume = batch.successor();
-        self.exhausted = batch.exhausted;
-        self.keys = batch.keys;
-        self.key_end_offsets = batch.key_end_offsets;
-        self.next = 0;
-        Ok(())
     }
-}
-
-fn live_key<'v>(
-    entry: Option<Entry<'v>>,
-    interval: &Interval<'_>,
-) -> Outcome<Option<Cow<'v, [u8]>>> {
-    let Some(entry) = entry else {
-        return Ok(None);
-    };
-    let key = entry.key()?;
-    Ok((!interval.is_beyond(&key)).then_some(key))
 }
 
 #[derive(Debug, Default)]
 struct Batch {
-    keys: Vec<u8>,
-    key_end_offsets: Vec<usize>,
-    exhausted: bool,
+    /// Where the batch starts, or `None` for the first one.
+    start: Option<Vec<u8>>,
+    bytes: Vec<u8>,
+    keys: Vec<GatheredKey>,
+    /// The index in `keys` of the next key to delete.
+    next: usize,
+    tombstones: Tombstones,
+    is_last: bool,
+}
+
+/// The positions of a key, and of its row if that was read, in [`Batch::bytes`].
+#[derive(Debug)]
+struct GatheredKey {
+    key: Range<usize>,
+    row: Option<Range<usize>>,
 }
 
 impl Batch {
-    /// Adds a key. Returns false without adding it if the batch is full.
-    fn push(&mut self, key: &[u8]) -> bool {
-        if self.key_end_offsets.len() == BATCH_KEYS || self.keys.len() >= BATCH_BYTES {
-            return false;
+    /// Empties the batch, and moves its start past its last key.
+    fn advance(&mut self) {
+        if let Some(last) = self.keys.last() {
+            self.start = Some([&self.bytes[last.key.clone()], &[0]].concat());
         }
-        self.keys.extend_from_slice(key);
-        self.key_end_offsets.push(self.keys.len());
-        true
+        self.bytes.clear();
+        self.keys.clear();
+        self.next = 0;
     }
 
-    /// The smallest key after the last one in the batch.
-    fn successor(&self) -> Option<Vec<u8>> {
-        let end = *self.key_end_offsets.last()?;
-        let start = match self.key_end_offsets.len() {
-            1 => 0,
-            count => *self.key_end_offsets.get(count - 2)?,
+    /// Fills the batch with live keys of the range.
+    fn gather(&mut self, view: &impl View, interval: &Interval<'_>) -> Outcome<()> {
+        let mut cursor = view.cursor(TreeId::Keys);
+        let mut entry = if interval.is_empty() {
+            None
+        } else {
+            cursor.seek_live(self.start.as_deref().unwrap_or(interval.start()))?
         };
-        let mut successor = self.keys.get(start..end)?.to_vec();
-        successor.push(0);
-        Some(successor)
+        while let Some(current_entry) = entry {
+            let key = current_entry.key()?;
+            if interval.is_beyond(&key) {
+                break;
+            }
+            if !self.push(&key, Some(current_entry.record().inline())) {
+                return Ok(());
+            }
+            entry = cursor.next_live()?;
+        }
+        self.is_last = true;
+        Ok(())
+    }
+
+    /// Fills the batch with keys that are attached to the lease.
+    fn gather_attached(&mut self, view: &impl View, lease: i64) -> Outcome<()> {
+        let prefix = lease::lease_row_key(lease);
+        let start = [&prefix[..], self.start.as_deref().unwrap_or_default()].concat();
+        let mut cursor = view.cursor(TreeId::LeaseKeys);
+        let mut entry = cursor.seek(&start)?;
+        while let Some(current_entry) = entry {
+            let attachment = current_entry.key()?;
+            let Some(key) = attachment.strip_prefix(&prefix[..]) else {
+                break;
+            };
+            if !self.push(key, None) {
+                return Ok(());
+            }
+            entry = cursor.next()?;
+        }
+        self.is_last = true;
+        Ok(())
+    }
+
+    /// Adds a key. Returns false without adding it if the batch is full.
+    fn push(&mut self, key: &[u8], row: Option<&[u8]>) -> bool {
+        if self.keys.len() == BATCH_KEYS || self.bytes.len() >= BATCH_BYTES {
+            return false;
+        }
+        let mut append = |part: &[u8]| {
+            self.bytes.extend_from_slice(part);
+            self.bytes.len() - part.len()..self.bytes.len()
+        };
+        let (key, row) = (append(key), row.map(append));
+        self.keys.push(GatheredKey { key, row });
+        true
     }
 }

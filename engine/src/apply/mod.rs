@@ -22,8 +22,8 @@ use crate::command::{
 };
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
-    Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget, ResponseMode, Revision,
-    Scratch, State, validate_put,
+    BatchedDelete, Change, Events, KeyValues, Mixer, NewValue, ReadPoint, ResponseBudget,
+    ResponseMode, Revision, Scratch, State, validate_put,
 };
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, Writer};
@@ -186,13 +186,18 @@ impl<W: Writer> Context<'_, W> {
 
     /// Deletes a key, and appends its key-value to `previous` if a client waits for the response. Returns false if the key does not
     /// exist.
-    pub(crate) fn delete(&mut self, key: &[u8], previous: Option<&mut KeyValues>) -> Outcome<bool> {
+    pub(crate) fn delete(
+        &mut self,
+        key: &[u8],
+        batched: Option<BatchedDelete<'_>>,
+        previous: Option<&mut KeyValues>,
+    ) -> Outcome<bool> {
         let revision = self.next_revision();
         let mut previous = previous.filter(|_| self.response.is_wanted());
         let before = bytes_of(previous.as_deref());
         let deleted = self
             .change()
-            .delete(revision, key, previous.as_deref_mut())?;
+            .delete(revision, key, batched, previous.as_deref_mut())?;
         *self.changes += i64::from(deleted);
         let read = bytes_of(previous.as_deref()) - before;
         self.response.take(read);

@@ -104,8 +104,10 @@ fn is_after_last_key(leaf: &Node<'_>, key: &[u8]) -> bool {
 }
 
 impl Editor<'_> {
-    /// Inserts `record`, or replaces the one with its key.
-    pub(crate) fn insert(&mut self, record: &NewRecord<'_>) -> Outcome<()> {
+    /// Inserts `record`, or replaces the one with its key. Returns the writable path to its leaf, unless a leaf was created or
+    /// rebuilt.
+    #[inline]
+    pub(crate) fn insert(&mut self, record: &NewRecord<'_>) -> Outcome<Option<TreePath>> {
         assert!(
             record.inline.len() <= RECORD_INLINE_LIMIT,
             "the inline part exceeds RECORD_INLINE_LIMIT"
@@ -114,12 +116,13 @@ impl Editor<'_> {
             let runs = self.runs(record, true, 0);
             self.workspace
                 .check_space_with_runs(1, runs, self.from_reserve)?;
-            return self.insert_first(record);
+            return self.insert_first(record).map(|()| None);
         }
         let mut path = find_path(self.workspace, self.root, self.tree, record.key)?;
         let plan = self.plan(&path, record)?;
+        let keeps_leaf = plan.left_count.is_none();
         self.apply(&mut path, record, plan);
-        Ok(())
+        Ok(keeps_leaf.then_some(path))
     }
 
     /// The lengths of the runs needed for the key, the blob and the separator of a split.

@@ -17,6 +17,9 @@ mod epoch_test;
 #[cfg(test)]
 mod fill_up_test;
 mod insert;
+mod insert_queue;
+#[cfg(test)]
+mod insert_queue_test;
 mod inspect;
 #[cfg(test)]
 mod key_prefix_test;
@@ -41,6 +44,7 @@ mod view;
 pub use crate::pages::TreeId;
 pub use cursor::Cursor;
 pub use defragment::DefragmentTask;
+pub use insert_queue::InsertQueue;
 pub use inspect::{InspectedPage, TreeInspector, blocking_read};
 pub use reader::{Pinned, ReadView, Reader};
 pub use record::{Entry, Record};

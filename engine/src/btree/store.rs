@@ -5,6 +5,7 @@
 
 use super::editor::{Editor, LastInsert, Scratch};
 use super::insert::NewRecord;
+use super::insert_queue::InsertQueue;
 use super::reader::{Reader, Shared};
 use super::root::{Root, TreeRoot};
 use super::value_arena::ValueArena;
@@ -200,7 +201,13 @@ impl Store {
             inline,
             blob,
             live,
-        })
+        })?;
+        Ok(())
+    }
+
+    /// See [`Writer::insert_queued`](crate::rows::Writer::insert_queued).
+    pub(crate) fn insert_queued(&mut self, tree: TreeId, queue: &mut InsertQueue) -> Outcome<()> {
+        self.editor(tree).insert_queued(queue)
     }
 
     /// Removes the record under `key`. Returns false if there is none.

@@ -191,10 +191,19 @@ pub(crate) fn decode_key_row<'v, V: View>(
     key: &[u8],
     record: Record<'v>,
 ) -> Outcome<KeyRow<'v>> {
-    let slot = slot_of(record);
+    decode_inline_key_row(view, key, record.inline())
+}
+
+/// As [`decode_key_row`], given the record's inline part.
+pub(super) fn decode_inline_key_row<'v, V: View>(
+    view: &'v V,
+    key: &[u8],
+    inline: &'v [u8],
+) -> Outcome<KeyRow<'v>> {
+    let slot = decode_slot(inline);
     let row = match slot {
         Some(slot) => metadata_at(view, key, slot)?,
-        None => record.inline(),
+        None => inline,
     };
     match KeyRow::decode(row) {
         Some(row) if slot.is_none() => Ok(row),

@@ -81,7 +81,7 @@ pub(crate) use pieces::{append_whole, is_piece, whole_blob};
 pub(crate) use prefetch::with_blob_prefetch;
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{FlatOperation, TxnProgress};
-pub(crate) use write::{Change, NewValue, Scratch, validate_put};
+pub(crate) use write::{BatchedDelete, Change, NewValue, Scratch, Tombstones, validate_put};
 
 /// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the
 /// copy is estimated to cost as much as the cache misses of a second lookup.

@@ -6,10 +6,13 @@
 //! state has not changed.
 
 mod import;
+mod tombstones;
+
+pub(crate) use tombstones::{BatchedDelete, Tombstones};
 
 use super::digest::Mixer;
 use super::events::Events;
-use super::history::{current_version, is_visible, key_row, stored_key_row};
+use super::history::{current_version, decode_inline_key_row, is_visible, key_row, stored_key_row};
 use super::key_metadata;
 use super::key_row::{KeyRow, LiveFields, NewKeyRow, encode_slot};
 use super::key_value::{KeyValue, KeyValues};
@@ -130,13 +133,14 @@ impl<W: Writer> Change<'_, W> {
         &mut self,
         revision: Revision,
         key: &[u8],
+        batched: Option<BatchedDelete<'_>>,
         previous: Option<&mut KeyValues>,
     ) -> Outcome<bool> {
         match previous {
-            None => self.try_delete(revision, key, None),
+            None => self.try_delete(revision, key, batched, None),
             Some(previous) => {
                 let mark = previous.mark();
-                let outcome = self.try_delete(revision, key, Some(&mut *previous));
+                let outcome = self.try_delete(revision, key, batched, Some(&mut *previous));
                 if outcome.is_err() {
                     previous.roll_back(mark);
                 }
@@ -152,7 +156,7 @@ impl<W: Writer> Change<'_, W> {
         previous: Option<&mut KeyValues>,
     ) -> Outcome<()> {
         let keep_value = new.value.is_none();
-        let lookup = self.read(revision, new.key, keep_value, previous)?;
+        let lookup = self.read(revision, new.key, None, keep_value, previous)?;
         let live = lookup.live();
         let kept = std::mem::take(&mut self.scratch.value);
         let kept_packed = std::mem::take(&mut self.scratch.packed);
@@ -229,9 +233,11 @@ impl<W: Writer> Change<'_, W> {
         &mut self,
         revision: Revision,
         key: &[u8],
+        batched: Option<BatchedDelete<'_>>,
         previous: Option<&mut KeyValues>,
     ) -> Outcome<bool> {
-        let lookup = self.read(revision, key, false, previous)?;
+        let known_row = batched.as_ref().and_then(|batched| batched.row);
+        let lookup = self.read(revision, key, known_row, false, previous)?;
         let Some(before) = lookup.live() else {
             return Ok(false);
         };
@@ -245,9 +251,14 @@ impl<W: Writer> Change<'_, W> {
             previous: Some(before.modified),
             jump: lookup.pushed.jump,
         };
-        self.write_revision(&change, StoredValue::Plain(&[]))?;
-        self.detach(before.lease, key)?;
-        self.write_key(revision, key, &lookup, None)?;
+        if let Some(BatchedDelete { tombstones, .. }) = batched {
+            self.detach(before.lease, key)?;
+            tombstones.push(&change, &lookup, &self.scratch.spine);
+        } else {
+            self.write_revision(&change, StoredValue::Plain(&[]))?;
+            self.detach(before.lease, key)?;
+            self.write_key(revision, key, &lookup, None)?;
+        }
         self.events.delete(revision, key, change.previous);
         self.add_to_digest(&change, &[]);
         Ok(true)
@@ -269,11 +280,12 @@ impl<W: Writer> Change<'_, W> {
 
     /// Reads the key's current state, and adds the new version to the key's version index (see [`spine`](super::spine)). The
     /// encoded roots of the older version trees go to `scratch.spine`. If `keep_value` is set, copies the old value to
-    /// `scratch.value`.
+    /// `scratch.value`. `known_row` saves the lookup of the key's row.
     fn read(
         &mut self,
         revision: Revision,
         key: &[u8],
+        known_row: Option<&[u8]>,
         keep_value: bool,
         previous: Option<&mut KeyValues>,
     ) -> Outcome<KeyLookup> {
@@ -285,7 +297,10 @@ impl<W: Writer> Change<'_, W> {
             jump: None,
         };
         let store = &*self.store;
-        let row = stored_key_row(store, key)?;
+        let row = match known_row {
+            Some(row) => Some(decode_inline_key_row(store, key, row)?),
+            None => stored_key_row(store, key)?,
+        };
         let slot = row.and_then(|row| row.slot);
         let Some(row) = row.filter(|row| is_visible(row, self.compacted)) else {
             return Ok(KeyLookup {

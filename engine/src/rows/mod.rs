@@ -12,7 +12,7 @@ pub use step::{Budget, Step, run_to_end};
 pub(crate) use codec::{RowReader, put_varint, varint_length};
 pub(crate) use error::{bad_record, bad_record_error};
 
-use crate::btree::{Store, TreeId, View};
+use crate::btree::{InsertQueue, Store, TreeId, View};
 use crate::pages::Outcome;
 
 /// A writable view. [`Store`] is the only production implementation. Tests wrap it to inject page faults.
@@ -30,6 +30,12 @@ pub trait Writer: View {
         blob: Option<&[u8]>,
         live: bool,
     ) -> Outcome<()>;
+
+    /// Inserts the first record of `queue`, and any number of those that follow it. Removes them from the queue.
+    ///
+    /// # Errors
+    /// As [`Store::insert`]. The store and the queue are unchanged.
+    fn insert_queued(&mut self, tree: TreeId, queue: &mut InsertQueue) -> Outcome<()>;
 
     /// As [`Store::remove`].
     ///
@@ -59,6 +65,10 @@ impl Writer for Store {
         live: bool,
     ) -> Outcome<()> {
         Store::insert(self, tree, key, inline, blob, live)
+    }
+
+    fn insert_queued(&mut self, tree: TreeId, queue: &mut InsertQueue) -> Outcome<()> {
+        Store::insert_queued(self, tree, queue)
     }
 
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {

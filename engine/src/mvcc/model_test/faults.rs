@@ -4,7 +4,7 @@
 use std::cell::RefCell;
 
 use super::random::Random;
-use crate::btree::{Record, Rooted, Store, TreeId, TreeRoot, View};
+use crate::btree::{InsertQueue, Record, Rooted, Store, TreeId, TreeRoot, View};
 use crate::pages::{Outcome, PageAccessError, Pages};
 use crate::rows::Writer;
 
@@ -123,6 +123,11 @@ impl Writer for FaultyStore<'_> {
     ) -> Outcome<()> {
         self.faults.maybe_fault()?;
         self.store.insert(tree, key, inline, blob, live)
+    }
+
+    fn insert_queued(&mut self, tree: TreeId, queue: &mut InsertQueue) -> Outcome<()> {
+        self.faults.maybe_fault()?;
+        self.store.insert_queued(tree, queue)
     }
 
     fn remove(&mut self, tree: TreeId, key: &[u8]) -> Outcome<bool> {

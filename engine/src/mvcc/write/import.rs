@@ -19,7 +19,7 @@ impl<W: Writer> Change<'_, W> {
             is_tombstone,
             pair,
         } = *record;
-        let lookup = self.read(revision, pair.key, false, None)?;
+        let lookup = self.read(revision, pair.key, None, false, None)?;
         let old_lease = lookup.live().map_or(0, |live| live.lease);
         let change = NewRevisionRow {
             revision,
