@@ -204,3 +204,18 @@ fn blocking_work_runs_on_another_thread() {
         assert!(AssertUnwindSafe(failed).catch_unwind().await.is_err());
     });
 }
+
+#[test]
+fn a_task_gets_no_longer_time_slice_on_a_shared_core() {
+    for shares_core in [false, true] {
+        let executor = Executor::new(1).unwrap();
+        if shares_core {
+            executor.share_core();
+        }
+        let yields = executor.run(with_time_slice(Duration::from_secs(3600), async {
+            std::thread::sleep(TIME_SLICE);
+            poll_once(yield_if_needed()).await.is_none()
+        }));
+        assert_eq!(yields, shares_core);
+    }
+}

@@ -73,6 +73,8 @@ struct Local {
     yields_to_requests: Cell<bool>,
     /// See [`Executor::share_core`].
     shares_core: Cell<bool>,
+    /// The total time for which the thread has yielded its core to other threads.
+    yielded_time: Cell<Duration>,
 }
 
 /// The executor of this thread.
@@ -106,6 +108,7 @@ impl Executor {
             slice_start: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
             shares_core: Cell::new(false),
+            yielded_time: Cell::default(),
             remote,
         })))
     }
@@ -125,7 +128,11 @@ impl Executor {
             local.poll_events();
             local.run_ready();
             if local.shares_core.get() && !local.queues.is_idle() {
+                let yielded_at = Instant::now();
                 std::thread::yield_now();
+                local
+                    .yielded_time
+                    .update(|time| time + yielded_at.elapsed());
             }
         }
         let mut context = Context::from_waker(Waker::noop());
@@ -309,19 +316,29 @@ pub(crate) fn is_overdue() -> bool {
 ///
 /// This is for a task that must keep up with work that other tasks produce. If it uses up a time slice, its next one lasts as long
 /// as the other tasks ran in between, clamped to between `slice` and [`MAX_SLICE_FACTOR`] times `slice`.
+///
+/// On a [shared core](Executor::share_core), the minimum is [`TIME_SLICE`], and the time that other threads ran does not count.
+/// Otherwise busy reactors would lengthen each other's slices, and a request would wait for the longest slice of each.
 pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let mut preempted_at: Option<Instant> = None;
     poll_fn(|context| {
         let (local, start) = (current(), Instant::now());
-        let waited = preempted_at.map_or(slice, |at| start - at);
-        let granted = waited.clamp(slice, slice * MAX_SLICE_FACTOR);
+        let yielded_time = local.yielded_time.get();
+        let shortest = if local.shares_core.get() {
+            TIME_SLICE
+        } else {
+            slice
+        };
+        let waited = preempted_at.map_or(shortest, |at| start - yielded_time - at);
+        let granted = waited.max(shortest).min(slice * MAX_SLICE_FACTOR);
         let slice_start = local
             .slice_start
             .replace(start + granted.saturating_sub(TIME_SLICE));
         let outcome = future.as_mut().poll(context);
         local.slice_start.set(slice_start);
-        preempted_at = Some(Instant::now()).filter(|end| *end - start >= granted);
+        let end = Instant::now();
+        preempted_at = (end - start >= granted).then(|| end - yielded_time);
         outcome
     })
     .await
