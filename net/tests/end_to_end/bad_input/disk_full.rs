@@ -55,11 +55,17 @@ async fn fill(endpoint: &str) -> BTreeMap<u64, i64> {
             }
         }
         if revisions.len() == before {
-            return revisions;
+            // A put without competing writes must fail too. It may succeed if the server, which retries a denied allocation after
+            // 1 s, has just obtained the last free space. The next batch then uses up that space.
+            let mut client = Client::connect(endpoint).await;
+            let Ok(revision) = client.put(&key(first), &value(first)).await else {
+                return revisions;
+            };
+            revisions.insert(first, revision);
         }
     }
     panic!(
-        "{} MiB were written with only {FREE_MEGABYTES} MiB free",
+        "puts still succeed after {} MiB were written with {FREE_MEGABYTES} MiB free",
         revisions.len()
     );
 }
@@ -96,16 +102,7 @@ fn disk_full() {
         .data_dir(disk.path().join("data"))
         .start();
     disk.fill_until_free(FREE_MEGABYTES);
-    let revisions = run(async {
-        let revisions = fill(&server.endpoint()).await;
-        let mut client = Client::connect(&server.endpoint()).await;
-        // Writes keep failing, and reads keep working.
-        client
-            .put(b"one more", &value(0))
-            .await
-            .expect_err("must fail on a full disk");
-        revisions
-    });
+    let revisions = run(fill(&server.endpoint()));
     assert!(!revisions.is_empty());
     run(check(&server, &revisions));
     server.kill();
