@@ -88,7 +88,7 @@ async fn first_events(
     let mut events = Vec::new();
     while events.len() < wanted {
         let message = tokio::time::timeout(MESSAGE_TIMEOUT, responses.message()).await;
-        let message = message.unwrap_or_else(|_| panic!("stalled after {} events", events.len()));
+        let message = message.unwrap_or_else(|_| panic!("timed out after {} events", events.len()));
         let message = message
             .expect("the watch must stay open")
             .expect("no message");
