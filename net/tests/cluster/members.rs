@@ -1,5 +1,6 @@
 //! Starts a cluster on this machine and controls its members.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -326,8 +327,13 @@ impl Cluster {
 
     /// Waits until every member serves a linearizable read, and has therefore applied all entries committed so far.
     pub fn await_caught_up(&self) {
+        self.await_members_caught_up(0..self.members.len());
+    }
+
+    /// Like [`Cluster::await_caught_up`], but only for the members at these indexes.
+    pub fn await_members_caught_up(&self, members: Range<usize>) {
         let deadline = Instant::now() + LEADER_TIMEOUT;
-        for endpoint in self.endpoints() {
+        for endpoint in self.members[members].iter().map(Server::endpoint) {
             while let Err(error) = run(linearizable_read(&endpoint)) {
                 let is_retryable = error.code() == Code::Unavailable
                     || timeouts::is_timeout_error(error.message())

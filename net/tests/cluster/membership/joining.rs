@@ -32,6 +32,8 @@ fn a_learner_joins_is_promoted_and_becomes_leader() {
     assert_eq!(list(&endpoint).len(), 4);
     run(assert_learner_responses(&learner));
     promote(&endpoint, added.id);
+    // The new member rejects requests as a learner until it has applied its promotion.
+    cluster.await_caught_up();
     assert!(list(&learner).iter().all(|member| !member.is_learner));
     assert_writes(&workload, &mut cluster, "with four voters");
     cluster.kill(index);

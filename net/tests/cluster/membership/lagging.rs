@@ -150,6 +150,8 @@ fn a_new_member_begins_with_a_snapshot() {
     let index = cluster.start_member(launch);
     promote(&endpoint, added.id);
     assert_writes(&workload, &mut cluster, "with the new member");
+    // The new member rejects requests as a learner until it has applied its promotion.
+    cluster.await_caught_up();
     run(assert_has_values(&cluster.endpoints()[index], 2));
     assert_consistent(test, &workload.finish(), &cluster);
 }

@@ -204,6 +204,8 @@ fn members_with_certificates_from_one_ca() {
         }
         std::thread::sleep(Duration::from_millis(100));
     }
+    // The new member rejects requests as a learner until it has applied its promotion.
+    cluster.await_caught_up();
     assert_puts(&cluster, 3);
 }
 

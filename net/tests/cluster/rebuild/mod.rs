@@ -108,6 +108,8 @@ pub fn await_three_voters(cluster: &mut Cluster, queried_member: usize, old_id: 
             .iter()
             .filter(|entry| !entry.is_learner && !entry.name.is_empty());
         if voters.count() == 3 && members.iter().all(|entry| entry.id != old_id) {
+            // The rebuilt member rejects requests as a learner until it has applied its promotion.
+            cluster.await_members_caught_up(0..3);
             return;
         }
         assert!(
