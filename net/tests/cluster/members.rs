@@ -223,23 +223,11 @@ impl Cluster {
     /// Starts an additional member, waits until it is ready, and returns its index.
     pub fn start_member(&mut self, launch: Launch) -> usize {
         // The new member exits if it fetches the member list from a member that has not applied the change.
-        self.await_applied();
+        await_applied(&self.endpoints());
         self.members.push(launch.spawn());
         let index = self.members.len() - 1;
         self.assert_ready(index);
         index
-    }
-
-    /// Gives the responding members a few seconds to apply what any of them has applied. This needs no quorum.
-    fn await_applied(&self) {
-        let applied = || {
-            let responses = run(statuses(&self.endpoints())).into_iter().flatten();
-            responses.map(|status| status.raft_applied_index)
-        };
-        let (target, deadline) = (applied().max(), Instant::now() + Duration::from_secs(5));
-        while applied().min() < target && Instant::now() < deadline {
-            std::thread::sleep(POLL_INTERVAL);
-        }
     }
 
     /// Kills a member (SIGKILL).
@@ -372,6 +360,18 @@ pub fn new_member(cluster: &Cluster, name: &str, client_port: u16, peer_port: u1
             initial_cluster: initial_cluster.join(","),
         })
         .argument("--initial-cluster-state=existing")
+}
+
+/// Gives the responding members a few seconds to apply what any of them has applied. This needs no quorum.
+pub fn await_applied(endpoints: &[String]) {
+    let applied = || {
+        let responses = run(statuses(endpoints)).into_iter().flatten();
+        responses.map(|status| status.raft_applied_index)
+    };
+    let (target, deadline) = (applied().max(), Instant::now() + Duration::from_secs(5));
+    while applied().min() < target && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// The status of each member, or `None` if it does not respond quickly.

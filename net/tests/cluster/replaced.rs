@@ -7,7 +7,7 @@ use reeve_api::etcdserverpb::{
 };
 
 use crate::bad_input::identifiers;
-use crate::members::{Cluster, Plan, name, server_supports_clustering};
+use crate::members::{Cluster, Plan, await_applied, name, server_supports_clustering};
 use reeve_testing::grpc::Client;
 use reeve_testing::programs::only_for_reeve;
 use reeve_testing::random::incompressible;
@@ -23,9 +23,11 @@ fn url(port: u16) -> String {
 /// An adjustment to every member's launch.
 type Change = fn(Launch) -> Launch;
 
-/// Adds a member through the server `via`, and starts it. `members` holds the names and peer ports of the existing members.
+/// Adds a member through the server `via`, and starts it. `members` holds the names and peer ports of the existing members, and
+/// `endpoints` the client endpoints of those that are running.
 fn join(
     via: &Server,
+    endpoints: &[String],
     members: &[(String, u16)],
     name_and_port: &(String, u16),
     change: Change,
@@ -40,6 +42,8 @@ fn join(
             client.call(cluster_methods::MEMBER_ADD, &request).await;
         added.expect("member add failed");
     });
+    // The new member exits if it fetches the member list from a member that has not applied the change.
+    await_applied(endpoints);
     let all = members.iter().chain([name_and_port]);
     let pairs: Vec<String> = all
         .map(|(name, port)| format!("{name}={}", url(*port)))
@@ -172,7 +176,15 @@ fn rejoin_after_replacement(change: Change, meanwhile: impl Fn(&Server)) -> Rejo
     let mut new_members: Vec<Server> = Vec::new();
     for old in [0, 1] {
         let name_and_port = (name(3 + old), ports::free());
-        let new_member = join(&cluster.members[1], &members, &name_and_port, change);
+        let running = cluster.members[old..2].iter().chain(&new_members);
+        let endpoints: Vec<String> = running.map(Server::endpoint).collect();
+        let new_member = join(
+            &cluster.members[1],
+            &endpoints,
+            &members,
+            &name_and_port,
+            change,
+        );
         members.push(name_and_port);
         remove(&new_member, ids[old]);
         members.retain(|(known, _)| *known != name(old));

@@ -83,6 +83,8 @@ fn a_joining_member_with_wrong_flags_gets_a_clear_error() {
     let launch = new_member(&cluster, 3);
     let endpoint = cluster.members[0].endpoint();
     add(&endpoint, launch.peer_listen_port(), true);
+    // A member list from before the add would cause a different error.
+    cluster.await_caught_up();
     // The last occurrence of a flag wins.
     let as_new_cluster = launch.clone().argument("--initial-cluster-state=new");
     let refused = as_new_cluster.run_until_exit().stderr;

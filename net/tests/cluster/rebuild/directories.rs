@@ -199,6 +199,8 @@ fn a_member_that_joined_and_has_lost_its_disk_does_not_join_again() {
     let endpoint = cluster.endpoints()[0].clone();
     add(&endpoint, launch.peer_listen_port(), false);
     let joined = cluster.start_member(launch);
+    // The peers know that the member has run only after they have applied its client URLs.
+    cluster.await_caught_up();
     cluster.kill(joined);
     fs::remove_dir_all(cluster.members[joined].data_dir()).expect("failed to remove the directory");
     let exit = cluster.members[joined].launch().run_until_exit();
