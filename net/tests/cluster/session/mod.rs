@@ -6,6 +6,7 @@
 //! % start         restarts it
 //! % lead 2        makes the second member the leader
 //! % sync          waits until every member has set its versions and applied all committed entries
+//! % applied       gives the running members, including learners, time to apply what any of them has applied
 //! % early         reports a timeout if the cluster is more than five seconds old
 //! % join m4       starts a previously added member with this name on the spare ports
 //! % gone 3        waits until the third member has exited; later members move up
@@ -23,7 +24,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::members::{
-    Cluster, LONG_ELECTION_TIMEOUT, Plan, new_member, server_supports_clustering,
+    Cluster, LONG_ELECTION_TIMEOUT, Plan, await_applied, new_member, server_supports_clustering,
 };
 use reeve_testing::etcdctl::Etcdctl;
 use reeve_testing::programs::{self, Oracle};
@@ -109,6 +110,7 @@ impl Subject for ScriptedCluster {
                 self.cluster.wait_for_etcd_versions();
                 self.cluster.await_caught_up();
             }
+            ("applied", "") => await_applied(&self.cluster.endpoints()),
             ("early", "") => assert!(
                 self.started_at.elapsed() < Duration::from_secs(5),
                 "timed out: a slow start"
