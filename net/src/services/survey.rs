@@ -29,6 +29,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// The timeout of a request to one peer URL.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The clock offset is not estimated from a slower request, so that it is accurate to half a second.
+const MAX_CLOCK_ROUND_TRIP: Duration = Duration::from_secs(1);
+
 /// A survey is reused for this long, so that the load does not grow with the number of open consoles.
 const MAX_AGE: Duration = Duration::from_millis(500);
 
@@ -120,7 +123,8 @@ impl Surveyor {
                 let mut member = Member::new(record.id, &record.name, record.learner);
                 member.endpoint = record.client_urls.first().cloned().unwrap_or_default();
                 if record.id == identity.member {
-                    read_report(own_report.as_bytes(), &mut member);
+                    // Offsets are relative to this member's clock.
+                    read_report(own_report.as_bytes(), &mut member, |_| Some(0.0));
                 } else {
                     query_peer(&client, identity.cluster, &record.peer_urls, &mut member);
                 }
@@ -193,6 +197,8 @@ fn in_parallel(
 fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut Member) {
     let cluster = format!("{cluster:x}");
     for url in urls.iter().filter_map(|url| Url::parse(url).ok()) {
+        let (sent, started) = (unix_time(), Instant::now());
+        let offset = |reported| clock_offset(reported, sent, started.elapsed());
         let error = match client.request("GET", &url, REPORT) {
             Ok(response) if response.status == 404 => {
                 member.lacks_report = true;
@@ -204,7 +210,7 @@ fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut M
             Ok(response) if response.header(CLUSTER_ID) != Some(&cluster) => {
                 format!("{url} belongs to another cluster")
             }
-            Ok(response) if read_report(&response.body, member).is_some() => return,
+            Ok(response) if read_report(&response.body, member, offset).is_some() => return,
             Ok(_) => format!("{url}: invalid report"),
             Err(error) => error.to_string().replace(REPORT, ""),
         };
@@ -213,7 +219,12 @@ fn query_peer(client: &PeerClient, cluster: u64, urls: &[String], member: &mut M
 }
 
 /// Fills in a member from its report. Returns `None` if the report is malformed or from another member.
-fn read_report(json: &[u8], member: &mut Member) -> Option<()> {
+/// `offset` converts the Unix time in the report to a clock offset.
+fn read_report(
+    json: &[u8],
+    member: &mut Member,
+    offset: impl Fn(f64) -> Option<f64>,
+) -> Option<()> {
     let report: Value = serde_json::from_slice(json).ok()?;
     let status = STANDARD.decode(report.get("status")?.as_str()?).ok()?;
     let status = StatusResponse::decode(status.as_slice()).ok()?;
@@ -230,12 +241,32 @@ fn read_report(json: &[u8], member: &mut Member) -> Option<()> {
     let certificates = report.get("certificates")?.as_array()?;
     member.certificates = certificates.iter().filter_map(certificate).collect();
     member.http_responses = vec![("metrics", Ok(report.get("metrics")?.as_str()?.to_owned()))];
-    member.clock_offset_seconds = Some(report.get("time")?.as_f64()? - unix_time());
+    member.clock_offset_seconds = offset(report.get("time")?.as_f64()?);
     member.status = Ok(status);
     Some(())
+}
+
+/// Estimates the offset of a member's clock. The member read the Unix time `reported` during a request that was sent at `sent`
+/// and lasted `took`. Returns `None` for a slow request, whose delay would look like an offset.
+fn clock_offset(reported: f64, sent: f64, took: Duration) -> Option<f64> {
+    let middle = sent + took.as_secs_f64() / 2.0;
+    (took <= MAX_CLOCK_ROUND_TRIP).then_some(reported - middle)
 }
 
 fn unix_time() -> f64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap_or_default().as_secs_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_delayed_report_is_not_a_clock_offset() {
+        let second = Duration::from_secs(1);
+        assert_eq!(clock_offset(100.5, 100.0, second), Some(0.0));
+        assert_eq!(clock_offset(95.5, 100.0, second), Some(-5.0));
+        assert_eq!(clock_offset(100.0, 100.0, 3 * second), None);
+    }
 }
