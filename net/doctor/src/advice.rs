@@ -296,12 +296,13 @@ impl Findings {
                 &certificate.subject,
                 (certificate.not_after - now).div_euclid(DAY),
             );
+            let unit = if days.abs() == 1 { "day" } else { "days" };
             let text = match days {
                 ..0 => format!(
-                    "a certificate of {owner} expired {} days ago: {subject}",
+                    "a certificate of {owner} expired {} {unit} ago: {subject}",
                     -days
                 ),
-                0..30 => format!("a certificate of {owner} expires in {days} days: {subject}"),
+                0..30 => format!("a certificate of {owner} expires in {days} {unit}: {subject}"),
                 _ => continue,
             };
             let severity = if days < 7 {

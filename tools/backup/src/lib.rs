@@ -208,10 +208,11 @@ async fn take_backup(
     };
     place.store_backup(staging_file, &name).await?;
     let text = format!(
-        "Backup saved at {}: revision {}, {} changes, {} bytes\n",
+        "Backup saved at {}: revision {}, {} change{}, {} bytes\n",
         place.path(&name),
         found.revision,
         found.changes,
+        if found.changes == 1 { "" } else { "s" },
         found.bytes
     );
     // A closed pipe is not an error.

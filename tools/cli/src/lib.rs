@@ -43,11 +43,31 @@ pub fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     text + &line("└", "┴", "┘")
 }
 
+/// Formats a count with a noun that has a regular plural: "1 key", "2 keys".
+#[must_use]
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    let suffix = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{suffix}")
+}
+
 pub use reeve_client::human_bytes;
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_count_of_one_is_singular() {
+        for (count, text) in [
+            (0, "0 keys"),
+            (1, "1 key"),
+            (2, "2 keys"),
+            (101, "101 keys"),
+        ] {
+            assert_eq!(counted(count, "key"), text);
+        }
+    }
 
     #[test]
     fn sizes_are_formatted_like_etcdutl() {

@@ -130,7 +130,8 @@ fn fill(
         imported.revision = outcome.revision;
         outcome.warnings.iter().for_each(|warning| warn(warning));
         if outcome.requests > 0 {
-            replayed = format!(" and {} requests from etcd's WAL", outcome.requests);
+            let requests = reeve_cli::counted(outcome.requests, "request");
+            replayed = format!(" and {requests} from etcd's WAL");
         }
     }
     store.finish(initial_cluster.members().applied())?;
@@ -142,9 +143,9 @@ fn fill(
     });
     let added: String = added.collect();
     Ok(format!(
-        "{added}restored revision {} with {} changes{replayed} to {}: member {:x} of cluster {:x}\n",
+        "{added}restored revision {} with {}{replayed} to {}: member {:x} of cluster {:x}\n",
         imported.revision,
-        imported.changes,
+        reeve_cli::counted(imported.changes, "change"),
         directory.member().display(),
         identity.member_id,
         identity.cluster_id,

@@ -386,9 +386,13 @@ impl Transfer<'_> {
                 readable(first)
             ));
         }
-        let text = format!(
-            "{conflicts} destination keys have different values; use `--overwrite` to replace them"
-        );
+        let text = if conflicts == 1 {
+            "1 destination key has a different value; use `--overwrite` to replace it".to_owned()
+        } else {
+            format!(
+                "{conflicts} destination keys have different values; use `--overwrite` to replace them"
+            )
+        };
         Err(Failure::error(text))
     }
 }

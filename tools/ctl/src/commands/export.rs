@@ -10,7 +10,7 @@ use crate::output::{print, print_stderr};
 use crate::progress::{Progress, Unit};
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods};
 use reeve_api::mvccpb::KeyValue;
-use reeve_cli::AtomicFile;
+use reeve_cli::{AtomicFile, counted};
 use std::collections::HashMap;
 use std::io::{BufWriter, ErrorKind, IsTerminal as _, Write};
 
@@ -73,8 +73,8 @@ pub(super) async fn export(context: &Context, export: &Export) -> Result<(), Fai
     counts.report_expired();
     let path = path.display();
     print(format!(
-        "{} keys of revision {revision} exported to {path}",
-        counts.written
+        "{} of revision {revision} exported to {path}",
+        counted(counts.written, "key")
     ));
     Ok(())
 }
@@ -100,7 +100,9 @@ struct Counts {
 
 impl Counts {
     fn report_expired(&self) {
-        if self.expired > 0 {
+        if self.expired == 1 {
+            print_stderr("1 key was skipped because its lease expired during the export");
+        } else if self.expired > 0 {
             let expired = self.expired;
             print_stderr(&format!(
                 "{expired} keys were skipped because their leases expired during the export"

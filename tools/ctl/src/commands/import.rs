@@ -9,7 +9,7 @@ use crate::output::{print, print_stderr};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::etcdserverpb::{self as pb, kv_methods, lease_methods, request_op::Request};
-use reeve_cli::join_all;
+use reeve_cli::{counted, join_all};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -52,14 +52,18 @@ pub(super) async fn import(context: &Context, import: &Import) -> Result<(), Fai
     let written = importer.written;
     let without_lease = importer.without_lease;
     drop(importer);
-    if without_lease > 0 {
+    if without_lease == 1 {
+        print_stderr(
+            "Warning: the lease of 1 key does not exist in this cluster; this key will not expire.",
+        );
+    } else if without_lease > 0 {
         print_stderr(&format!(
             "Warning: the leases of {without_lease} keys do not exist in this cluster; these keys will not expire."
         ));
     }
     match outcome {
         Ok(()) => {
-            print(format!("{written} keys imported"));
+            print(format!("{} imported", counted(written, "key")));
             Ok(())
         }
         Err(failure) => {

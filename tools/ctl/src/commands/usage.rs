@@ -10,7 +10,7 @@ use crate::output::{Text, columns};
 use crate::progress::{Progress, Unit};
 use bytes::Bytes;
 use reeve_api::mvccpb::KeyValue;
-use reeve_cli::human_bytes;
+use reeve_cli::{counted, human_bytes};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -158,7 +158,7 @@ impl Report {
             .map(|(usage, prefix)| row(usage, prefix_label(prefix)))
             .collect();
         if let (prefixes @ 1.., usage) = &self.others {
-            rows.push(row(usage, format!("({prefixes} others)")));
+            rows.push(row(usage, format!("({})", counted(prefixes, "other"))));
         }
         rows.push(row(&self.total, "total".to_owned()));
         columns(["KEYS", "BYTES", "VERSIONS", "PREFIX"], &rows)

@@ -110,7 +110,7 @@ fn the_json_output_of_etcdctl_is_imported() {
         server.ctl(&format!("lease revoke {}", leases.lines().last().unwrap()));
         let imported = server.run_with_stdin(&["import"], &json);
         assert!(
-            imported.code == Some(0) && imported.stderr.contains("leases of 1 keys"),
+            imported.code == Some(0) && imported.stderr.contains("lease of 1 key "),
             "{imported:?}"
         );
         assert_eq!(
