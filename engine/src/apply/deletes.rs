@@ -96,7 +96,7 @@ impl Deletes {
 
 #[derive(Debug, Default)]
 struct Batch {
-    /// Where the batch starts, or `None` for the first one.
+    /// The start key of the batch, or `None` for the first one.
     start: Option<Vec<u8>>,
     bytes: Vec<u8>,
     keys: Vec<GatheredKey>,

@@ -185,7 +185,7 @@ impl<W: Writer> Context<'_, W> {
     }
 
     /// Deletes a key, and appends its key-value to `previous` if a client waits for the response. Returns false if the key does not
-    /// exist.
+    /// exist. See [`Change::delete`] for `batched`.
     pub(crate) fn delete(
         &mut self,
         key: &[u8],

@@ -31,7 +31,7 @@ struct QueuedRecord {
 }
 
 impl InsertQueue {
-    /// Queues a record whose inline part is what `encode` appends.
+    /// Queues a record. `encode` appends its inline part.
     pub(crate) fn push(
         &mut self,
         key: &[u8],
@@ -90,7 +90,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Moves queued records into the leaf of the last insertion, until one needs more than a change of that leaf.
+    /// Moves queued records into the leaf of the last insertion, while they fit and either replace a record or extend the tree.
     fn fill_leaf(&mut self, path: &TreePath, queue: &mut InsertQueue) {
         let mut leaf = NodeEdit::new(self.workspace.edit_tracked(path.steps[0].page));
         let (cell, mut added_live) = (&mut self.scratch.cell, 0);

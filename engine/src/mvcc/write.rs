@@ -3,7 +3,7 @@
 //! A change touches up to five rows: the revision's row, the key's row or its metadata slot (rarely both), and the attachments to
 //! the old and the new lease. The row with the key's state is written last, and all earlier writes are idempotent. If any write
 //! needs a page that is not in memory, the whole change is retried from the start. The retry has the same result, because the key's
-//! state has not changed.
+//! state has not changed. A batched delete only queues its rows, and [`Tombstones::write`] resumes from that queue.
 
 mod import;
 mod tombstones;
@@ -128,7 +128,7 @@ impl<W: Writer> Change<'_, W> {
     }
 
     /// Deletes a key at `revision`, and appends its key-value to `previous`, if that is given. Returns false and does nothing if
-    /// the key does not exist.
+    /// the key does not exist. If the delete is `batched`, the caller must finish it with [`Tombstones::write`].
     pub(crate) fn delete(
         &mut self,
         revision: Revision,
@@ -280,7 +280,7 @@ impl<W: Writer> Change<'_, W> {
 
     /// Reads the key's current state, and adds the new version to the key's version index (see [`spine`](super::spine)). The
     /// encoded roots of the older version trees go to `scratch.spine`. If `keep_value` is set, copies the old value to
-    /// `scratch.value`. `known_row` saves the lookup of the key's row.
+    /// `scratch.value`. `known_row` avoids the lookup of the key's row.
     fn read(
         &mut self,
         revision: Revision,
