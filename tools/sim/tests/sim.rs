@@ -263,7 +263,7 @@ fn finds_two_configuration_changes_at_once() {
 
 #[test]
 fn finds_a_torn_tail_that_is_accepted() {
-    check_rare("torn-tail-accepted", 13);
+    check_rare("torn-tail-accepted", 15);
 }
 
 #[test]
@@ -283,7 +283,7 @@ fn finds_a_watch_event_that_is_lost() {
 
 #[test]
 fn finds_a_snapshot_swapped_early() {
-    check_rare("snapshot-swapped-early", 55);
+    check_rare("snapshot-swapped-early", 56);
 }
 
 #[test]
