@@ -204,22 +204,3 @@ fn blocking_work_runs_on_another_thread() {
         assert!(AssertUnwindSafe(failed).catch_unwind().await.is_err());
     });
 }
-
-#[test]
-fn time_between_turns_does_not_extend_a_time_slice_on_a_shared_core() {
-    for shares_core in [false, true] {
-        let executor = Executor::new(1).unwrap();
-        if shares_core {
-            executor.share_core();
-        }
-        let yields = executor.run(with_time_slice(Duration::from_secs(3600), async {
-            std::thread::sleep(TIME_SLICE);
-            // Overstate the wait, so that the result does not depend on kernel preemption.
-            current().time_between_turns.set(Duration::from_secs(60));
-            sleep(TIME_SLICE * 100).await;
-            std::thread::sleep(TIME_SLICE);
-            poll_once(yield_if_needed()).await.is_none()
-        }));
-        assert_eq!(yields, shares_core);
-    }
-}

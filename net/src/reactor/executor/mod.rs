@@ -73,8 +73,6 @@ struct Local {
     yields_to_requests: Cell<bool>,
     /// See [`Executor::share_core`].
     shares_core: Cell<bool>,
-    /// On a shared core, the total time spent yielding the core and waiting for events.
-    time_between_turns: Cell<Duration>,
 }
 
 /// The executor of this thread.
@@ -108,7 +106,6 @@ impl Executor {
             slice_start: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
             shares_core: Cell::new(false),
-            time_between_turns: Cell::default(),
             remote,
         })))
     }
@@ -125,12 +122,11 @@ impl Executor {
         let _guard = EnterGuard::enter(&local);
         let mut first = spawn_in(future, QueueId::FOREGROUND);
         while !first.is_finished() {
-            if local.shares_core.get() {
-                local.yield_and_poll_events();
-            } else {
-                local.poll_events();
-            }
+            local.poll_events();
             local.run_ready();
+            if local.shares_core.get() && !local.queues.is_idle() {
+                std::thread::yield_now();
+            }
         }
         let mut context = Context::from_waker(Waker::noop());
         match std::pin::Pin::new(&mut first).poll(&mut context) {
@@ -166,17 +162,6 @@ impl Drop for EnterGuard {
 }
 
 impl Local {
-    /// As [`Local::poll_events`], but first lets other threads run if this one is not about to sleep.
-    fn yield_and_poll_events(&self) {
-        let start = Instant::now();
-        if !self.queues.is_idle() {
-            std::thread::yield_now();
-        }
-        self.poll_events();
-        self.time_between_turns
-            .update(|time| time + start.elapsed());
-    }
-
     /// Polls for I/O events, timers and remote wakeups. Blocks if no task is ready.
     fn poll_events(&self) {
         let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
@@ -324,29 +309,19 @@ pub(crate) fn is_overdue() -> bool {
 ///
 /// This is for a task that must keep up with work that other tasks produce. If it uses up a time slice, its next one lasts as long
 /// as the other tasks ran in between, clamped to between `slice` and [`MAX_SLICE_FACTOR`] times `slice`.
-///
-/// On a [shared core](Executor::share_core), the minimum is [`TIME_SLICE`], and the time between turns does not count.
-/// Otherwise busy reactors would lengthen each other's slices, and a request would wait for the longest slice of each.
 pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let mut preempted_at: Option<Instant> = None;
     poll_fn(|context| {
         let (local, start) = (current(), Instant::now());
-        let time_between_turns = local.time_between_turns.get();
-        let shortest = if local.shares_core.get() {
-            TIME_SLICE
-        } else {
-            slice
-        };
-        let waited = preempted_at.map_or(shortest, |at| start - time_between_turns - at);
-        let granted = waited.max(shortest).min(slice * MAX_SLICE_FACTOR);
+        let waited = preempted_at.map_or(slice, |at| start - at);
+        let granted = waited.clamp(slice, slice * MAX_SLICE_FACTOR);
         let slice_start = local
             .slice_start
             .replace(start + granted.saturating_sub(TIME_SLICE));
         let outcome = future.as_mut().poll(context);
         local.slice_start.set(slice_start);
-        let end = Instant::now();
-        preempted_at = (end - start >= granted).then(|| end - time_between_turns);
+        preempted_at = Some(Instant::now()).filter(|end| *end - start >= granted);
         outcome
     })
     .await
