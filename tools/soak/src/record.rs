@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use super::context::RunContext;
+use super::growth::{DISK_SLACK_BYTES, MEMORY_SLACK_BYTES};
 use super::{SoakResult, growth, violation};
 use reeve_bench::clock::{Nanos, SECOND, now};
 use reeve_bench::error::BenchError;
@@ -90,16 +91,24 @@ impl Record {
 
     /// Fails if the server's memory or disk usage grows without bound.
     pub(super) fn verify(&self) -> SoakResult {
-        type Column = (&'static str, fn(&Sample) -> u64);
+        type Column = (&'static str, fn(&Sample) -> u64, u64);
         let columns: [Column; 3] = [
-            ("resident memory", |sample| sample.resident),
-            ("anonymous memory", |sample| sample.anonymous),
-            ("space on disk", |sample| sample.disk),
+            (
+                "resident memory",
+                |sample| sample.resident,
+                MEMORY_SLACK_BYTES,
+            ),
+            (
+                "anonymous memory",
+                |sample| sample.anonymous,
+                MEMORY_SLACK_BYTES,
+            ),
+            ("space on disk", |sample| sample.disk, DISK_SLACK_BYTES),
         ];
-        for (name, of) in columns {
+        for (name, of, slack_bytes) in columns {
             let samples = self.0.iter().map(|sample| (of(sample), sample.responses));
             let samples = growth::by_work(&samples.collect::<Vec<_>>());
-            if let Some((before, after)) = growth::find(&samples) {
+            if let Some((before, after)) = growth::find(&samples, slack_bytes) {
                 return Err(violation!(
                     "the server's {name} grows: at least {} in the last quarter of the run, expected no more than the {} of the second",
                     size(after),
