@@ -23,6 +23,7 @@ mod insert_queue_test;
 mod inspect;
 #[cfg(test)]
 mod key_prefix_test;
+mod range_tombstone;
 mod reader;
 mod record;
 mod refill_leaves;
@@ -46,6 +47,7 @@ pub use cursor::Cursor;
 pub use defragment::DefragmentTask;
 pub use insert_queue::InsertQueue;
 pub use inspect::{InspectedPage, TreeInspector, blocking_read};
+pub use range_tombstone::RangeTombstone;
 pub use reader::{Pinned, ReadView, Reader};
 pub use record::{Entry, Record};
 pub use scrub::Scrub;

@@ -238,6 +238,14 @@ impl Events {
         self.decompressed.take();
     }
 
+    /// Drops the events, which leaves a gap, if they take more than `bytes` of memory.
+    pub fn discard_above(&mut self, bytes: usize) {
+        if self.bytes.len() + size_of_val(&self.locations[..]) > bytes {
+            self.clear();
+            self.has_gap = true;
+        }
+    }
+
     /// Turns recording on or off. While it is off, events cost nothing and leave a gap.
     pub fn set_enabled(&mut self, is_enabled: bool) {
         self.is_disabled = !is_enabled;

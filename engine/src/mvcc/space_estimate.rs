@@ -178,16 +178,21 @@ impl SpaceEstimate {
     /// command runs. Returns the size of the reserve if computing the estimate would require loading pages.
     #[must_use]
     pub fn free_before(store: &Store, command: &[u8]) -> u64 {
-        let reserve = store.reserve_pages();
+        Self::try_free_before(store, command).unwrap_or(store.reserve_pages())
+    }
+
+    /// As [`SpaceEstimate::free_before`], for a caller that can load pages.
+    ///
+    /// # Errors
+    /// [`PageAccessError`](crate::pages::PageAccessError) if pages must be loaded first, or if data is corrupt.
+    pub fn try_free_before(store: &Store, command: &[u8]) -> Outcome<u64> {
         let demand = match Demand::from_lengths(command) {
             Some(demand) => demand,
-            None => match SpaceEstimate::of(store, [command]) {
-                Ok(estimate) => Demand::from(&estimate),
-                Err(_) => return reserve,
-            },
+            None => Demand::from(&SpaceEstimate::of(store, [command])?),
         };
-        let copies = (COPIES_PER_COMMAND + COPIES_PER_CHANGE * demand.changed).min(reserve);
-        demand.bytes.div_ceil(PAGE_BYTES as u64) + copies.max(demand.copies(store))
+        let copies =
+            (COPIES_PER_COMMAND + COPIES_PER_CHANGE * demand.changed).min(store.reserve_pages());
+        Ok(demand.bytes.div_ceil(PAGE_BYTES as u64) + copies.max(demand.copies(store)))
     }
 
     /// Estimates the space for applying these commands, given the state before the first one.

@@ -8,6 +8,7 @@
 //!
 //! `REEVE_MVCC_OPERATIONS` sets the number of operations and `REEVE_MVCC_SEED` the seed.
 
+mod background_deletes;
 mod faults;
 mod generate;
 mod member;
