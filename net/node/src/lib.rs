@@ -30,7 +30,7 @@ mod recent_digests;
 mod restored;
 mod writes;
 
-pub use apply::{CommandResult, LongEntry};
+pub use apply::{BackgroundDeleteOptions, CommandResult, LongEntry};
 pub use checkpoint_reason::CheckpointReason;
 #[allow(deprecated)]
 pub use deprecated::{

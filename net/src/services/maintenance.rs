@@ -1,6 +1,7 @@
 //! The Maintenance service: Status, Hash, HashKV and MoveLeader. The other methods have their own modules.
 
 mod defragment;
+mod history;
 mod permit;
 mod snapshot;
 
@@ -11,6 +12,7 @@ use crate::grpc::{RequestContext, Router, Status};
 use crate::metrics::{DurationHistogram, observe};
 use crate::reactor::{self, yield_if_needed};
 use crate::sequencer::{SequencerHandle, StoreReader};
+use history::pin_history;
 use permit::Permit;
 use reeve_api::etcdserverpb::{self as pb, maintenance_methods};
 use reeve_engine::mvcc::{Budget, HashKvTask, HashTask, KvHash, State, Step};
@@ -136,8 +138,7 @@ async fn hash(
     let _permit = permit_to_hash(&handle).await?;
     let started_at = Instant::now();
     let mut task = HashTask::new();
-    let store = handle.store();
-    let pin = store.pin();
+    let (store, pin) = pin_history(&handle, || false).await?;
     let (hash, revision) = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
         view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))
@@ -163,8 +164,7 @@ pub(super) async fn hash_up_to(handle: &SequencerHandle, revision: i64) -> Resul
     }
     let started_at = Instant::now();
     let mut task = HashKvTask::new(revision);
-    let store = handle.store();
-    let pin = store.pin();
+    let (store, pin) = pin_history(handle, || false).await?;
     let hash = finish(&store, &mut || {
         let view = store.view_pinned(&pin);
         view.map(|view| task.step(&view, &mut Budget::new(RECORDS_PER_SLICE)))

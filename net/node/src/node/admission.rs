@@ -304,7 +304,9 @@ impl<D: Disk> Node<D> {
 
     /// The number of free pages needed for `bytes` and all earlier reservations, if `min_free` pages must remain free.
     fn pages_needed(&self, bytes: u64, min_free: u64) -> u64 {
-        (self.admission.reserved.bytes + bytes).div_ceil(PAGE) + min_free
+        (self.admission.reserved.bytes + bytes).div_ceil(PAGE)
+            + self.pipeline.background_pages()
+            + min_free
     }
 
     /// Pages by which the file must grow to fit `demand`.
@@ -331,6 +333,9 @@ impl<D: Disk> Node<D> {
             // Contiguous free pages can be guaranteed only if no earlier proposal can still allocate them.
             if !self.admission.reservations.is_empty() {
                 self.admission.awaits_earlier_proposals = true;
+                return Err(ProposalRefusal::AwaitsRoom);
+            }
+            if self.pipeline.has_background_delete() {
                 return Err(ProposalRefusal::AwaitsRoom);
             }
             // Doubled for the same reason as in `shortfall`.
@@ -376,6 +381,14 @@ impl<D: Disk> Node<D> {
             u64::MAX
         } else {
             self.store.reserve_pages()
+        }
+    }
+
+    /// Grows the file until `pages` are free, unless the disk has ever been full.
+    pub(super) fn request_free_pages(&mut self, pages: u64) {
+        let shortfall = pages.saturating_sub(self.store.free_pages());
+        if !self.store.was_refused_space() && self.checkpoints.may_grow_by(shortfall) {
+            self.admission.requested_pages = self.admission.requested_pages.max(shortfall);
         }
     }
 

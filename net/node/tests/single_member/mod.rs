@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod admission;
+mod background_delete;
 mod cold_pages;
 mod compaction;
 mod defragmentation;

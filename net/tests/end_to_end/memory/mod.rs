@@ -8,6 +8,7 @@
 //! | `REEVE_MEMORY_REACTORS` | the value of `--reactors` (default: 2) |
 //! | `REEVE_MEMORY_WAIT_MS` | fail if a bystander's put takes this long; otherwise the time is only printed |
 
+mod background_delete;
 mod fixture;
 mod gateway;
 mod ranges;

@@ -24,11 +24,12 @@ const COMMIT_SEEDS: u64 = 20;
 const SEEDS_PER_BUG: u64 = 200;
 
 /// Events that must occur in a thorough run, besides every kind of fault.
-const EXPECTED_EVENTS: [&str; 20] = [
+const EXPECTED_EVENTS: [&str; 21] = [
     "KV responses checked",
     "abandoned watchers",
     "auth changes",
     "auth errors",
+    "background deletes",
     "bursts",
     "compactions",
     "elections",
