@@ -79,14 +79,15 @@ impl Reactors {
         assert!(count > 0, "there must be at least one reactor");
         let (mut threads, mut begins) = (Vec::new(), Vec::new());
         let is_oversubscribed = count > MAX_REACTORS_PER_CORE * available_cores();
+        let cores = std::sync::Arc::new(executor::SharedCores::new(available_cores()));
         for index in 0..count {
-            let body = body.clone();
+            let (body, cores) = (body.clone(), cores.clone());
             let (begun, begin) = mpsc::sync_channel(1);
             let thread = Builder::new().name(REACTOR_THREAD.to_owned());
             let thread = thread.spawn(move || {
                 let executor = Executor::new(blocking_threads(index))?;
                 if is_oversubscribed && index != SEQUENCER {
-                    executor.share_core();
+                    executor.share_cores(cores);
                 }
                 let _ = begun.send(());
                 executor.run(async move { body(index).await });

@@ -9,6 +9,7 @@ mod descriptors;
 mod heap_trim;
 mod remote;
 mod run_queues;
+mod shared_cores;
 #[cfg(feature = "simulation")]
 mod simulated;
 mod task;
@@ -24,7 +25,7 @@ use self::remote::Remote;
 use self::run_queues::{QueueId, RunQueues};
 use self::timers::Timers;
 use async_task::{Runnable, ScheduleInfo, WithInfo};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::{Future, poll_fn};
 use std::io;
 use std::rc::Rc;
@@ -33,6 +34,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 pub(crate) use self::descriptors::Watched;
+pub(super) use self::shared_cores::SharedCores;
 #[cfg(feature = "simulation")]
 pub(crate) use self::simulated::SimulatedExecutor;
 pub(crate) use self::task::Background;
@@ -71,8 +73,10 @@ struct Local {
     slice_start: Cell<Instant>,
     /// The running task has called [`yield_to_requests`], so it is rescheduled in the bulk queue.
     yields_to_requests: Cell<bool>,
-    /// See [`Executor::share_core`].
-    shares_core: Cell<bool>,
+    /// See [`Executor::share_cores`].
+    shared_cores: OnceCell<Arc<SharedCores>>,
+    /// How long this turn has waited for its permit.
+    permit_wait: Cell<Duration>,
 }
 
 /// The executor of this thread.
@@ -105,15 +109,15 @@ impl Executor {
             heap_trimmer: HeapTrimmer::if_enabled(),
             slice_start: Cell::new(Instant::now()),
             yields_to_requests: Cell::new(false),
-            shares_core: Cell::new(false),
+            shared_cores: OnceCell::new(),
+            permit_wait: Cell::default(),
             remote,
         })))
     }
 
-    /// Makes the thread yield its core after every turn that leaves work behind. The kernel preempts a busy thread only at a timer
-    /// tick, typically every 4 ms, so a request would otherwise wait that long for each busy reactor on the same core.
-    pub(super) fn share_core(&self) {
-        self.0.shares_core.set(true);
+    /// Makes the thread take turns with other reactors while it is busy.
+    pub(super) fn share_cores(&self, cores: Arc<SharedCores>) {
+        self.0.shared_cores.get_or_init(|| cores);
     }
 
     /// Runs until `future` completes, then drops all remaining tasks.
@@ -121,11 +125,13 @@ impl Executor {
         let local = self.0;
         let _guard = EnterGuard::enter(&local);
         let mut first = spawn_in(future, QueueId::FOREGROUND);
+        let mut busy_time = Duration::ZERO;
         while !first.is_finished() {
-            local.poll_events();
-            local.run_ready();
-            if local.shares_core.get() && !local.queues.is_idle() {
-                std::thread::yield_now();
+            if let Some(cores) = local.shared_cores.get() {
+                local.run_shared_turn(cores, &mut busy_time);
+            } else {
+                local.poll_events();
+                local.run_ready();
             }
         }
         let mut context = Context::from_waker(Waker::noop());
@@ -162,6 +168,23 @@ impl Drop for EnterGuard {
 }
 
 impl Local {
+    /// Runs one turn. `busy_time` is the time that the reactor has run since it last had a permit, less the time that it has slept.
+    fn run_shared_turn(&self, cores: &SharedCores, busy_time: &mut Duration) {
+        let poll_start = Instant::now();
+        self.poll_events();
+        *busy_time = busy_time.saturating_sub(poll_start.elapsed());
+        let mut _permit = None;
+        if *busy_time >= TIME_SLICE / 2 && !self.queues.is_idle() {
+            (_permit, *busy_time) = (cores.acquire(), Duration::ZERO);
+            // Requests that arrived during the wait must not wait for another permit. This poll does not block.
+            self.poll_events();
+        }
+        let run_start = Instant::now();
+        self.permit_wait.set(run_start - poll_start);
+        self.run_ready();
+        *busy_time += run_start.elapsed();
+    }
+
     /// Polls for I/O events, timers and remote wakeups. Blocks if no task is ready.
     fn poll_events(&self) {
         let may_sleep = self.queues.is_idle() && self.remote.prepare_sleep();
@@ -315,7 +338,14 @@ pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Outp
     poll_fn(|context| {
         let (local, start) = (current(), Instant::now());
         let waited = preempted_at.map_or(slice, |at| start - at);
-        let granted = waited.clamp(slice, slice * MAX_SLICE_FACTOR);
+        // On shared cores, a longer slice would delay every other busy reactor.
+        let granted = match local.shared_cores.get() {
+            Some(_) => waited
+                .saturating_sub(local.permit_wait.get())
+                .min(slice)
+                .max(TIME_SLICE),
+            None => waited.clamp(slice, slice * MAX_SLICE_FACTOR),
+        };
         let slice_start = local
             .slice_start
             .replace(start + granted.saturating_sub(TIME_SLICE));
