@@ -170,17 +170,23 @@ impl Drop for EnterGuard {
 impl Local {
     /// Runs one turn. `busy_time` is the time that the reactor has run since it last had a permit, less the time that it has slept.
     fn run_shared_turn(&self, cores: &SharedCores, busy_time: &mut Duration) {
-        let poll_start = Instant::now();
-        self.poll_events();
-        *busy_time = busy_time.saturating_sub(poll_start.elapsed());
-        let mut _permit = None;
+        // A reactor must not sleep with a permit. If it has work left, it polls after the wait instead, so that requests that arrive
+        // meanwhile need no further permit.
+        let may_sleep = self.queues.is_idle();
+        if may_sleep {
+            let poll_start = Instant::now();
+            self.poll_events();
+            *busy_time = busy_time.saturating_sub(poll_start.elapsed());
+        }
+        let (wait_start, mut _permit) = (Instant::now(), None);
         if *busy_time >= TIME_SLICE / 2 && !self.queues.is_idle() {
             (_permit, *busy_time) = (cores.acquire(), Duration::ZERO);
-            // Requests that arrived during the wait must not wait for another permit. This poll does not block.
-            self.poll_events();
         }
         let run_start = Instant::now();
-        self.permit_wait.set(run_start - poll_start);
+        self.permit_wait.set(run_start - wait_start);
+        if !may_sleep {
+            self.poll_events();
+        }
         self.run_ready();
         *busy_time += run_start.elapsed();
     }
@@ -331,7 +337,8 @@ pub(crate) fn is_overdue() -> bool {
 /// other tasks ran before it.
 ///
 /// This is for a task that must keep up with work that other tasks produce. If it uses up a time slice, its next one lasts as long
-/// as the other tasks ran in between, clamped to between `slice` and [`MAX_SLICE_FACTOR`] times `slice`.
+/// as the other tasks ran in between, clamped to between `slice` and [`MAX_SLICE_FACTOR`] times `slice`. On shared cores, `slice`
+/// is the maximum.
 pub(crate) async fn with_time_slice<T>(slice: Duration, future: impl Future<Output = T>) -> T {
     let mut future = std::pin::pin!(future);
     let mut preempted_at: Option<Instant> = None;
