@@ -17,7 +17,7 @@ use std::mem::swap;
 /// The most entries that may overtake one delete. Each holds 40 bytes of memory until the delete ends.
 const MAX_OVERTAKING_ENTRIES: usize = 100_000;
 
-/// A delete of more keys than this does not overtake, because it would have to run in the foreground.
+/// A delete or lease revocation of more keys than this does not overtake, because it would have to run in the foreground.
 const MAX_OVERTAKING_KEYS: u64 = 1000;
 
 /// The remaining work of a delete that has already taken effect.
@@ -93,7 +93,7 @@ impl BackgroundDelete {
             Ok(Body::Txn(txn)) => self.admits_txn(view, &txn),
             // The delete has already been authorized.
             Ok(Body::LeaseGrant(_) | Body::Auth(_)) => Ok(true),
-            Ok(Body::LeaseRevoke(revoke)) => self.is_lease_disjoint(view, revoke.id),
+            Ok(Body::LeaseRevoke(revoke)) => self.admits_revoke(view, revoke.id),
             // The delete depends on the compacted revision and the alarms. The other commands are rare.
             _ => Ok(false),
         }
@@ -148,9 +148,14 @@ impl BackgroundDelete {
         }
     }
 
-    /// Whether no key in the range is still attached to the lease.
-    fn is_lease_disjoint(&self, view: &impl View, id: i64) -> Outcome<bool> {
+    /// Whether the lease has few keys, and none in the range.
+    fn admits_revoke(&self, view: &impl View, id: i64) -> Outcome<bool> {
         let prefix = lease::lease_row_key(id);
+        let next_lease = id.cast_unsigned().checked_add(1).map(u64::to_be_bytes);
+        let end = next_lease.as_ref().map(|key| &key[..]);
+        if view.count_live(TreeId::LeaseKeys, &prefix, end)? > MAX_OVERTAKING_KEYS {
+            return Ok(false);
+        }
         let start = [&prefix[..], &self.tombstone.start].concat();
         let Some(entry) = view.cursor(TreeId::LeaseKeys).seek(&start)? else {
             return Ok(true);

@@ -64,6 +64,13 @@ impl Pipeline {
             .unwrap_or(0)
     }
 
+    /// Whether [`Pipeline::background_pages`] is not known yet.
+    pub(crate) fn awaits_background_estimate(&self) -> bool {
+        self.background
+            .as_ref()
+            .is_some_and(|delete| delete.needed_pages.is_none())
+    }
+
     /// Estimates the space for the background delete, unless that is done. Nothing overtakes the delete until then.
     pub(crate) fn estimate_background(&mut self, store: &Store) -> Outcome<()> {
         if let Some(delete) = &mut self.background

@@ -431,6 +431,9 @@ impl<D: Disk> Node<D> {
 
     /// Releases the reservations of applied entries.
     pub(super) fn release_reservations(&mut self, turn: &mut Turn) {
+        if self.pipeline.awaits_background_estimate() {
+            return;
+        }
         let applied = match self.raft.is_leader() {
             true => self.pipeline.applier().state().applied_index,
             // The remaining entries are now the next leader's responsibility.

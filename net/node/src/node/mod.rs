@@ -463,6 +463,7 @@ impl<D: Disk> Node<D> {
             return Ok(());
         }
         if let Some((revision, mut events)) = self.pipeline.take_delete_events() {
+            turn.room_settled = true;
             turn.add_published(&mut self.published_revision, revision, &mut events);
         }
         let revision = self.pipeline.applier().state().revision;

@@ -160,10 +160,12 @@ fn a_second_large_delete_also_runs_in_the_background() {
         range_end: middle,
         ..DELETE
     }));
-    let second = member.propose(&Body::DeleteRange(DeleteRange {
-        key: middle,
-        ..DELETE
-    }));
+    let second = member
+        .propose_once(&Body::DeleteRange(DeleteRange {
+            key: middle,
+            ..DELETE
+        }))
+        .unwrap();
     await_result(&mut member, &Body::Put(put(b"other")));
     assert_eq!(member.result_of(second), None);
     assert_eq!(member.all().len(), 1);

@@ -32,8 +32,8 @@ use reeve_engine::pages::{
 };
 use reeve_engine::wal::{Identity, Wal, WalOptions};
 use reeve_node::{
-    CheckpointOptions, MemberRecord, Node, NodeOptions, Planted, ProposalRefusal,
-    SimulatedPageFiles, SnapshotOptions, Turn,
+    BackgroundDeleteOptions, CheckpointOptions, MemberRecord, Node, NodeOptions, Planted,
+    ProposalRefusal, SimulatedPageFiles, SnapshotOptions, Turn,
 };
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -142,7 +142,10 @@ impl Member {
             range_bytes: 64 << 20,
             sizes: StoreOptions::default(),
         });
-        let started = Node::start(options, disk, log, opened, page_files).unwrap();
+        let mut started = Node::start(options, disk, log, opened, page_files).unwrap();
+        started
+            .node
+            .delete_in_background(Some(BackgroundDeleteOptions::default()));
         let turn = Turn::default();
         Member {
             node: started.node,

@@ -193,6 +193,10 @@ impl Hub {
             return Ok(Creation::TooMany);
         }
         let current = self.register_watcher(state)?;
+        if let Some(revision) = state.delayed_progress.get_mut(&stream) {
+            // Progress must not be older than the revision that the new watcher is told.
+            *revision = current;
+        }
         let Some(open) = state.streams.get_mut(&stream) else {
             unreachable!("the stream must still be open");
         };
