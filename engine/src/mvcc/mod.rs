@@ -23,6 +23,7 @@ mod import;
 mod key_metadata;
 mod key_row;
 mod key_value;
+mod key_values;
 mod layout_migration;
 mod pieces;
 mod prefetch;
@@ -57,7 +58,8 @@ pub use events::previous_pair;
 pub use events::{Event, Events, append_previous, append_previous_pair, with_previous_pair};
 pub use hash::{HashKvTask, HashTask, KvHash};
 pub use import::{HistoryImport, ImportedState, load_bump, save_bump};
-pub use key_value::{KeyValue, KeyValues};
+pub use key_value::KeyValue;
+pub use key_values::KeyValues;
 pub use layout_migration::LayoutMigrationTask;
 pub use prefetch::{missing_pages, missing_pages_of_key, prefetch_keys};
 pub use range::{RangeSummary, RangeTask, Values};
@@ -81,6 +83,7 @@ pub(crate) use pieces::{append_whole, is_piece, whole_blob};
 pub(crate) use prefetch::with_blob_prefetch;
 pub(crate) use response::ResponseBudget;
 pub(crate) use txn::{FlatOperation, TxnProgress};
+pub(crate) use walk::single_version;
 pub(crate) use write::{BatchedDelete, Change, NewValue, Scratch, Tombstones, validate_put};
 
 /// Values up to this size are also stored in the key's row, so that reading them takes one lookup. At about this size, storing the

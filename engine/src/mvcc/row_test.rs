@@ -3,7 +3,8 @@
 
 use super::ChangeKind;
 use super::key_row::{KeyRow, LiveFields, NewKeyRow, decode_slot, encode_slot, without_slot};
-use super::key_value::{KeyValue, KeyValues};
+use super::key_value::KeyValue;
+use super::key_values::KeyValues;
 use super::revision::Revision;
 use super::revision_row::{NewRevisionRow, RevisionRow};
 use super::spine::{self, OlderTrees, VersionTree};

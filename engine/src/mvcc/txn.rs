@@ -7,7 +7,7 @@
 
 use super::compare::Compares;
 use super::history::ReadPoint;
-use super::key_value::KeyValues;
+use super::key_values::KeyValues;
 use super::range::{RangeProgress, Values};
 use super::response::{ResponseBudget, ResponseMode};
 use super::state::State;

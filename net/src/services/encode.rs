@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
-use reeve_api::etcdserverpb::{self as pb, ResponseHeader, response_op::Response};
+use reeve_api::etcdserverpb::ResponseHeader;
 use reeve_api::mvccpb;
-use reeve_engine::mvcc::{KeyValue, KeyValues, OperationResult, RangeSummary, TxnResult};
+use reeve_engine::mvcc::{KeyValue, RangeSummary};
 
 /// The tag of the length-delimited field `number`.
-const fn delimited(number: u8) -> u8 {
+pub(super) const fn delimited(number: u8) -> u8 {
     number << 3 | 2
 }
 
@@ -28,29 +28,6 @@ pub(crate) fn header_only(header: &ResponseHeader) -> Bytes {
 pub(crate) fn put_header(header: &ResponseHeader, into: &mut Vec<u8>) {
     put_length(1, header.encoded_len(), into);
     header.encode_raw(into);
-}
-
-/// `PutResponse`.
-pub(crate) fn put(header: &ResponseHeader, previous: Option<&KeyValues>) -> Bytes {
-    let mut message = Vec::with_capacity(40 + previous.map_or(0, KeyValues::encoded_bytes));
-    put_header(header, &mut message);
-    if let Some(pair) = previous.and_then(|pairs| pairs.messages().next()) {
-        put_length(2, pair.len(), &mut message);
-        message.extend_from_slice(pair);
-    }
-    message.into()
-}
-
-/// `DeleteRangeResponse`.
-pub(crate) fn delete_range(header: &ResponseHeader, deleted: i64, previous: &KeyValues) -> Bytes {
-    let mut message = Vec::with_capacity(48 + previous.encoded_bytes() + previous.len());
-    put_header(header, &mut message);
-    put_number(2, deleted, &mut message);
-    for pair in previous.messages() {
-        put_length(3, pair.len(), &mut message);
-        message.extend_from_slice(pair);
-    }
-    message.into()
 }
 
 /// Appends a key-value to the `kvs` of a `RangeResponse`.
@@ -135,100 +112,11 @@ pub(crate) fn around_txn_range(
     let (mut head, mut tail) = (Vec::new(), Vec::new());
     put_number(3, summary.more.into(), &mut tail);
     put_number(4, summary.count, &mut tail);
-    let delimited_length = |length: usize| 1 + encoded_len_varint(length as u64) + length;
     let range_length = delimited_length(header.encoded_len()) + key_values_length + tail.len();
     put_length(3, delimited_length(range_length), &mut head);
     put_length(1, range_length, &mut head);
     put_header(&header, &mut head);
     (head, tail)
-}
-
-/// `TxnResponse`. The header of an operation has only a revision, and that of a nested transaction is empty.
-pub(crate) fn txn(header: ResponseHeader, result: &TxnResult) -> Bytes {
-    let mut message = txn_head(&header, result.succeeded);
-    for result in &result.results {
-        if let OperationResult::Range {
-            revision,
-            count,
-            more,
-            pairs,
-        } = result
-        {
-            // Range results may be large, so they are copied only once.
-            let (revision, count, more) = (*revision, *count, *more);
-            let key_values_length = pairs.encoded_bytes() + pairs.len();
-            let (head, tail) = around_txn_range(
-                &RangeSummary {
-                    revision,
-                    count,
-                    more,
-                },
-                key_values_length,
-            );
-            message.reserve(head.len() + key_values_length + tail.len());
-            message.extend_from_slice(&head);
-            for pair in pairs.messages() {
-                put_length(2, pair.len(), &mut message);
-                message.extend_from_slice(pair);
-            }
-            message.extend_from_slice(&tail);
-        } else {
-            prost::encoding::message::encode(3, &operation(result), &mut message);
-        }
-    }
-    message.into()
-}
-
-fn nested_txn(header: ResponseHeader, result: &TxnResult) -> pb::TxnResponse {
-    pb::TxnResponse {
-        header: Some(header),
-        succeeded: result.succeeded,
-        responses: result.results.iter().map(operation).collect(),
-    }
-}
-
-fn operation(result: &OperationResult) -> pb::ResponseOp {
-    let header = |revision: &i64| {
-        Some(ResponseHeader {
-            revision: *revision,
-            ..ResponseHeader::default()
-        })
-    };
-    let response = match result {
-        OperationResult::Range {
-            revision,
-            count,
-            more,
-            pairs,
-        } => Response::ResponseRange(pb::RangeResponse {
-            header: header(revision),
-            kvs: pairs.iter().map(|pair| owned(&pair)).collect(),
-            more: *more,
-            count: *count,
-        }),
-        OperationResult::Put { revision, previous } => Response::ResponsePut(pb::PutResponse {
-            header: header(revision),
-            prev_kv: previous
-                .as_ref()
-                .and_then(|pairs| pairs.iter().next())
-                .map(|pair| owned(&pair)),
-        }),
-        OperationResult::DeleteRange {
-            revision,
-            deleted,
-            previous,
-        } => Response::ResponseDeleteRange(pb::DeleteRangeResponse {
-            header: header(revision),
-            deleted: *deleted,
-            prev_kvs: previous.iter().map(|pair| owned(&pair)).collect(),
-        }),
-        OperationResult::Txn(result) => {
-            Response::ResponseTxn(nested_txn(ResponseHeader::default(), result))
-        }
-    };
-    pb::ResponseOp {
-        response: Some(response),
-    }
 }
 
 /// Copies a key-value into an owned message.
@@ -243,12 +131,17 @@ pub(crate) fn owned(pair: &KeyValue<'_>) -> mvccpb::KeyValue {
     }
 }
 
-fn put_length(number: u8, length: usize, into: &mut Vec<u8>) {
+/// The size of a length-delimited field with `length` bytes of content.
+pub(super) fn delimited_length(length: usize) -> usize {
+    1 + encoded_len_varint(length as u64) + length
+}
+
+pub(super) fn put_length(number: u8, length: usize, into: &mut Vec<u8>) {
     into.push(delimited(number));
     encode_varint(length as u64, into);
 }
 
-fn put_number(number: u8, value: i64, into: &mut Vec<u8>) {
+pub(super) fn put_number(number: u8, value: i64, into: &mut Vec<u8>) {
     if value != 0 {
         into.push(varint(number));
         encode_varint(value.cast_unsigned(), into);
@@ -258,6 +151,7 @@ fn put_number(number: u8, value: i64, into: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use reeve_api::etcdserverpb as pb;
 
     fn header() -> ResponseHeader {
         ResponseHeader {
@@ -281,64 +175,11 @@ mod tests {
     }
 
     #[test]
-    fn a_put_response_matches_prost() {
-        let mut previous = KeyValues::default();
-        previous.push(&pair());
-        let expected = pb::PutResponse {
+    fn a_header_only_response_matches_prost() {
+        let expected = pb::CompactionResponse {
             header: Some(header()),
-            prev_kv: Some(owned(&pair())),
         };
-        assert_eq!(put(&header(), Some(&previous)), expected.encode_to_vec());
-        let expected = pb::PutResponse {
-            header: Some(header()),
-            prev_kv: None,
-        };
-        assert_eq!(put(&header(), None), expected.encode_to_vec());
         assert_eq!(header_only(&header()), expected.encode_to_vec());
-    }
-
-    #[test]
-    fn a_delete_response_matches_prost() {
-        let mut previous = KeyValues::default();
-        previous.push(&pair());
-        previous.push(&pair());
-        let expected = pb::DeleteRangeResponse {
-            header: Some(header()),
-            deleted: 2,
-            prev_kvs: vec![owned(&pair()), owned(&pair())],
-        };
-        assert_eq!(
-            delete_range(&header(), 2, &previous),
-            expected.encode_to_vec()
-        );
-    }
-
-    #[test]
-    fn a_txn_response_matches_prost() {
-        let mut pairs = KeyValues::default();
-        (0..20).for_each(|_| pairs.push(&pair()));
-        let range = |more, pairs| OperationResult::Range {
-            revision: 300,
-            count: 21,
-            more,
-            pairs,
-        };
-        let put = OperationResult::Put {
-            revision: 301,
-            previous: None,
-        };
-        for succeeded in [false, true] {
-            let results = vec![
-                range(true, pairs.clone()),
-                put.clone(),
-                range(false, KeyValues::default()),
-            ];
-            let result = TxnResult { succeeded, results };
-            assert_eq!(
-                txn(header(), &result),
-                nested_txn(header(), &result).encode_to_vec()
-            );
-        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::nested_txn::decode_txn;
 use super::operations::{Operations, count_txn};
+use super::write_message::WriteMessage;
 use super::write_response::{WriteRequest as _, admit};
 use super::{convert, encode, errors, range};
 use crate::auth::Proposer;
@@ -127,7 +128,7 @@ fn put(
                     Ok(Applied::Put { revision, previous }) => {
                         operations.count();
                         let header = reply_handle.header(revision);
-                        Ok(encode::put(&header, previous.as_ref()))
+                        Ok(WriteMessage::put(&header, previous))
                     }
                     other => Err(unexpected(other)),
                 };
@@ -172,7 +173,7 @@ fn delete_range(
                     }) => {
                         operations.count();
                         let header = reply_handle.header(revision);
-                        Ok(encode::delete_range(&header, deleted, &previous))
+                        Ok(WriteMessage::delete_range(&header, deleted, previous))
                     }
                     other => Err(unexpected(other)),
                 };
@@ -213,7 +214,7 @@ fn txn(
                 let response = match outcome {
                     Ok(Applied::Txn { revision, result }) => {
                         count_txn(compares, &result);
-                        Ok(encode::txn(reply_handle.header(revision), &result))
+                        Ok(WriteMessage::txn(&reply_handle.header(revision), result))
                     }
                     other => Err(unexpected(other)),
                 };

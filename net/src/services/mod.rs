@@ -28,6 +28,7 @@ mod slow;
 mod survey;
 mod watch;
 mod watch_guard;
+mod write_message;
 mod write_response;
 
 pub(crate) use cluster::{Cluster, ClusterOptions};

@@ -9,12 +9,12 @@
 //! dropped if memory is short.
 
 use super::estimate::{estimate, is_sorted, unless_closed};
+use super::write_message::WriteMessage;
 use super::{convert, errors};
 use crate::budget::{Charge, Reservation, UNRESERVED_BYTES, budget};
 use crate::grpc::{MessageWriter, RequestContext, Responder, ResponseSlot, Status};
 use crate::reactor;
 use crate::sequencer::SequencerHandle;
-use bytes::Bytes;
 use reeve_api::etcdserverpb as pb;
 use reeve_engine::command::{Body, DeleteRange, Operation, Put, RangeRequest, Txn};
 use std::rc::Rc;
@@ -211,22 +211,21 @@ fn previous_of_delete<'a>(delete: &DeleteRange<'a>) -> Option<RangeRequest<'a>> 
 impl WriteResponder {
     /// Sends the response. A large response keeps its reservation until the client has read it.
     #[inline]
-    pub(super) fn finish(self, handle: &SequencerHandle, outcome: Result<Bytes, Status>) {
+    pub(super) fn finish(self, handle: &SequencerHandle, outcome: Result<WriteMessage, Status>) {
         let WriteResponder {
             mut responder,
             permit,
         } = self;
         responder.record_stage(APPLY_STAGE, handle.apply_duration());
-        match outcome {
-            Ok(message) if message.len() > UNRESERVED_BYTES => {
-                finish_large(responder, permit, message);
-            }
-            outcome => responder.finish(outcome),
+        match outcome.map(WriteMessage::into_small) {
+            Ok(Ok(small)) => responder.finish(Ok(small)),
+            Ok(Err(large)) => finish_large(responder, permit, large),
+            Err(status) => responder.finish(Err(status)),
         }
     }
 }
 
-fn finish_large(responder: Responder, permit: Permit, message: Bytes) {
+fn finish_large(responder: Responder, permit: Permit, message: WriteMessage) {
     let pool = &budget().results;
     let ceiling = budget().write_responses_ceiling();
     let (mut charge, ceiling) = match permit {
@@ -253,18 +252,16 @@ fn finish_large(responder: Responder, permit: Permit, message: Bytes) {
 
 async fn write_pieces(
     writer: &mut MessageWriter,
-    mut rest: &[u8],
+    message: &WriteMessage,
     mut reservation: Reservation,
 ) -> Result<(), Status> {
-    while !rest.is_empty() {
+    let (mut read, mut missing) = (message.reader(), message.len());
+    while missing > 0 {
         let allowance = reservation.wait_for_client(writer.allowance()).await??;
-        let (piece, after) = rest.split_at(allowance.bytes.min(rest.len()));
-        // The piece is copied, because a slice in the output buffer of a stalled connection would keep the whole message alive.
-        writer
-            .write(budget().responses.count(piece.to_vec()))
-            .await?;
-        reservation.record_transfer(piece.len());
-        rest = after;
+        let length = allowance.bytes.min(missing);
+        writer.write(budget().responses.count(read(length))).await?;
+        reservation.record_transfer(length);
+        missing -= length;
     }
     Ok(())
 }
