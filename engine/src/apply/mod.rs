@@ -9,11 +9,12 @@ mod auth;
 mod background;
 mod cluster;
 mod deletes;
+mod guarded_put;
 mod outcome;
+mod put;
 mod txn;
 
 use bytes::Bytes;
-use std::ops::Range;
 
 use crate::alarms::{AlarmTable, Effect};
 use crate::auth::{AuthChange, AuthState, PermissionCache};
@@ -25,14 +26,16 @@ use crate::command::{
 use crate::lease::{self, LeaseRow};
 use crate::mvcc::{
     BatchedDelete, Change, DigestInput, Events, KeyValues, NewValue, ReadPoint, ResponseBudget,
-    ResponseMode, Revision, Scratch, State, validate_put,
+    ResponseMode, Revision, Scratch, State,
 };
 use crate::pages::Outcome;
 use crate::rows::{Budget, Refusal, Step, Writer};
 use crate::value::StoredValue;
 use auth::CommandAuthorization;
 use deletes::Deletes;
+use guarded_put::GuardedPut;
 use outcome::mix_outcome;
+use put::PutWork;
 
 pub use background::BackgroundDelete;
 pub use outcome::Applied;
@@ -244,6 +247,7 @@ pub struct ApplyTask {
 enum Work {
     Put(PutWork),
     DeleteRange(DeleteWork),
+    GuardedPut(GuardedPut),
     Txn(Box<TxnWork>),
     Compact(Compact),
     LeaseGrant(LeaseGrant),
@@ -252,17 +256,6 @@ enum Work {
     Members,
     Alarm(AlarmChange),
     Auth(AuthChange),
-}
-
-#[derive(Debug)]
-struct PutWork {
-    /// The positions of the key and the value in the command.
-    key: Range<usize>,
-    value: Range<usize>,
-    lease: i64,
-    prev_kv: bool,
-    ignore_value: bool,
-    ignore_lease: bool,
 }
 
 #[derive(Debug)]
@@ -288,14 +281,7 @@ impl ApplyTask {
         let parsed = Command::parse(command)?;
         let (effect, name) = (Effect::of(&parsed.body), parsed.body.name());
         let work = match parsed.body {
-            Body::Put(put) => Work::Put(PutWork {
-                key: position_in(command, put.key),
-                value: position_in(command, put.value),
-                lease: put.lease,
-                prev_kv: put.prev_kv,
-                ignore_value: put.ignore_value,
-                ignore_lease: put.ignore_lease,
-            }),
+            Body::Put(put) => Work::Put(PutWork::new(command, &put)),
             Body::DeleteRange(delete) => Work::DeleteRange(DeleteWork {
                 key: command.slice_ref(delete.key),
                 range_end: command.slice_ref(delete.range_end),
@@ -303,7 +289,8 @@ impl ApplyTask {
                 deletes: Deletes::default(),
                 previous: KeyValues::default(),
             }),
-            Body::Txn(_) => Work::Txn(Box::default()),
+            Body::Txn(txn) => GuardedPut::new(command, &txn)
+                .map_or_else(|| Work::Txn(Box::default()), Work::GuardedPut),
             Body::Compact(compact) => Work::Compact(compact),
             Body::LeaseGrant(grant) => Work::LeaseGrant(grant),
             Body::LeaseRevoke(revoke) => Work::LeaseRevoke(revoke, Deletes::default()),
@@ -434,7 +421,17 @@ impl ApplyTask {
         };
         let command = &self.command;
         match &mut self.work {
-            Work::Put(put) => put.step(command, &mut context),
+            Work::Put(put) => put.step(command, &mut context, |revision, previous| Applied::Put {
+                revision,
+                previous,
+            }),
+            Work::GuardedPut(put) => match put.step(command, &mut context)? {
+                Some(step) => Ok(step),
+                None => {
+                    self.work = Work::Txn(Box::default());
+                    self.work(applier, store, budget, events)
+                }
+            },
             Work::DeleteRange(delete) => delete.step(&mut context),
             Work::Txn(txn) => txn.step(command, &mut context),
             Work::Compact(compact) => Ok(context.applier.compact(*compact)),
@@ -444,38 +441,6 @@ impl ApplyTask {
             Work::Alarm(change) => context.set_alarm(*change),
             Work::Auth(change) => context.change_auth(command, change, self.index),
         }
-    }
-}
-
-/// The position of `part`, which is empty or a slice of `command`.
-fn position_in(command: &[u8], part: &[u8]) -> Range<usize> {
-    if part.is_empty() {
-        return 0..0;
-    }
-    let start = part.as_ptr().addr() - command.as_ptr().addr();
-    start..start + part.len()
-}
-
-impl PutWork {
-    fn step<W: Writer>(
-        &self,
-        command: &[u8],
-        context: &mut Context<'_, W>,
-    ) -> Outcome<Step<Applied>> {
-        let put = Put {
-            key: &command[self.key.clone()],
-            value: &command[self.value.clone()],
-            lease: self.lease,
-            prev_kv: self.prev_kv,
-            ignore_value: self.ignore_value,
-            ignore_lease: self.ignore_lease,
-        };
-        let compacted = context.applier.state.compacted;
-        if let Some(refusal) = validate_put(context.store, &put, compacted)? {
-            return Ok(Step::Refused(refusal));
-        }
-        let (revision, previous) = context.put(&put)?;
-        Ok(Step::Done(Applied::Put { revision, previous }))
     }
 }
 

@@ -228,6 +228,34 @@ impl Generator {
         }
     }
 
+    /// A put that is guarded by its key's mod revision, or a transaction that differs from one in a single detail.
+    fn guarded_put(&mut self, model: &Model) -> Txn<'static> {
+        let put = self.put();
+        let modified = model
+            .pair_at(put.key, model.revision)
+            .map_or(0, |pair| pair.modified);
+        let mut compare = Compare {
+            key: put.key,
+            range_end: b"",
+            target: CompareTarget::Mod(modified),
+            relation: Relation::Equal,
+        };
+        match self.random.below(12) {
+            0 => compare.key = self.key(),
+            1 => compare.range_end = b"\0",
+            2 => compare.relation = Relation::Less,
+            3 => compare.target = CompareTarget::Create(modified),
+            4 => compare.target = CompareTarget::Mod(0),
+            5 => compare.target = CompareTarget::Mod(modified + 1),
+            _ => {}
+        }
+        Txn {
+            compares: vec![compare],
+            success: vec![Operation::Put(put)],
+            failure: self.checked_txn(model).failure,
+        }
+    }
+
     /// A transaction that passes validation.
     fn checked_txn(&mut self, model: &Model) -> Txn<'static> {
         loop {
@@ -260,7 +288,8 @@ impl Generator {
             });
         }
         match self.random.below(100) {
-            0..=54 => Body::Put(self.put()),
+            0..=44 => Body::Put(self.put()),
+            45..=54 => Body::Txn(self.guarded_put(model)),
             55..=69 => Body::DeleteRange(self.delete()),
             70..=93 => Body::Txn(self.checked_txn(model)),
             94..=97 => Body::LeaseGrant(LeaseGrant {
