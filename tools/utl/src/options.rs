@@ -326,6 +326,9 @@ pub(crate) struct ConnectionFlags {
     /// CA bundle used to verify etcd's certificate [default: the system's CAs].
     #[arg(long)]
     pub(crate) cacert: Option<PathBuf>,
+    /// Skip verification of etcd's certificate, for example if etcd runs with --auto-tls.
+    #[arg(long)]
+    pub(crate) insecure_skip_tls_verify: bool,
     /// User with the root role, as `name[:password]`; prompts if the password is omitted.
     #[arg(long)]
     pub(crate) user: Option<String>,
@@ -341,6 +344,7 @@ impl ConnectionFlags {
         let login = login(self.user.as_deref(), self.password.as_deref(), ask);
         Ok(Connection {
             cacert: self.cacert.clone(),
+            skips_verification: self.insecure_skip_tls_verify,
             identity: self.cert.clone().zip(self.key.clone()),
             login: login.map_err(Failure::Arguments)?,
             ..Connection::default()

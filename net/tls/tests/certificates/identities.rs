@@ -5,11 +5,11 @@ use crate::pki::{Identity, Pki, leaf, read, root};
 use crate::programs::{Process, Program, Vendor, assert_none, free_port, member_flags, programs};
 use crate::wire::is_listening;
 
-const PUT: &str = "put key value --dial-timeout=60s --command-timeout=60s";
+pub(crate) const PUT: &str = "put key value --dial-timeout=60s --command-timeout=60s";
 
 /// Starts a member with TLS on its client port. Returns the process and its client URL, or the process's output if it fails to
 /// start.
-fn start(server: &Program, tls_flags: &str) -> Result<(Process, String), String> {
+pub(crate) fn start(server: &Program, tls_flags: &str) -> Result<(Process, String), String> {
     let port = free_port();
     let url = format!("https://127.0.0.1:{port}");
     let flags = member_flags(&url, &format!("http://127.0.0.1:{}", free_port()));

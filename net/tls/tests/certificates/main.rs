@@ -7,6 +7,7 @@ mod accepting;
 mod dialing;
 mod identities;
 mod matrix;
+mod migration;
 mod names;
 mod pki;
 mod programs;
