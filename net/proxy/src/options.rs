@@ -207,30 +207,16 @@ impl GrpcProxy {
     }
 }
 
-/// Parses a boolean like Go's `strconv.ParseBool`.
-fn parse_bool(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("must be true or false".to_owned()),
-    }
-}
-
 /// Applies Go's flag conventions: a boolean is `--flag` or `--flag=false`, a value may start with a dash, and the last occurrence
 /// of a flag wins.
 fn with_go_conventions(command: clap::Command) -> clap::Command {
+    reeve_cli::with_go_booleans(with_go_values(command))
+}
+
+fn with_go_values(command: clap::Command) -> clap::Command {
     let command = command
         .args_override_self(true)
         .mut_args(|arg| match arg.get_action() {
-            ArgAction::SetTrue => arg
-                .action(ArgAction::Set)
-                .num_args(0..=1)
-                .require_equals(true)
-                .default_missing_value("true")
-                .default_value("false")
-                .hide_default_value(true)
-                .value_name("true|false")
-                .value_parser(parse_bool),
             ArgAction::Set | ArgAction::Append if !arg.is_positional() => {
                 let is_unset = arg
                     .get_default_values()
@@ -240,7 +226,7 @@ fn with_go_conventions(command: clap::Command) -> clap::Command {
             }
             _ => arg,
         });
-    command.mut_subcommands(with_go_conventions)
+    command.mut_subcommands(with_go_values)
 }
 
 /// Parses a command line, including the program name.
@@ -370,7 +356,7 @@ mod tests {
             ),
             (
                 "grpc-proxy start --debug=maybe",
-                "invalid argument \"maybe\" for \"--debug\" flag: must be true or false",
+                "invalid argument \"maybe\" for \"--debug\" flag: strconv.ParseBool: parsing \"maybe\": invalid syntax",
             ),
             (
                 "gateway start --retry-delay=5",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use super::campaign::{once, prepare};
 use super::error::{BenchError, BenchResult};
@@ -103,7 +103,9 @@ fn workload_for(options: &CompareOptions, endpoints: &str) -> BenchResult<Worklo
     let arguments = ["reeve-bench".to_owned()]
         .into_iter()
         .chain(options.workload.iter().cloned());
-    let cli = Cli::try_parse_from(arguments)
+    let cli = reeve_cli::with_go_booleans(Cli::command())
+        .try_get_matches_from(arguments)
+        .and_then(|matches| Cli::from_arg_matches(&matches))
         .map_err(|error| BenchError::Options(format!("the workload to compare: {error}")))?;
     let Command::Run(mut workload) = cli.command else {
         return Err(BenchError::Options(
@@ -241,4 +243,23 @@ fn table(options: &CompareOptions, comparison: &Comparison) -> String {
         "A: {}\nB: {}\n{rounds} rounds\n{table}",
         options.a, options.b
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_compared_workload_accepts_go_booleans() {
+        let options = CompareOptions {
+            a: "a:1".to_owned(),
+            b: "b:1".to_owned(),
+            rounds: 1,
+            json: None,
+            html: None,
+            workload: vec!["put".to_owned(), "--target-leader=true".to_owned()],
+        };
+        let workload = workload_for(&options, &options.a).unwrap();
+        assert!(workload.run_options().target.target_leader);
+    }
 }

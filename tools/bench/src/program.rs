@@ -1,5 +1,6 @@
 //! The program: parses the command line, runs the command, and turns errors into exit codes.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -21,7 +22,7 @@ use super::verify::verify;
 /// Runs the program with the process's arguments.
 #[must_use]
 pub fn main() -> ExitCode {
-    let (cli, control_plane) = match parse_arguments() {
+    let (cli, control_plane) = match parse_arguments(std::env::args_os()) {
         Ok(parsed) => parsed,
         Err(error) => {
             let _ = error.print();
@@ -55,9 +56,11 @@ const KUBERNETES: &str = "kubernetes";
 const BAD_ARGUMENTS: u8 = 128;
 
 /// Parses the command line. The second value is set only for `kubernetes --nodes`.
-fn parse_arguments() -> Result<(Cli, Option<ControlPlaneOptions>), clap::Error> {
+fn parse_arguments(
+    args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<(Cli, Option<ControlPlaneOptions>), clap::Error> {
     let command = Cli::command().mut_subcommand(KUBERNETES, ControlPlaneOptions::augment_args);
-    let matches = command.try_get_matches()?;
+    let matches = reeve_cli::with_go_booleans(command).try_get_matches_from(args)?;
     let options = matches.subcommand_matches(KUBERNETES);
     let options = options
         .map(ControlPlaneOptions::from_arg_matches)
@@ -165,4 +168,49 @@ fn check_result(result: &RunResult) -> BenchResult<()> {
         return Err(BenchError::Partial("nothing completed".into()));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Command, clap::Error> {
+        let args = ["reeve-bench"].into_iter().chain(line.split(' '));
+        parse_arguments(args).map(|(cli, _)| cli.command)
+    }
+
+    #[test]
+    fn boolean_flags_accept_go_syntax() {
+        for (line, expected) in [
+            ("put", false),
+            ("put --target-leader=false", false),
+            ("put --target-leader=true", true),
+            ("range --target-leader key", true),
+            ("range -q key", false),
+        ] {
+            let Command::Run(workload) = parse(line).unwrap() else {
+                panic!("parsed as the wrong subcommand");
+            };
+            assert_eq!(
+                workload.run_options().target.target_leader,
+                expected,
+                "{line}"
+            );
+        }
+    }
+
+    #[test]
+    fn boolean_flags_keep_their_constraints() {
+        for (line, is_valid) in [
+            ("range a b", true),
+            ("range a b --prefix", false),
+            ("put --key-order=zipfian", true),
+            ("put --key-order=zipfian --sequential-keys", false),
+            ("kubernetes", true),
+            ("kubernetes --heartbeats-only", false),
+            ("kubernetes --nodes=100 --heartbeats-only=true", true),
+        ] {
+            assert_eq!(parse(line).is_ok(), is_valid, "{line}");
+        }
+    }
 }

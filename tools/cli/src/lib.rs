@@ -1,13 +1,15 @@
 //! Code shared by `reevectl` and `reeveutl`: the client, atomic file creation, tables and sizes in etcd's format, and shell
-//! completion.
+//! completion. The proxies and `reeve-bench` also use its parsing of boolean flags.
 
 mod atomic_file;
 pub mod client;
 mod completion;
+mod go_booleans;
 mod join_all;
 
 pub use atomic_file::AtomicFile;
 pub use completion::{Shell, completion};
+pub use go_booleans::with_go_booleans;
 pub use join_all::join_all;
 pub use reeve_client::escape_controls;
 

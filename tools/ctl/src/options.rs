@@ -248,21 +248,11 @@ pub(crate) fn ask_password(prompt: &str) -> Result<String, Failure> {
 
 /// Applies Go's flag conventions: `--flag` or `--flag=false`, values that start with a dash, and the last occurrence wins.
 fn with_go_conventions(command: clap::Command) -> clap::Command {
+    reeve_cli::with_go_booleans(with_go_values(command))
+}
+
+fn with_go_values(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_action() {
-        ArgAction::SetTrue => {
-            let is_on = arg
-                .get_default_values()
-                .first()
-                .is_some_and(|value| value == "true");
-            arg.action(ArgAction::Set)
-                .num_args(0..=1)
-                .require_equals(true)
-                .default_missing_value("true")
-                .default_value(if is_on { "true" } else { "false" })
-                .hide_default_value(!is_on)
-                .value_name("true|false")
-                .value_parser(parse_bool)
-        }
         ArgAction::Set | ArgAction::Append if !arg.is_positional() => {
             integer::with_go_conventions(arg.allow_hyphen_values(true))
         }
@@ -270,18 +260,7 @@ fn with_go_conventions(command: clap::Command) -> clap::Command {
     });
     command
         .args_override_self(true)
-        .mut_subcommands(with_go_conventions)
-}
-
-/// Parses a boolean like Go's `strconv.ParseBool`.
-fn parse_bool(text: &str) -> Result<bool, String> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(format!(
-            "strconv.ParseBool: parsing {text:?}: invalid syntax"
-        )),
-    }
+        .mut_subcommands(with_go_values)
 }
 
 /// Parses a command line, including the program name.

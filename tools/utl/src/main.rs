@@ -14,7 +14,6 @@ mod status;
 mod verify;
 
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use failure::Failure;
 use options::{Command, Format, Options, SnapshotCommand};
 use reeve_import::{failure, history, member_files, new_store, snapshot_file};
@@ -22,7 +21,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let options = match Options::try_parse() {
+    let options = match options::read(std::env::args_os()) {
         Ok(options) => options,
         Err(error) => {
             let _ = error.print();
@@ -67,7 +66,7 @@ fn run(options: &Options) -> Result<String, Failure> {
         Command::Rollback(rollback) => migrate::roll_back(rollback),
         Command::Verify { data_dir, wal_dir } => verify::verify(data_dir, wal_dir.as_deref()),
         Command::Dump { command } => dump::dump(command, format == Format::Json),
-        Command::Completion { shell } => Ok(reeve_cli::completion(&Options::command(), *shell)),
+        Command::Completion { shell } => Ok(reeve_cli::completion(&options::program(), *shell)),
         Command::Version => Ok(output::version()),
     }
 }

@@ -1,10 +1,11 @@
 //! The command line: a superset of etcdutl 3.7's.
 
 use crate::failure::Failure;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use reeve_cli::Shell;
 use reeve_cli::client::{Connection, ask_password, login};
 use reeve_engine::btree::TreeId;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 /// Offline administration tool for Reeve and etcd data directories and snapshots.
@@ -352,6 +353,18 @@ impl ConnectionFlags {
     }
 }
 
+/// The complete command definition.
+pub(crate) fn program() -> clap::Command {
+    reeve_cli::with_go_booleans(Options::command())
+}
+
+/// Parses a command line, including the program name.
+pub(crate) fn read(
+    args: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<Options, clap::Error> {
+    Options::from_arg_matches(&program().try_get_matches_from(args)?)
+}
+
 /// Returns the single file argument, or fails with etcdutl's message.
 pub(crate) fn single_argument<'a>(
     files: &'a [PathBuf],
@@ -368,13 +381,35 @@ pub(crate) fn single_argument<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     #[test]
     fn completion_scripts_cover_nested_commands() {
         for shell in Shell::value_variants() {
-            let script = reeve_cli::completion(&Options::command(), *shell);
+            let script = reeve_cli::completion(&program(), *shell);
             assert!(script.contains("skip-hash-check"), "{shell:?}");
         }
+    }
+
+    #[test]
+    fn boolean_flags_accept_go_syntax() {
+        for (flags, expected) in [
+            ("", false),
+            ("--skip-hash-check", true),
+            ("--skip-hash-check=true", true),
+            ("--skip-hash-check=0", false),
+            ("--skip-hash-check --skip-hash-check=false", false),
+        ] {
+            let line = format!("reeveutl snapshot restore {flags} backup.db");
+            let options = read(line.split_whitespace()).unwrap();
+            let Command::Snapshot {
+                command: SnapshotCommand::Restore(restore),
+            } = options.command
+            else {
+                panic!("parsed as the wrong subcommand");
+            };
+            assert_eq!(restore.skip_hash_check, expected, "{flags}");
+            assert_eq!(restore.files, [PathBuf::from("backup.db")]);
+        }
+        assert!(read("reeveutl snapshot restore --skip-hash-check=yes db".split(' ')).is_err());
     }
 }
