@@ -87,16 +87,20 @@ impl InitialCluster {
     }
 }
 
-/// Validates and normalizes a peer URL.
+/// Validates and normalizes a peer URL. The member ID is a hash of the result, so it must match the server's spelling: the scheme
+/// in lowercase, and a socket path unchanged.
 fn peer_url(text: &str) -> Result<String, Failure> {
-    let text = text.trim().trim_end_matches('/');
-    let address = text.strip_prefix("http://");
-    let address = address.or_else(|| text.strip_prefix("https://"));
-    let port = address
+    let text = text.trim();
+    let (scheme, rest) = text.split_once(':').unwrap_or_default();
+    let scheme = scheme.to_ascii_lowercase();
+    let without_slash = rest.trim_end_matches('/');
+    let has_port = without_slash
+        .strip_prefix("//")
         .and_then(|address| address.rsplit_once(':'))
-        .map(|parts| parts.1);
-    match port.map(str::parse::<u16>) {
-        Some(Ok(_)) => Ok(text.to_owned()),
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    match scheme.as_str() {
+        "http" | "https" if has_port => Ok(format!("{scheme}:{without_slash}")),
+        "unix" | "unixs" if !without_slash.is_empty() => Ok(format!("{scheme}:{rest}")),
         _ => Err(Failure::Members(format!(
             "invalid peer URL {text:?}: expected a URL such as http://10.0.0.1:2380"
         ))),
@@ -146,5 +150,23 @@ mod tests {
         assert!(refusal("a", "a", "http://h:2").contains("expected name=URL"));
         assert!(refusal("a", "a=h:2", "http://h:2").contains("invalid peer URL"));
         assert!(refusal("a", "a=http://h:1,b=http://h:1", "http://h:1").contains("twice"));
+    }
+
+    #[test]
+    fn unix_peer_urls_get_the_servers_member_ids() {
+        for (url, stored) in [
+            ("unix://peer:1", "unix://peer:1"),
+            ("unixs:///run/peer.sock", "unixs:///run/peer.sock"),
+            ("unix:peer", "unix:peer"),
+            ("UNIX://Peer:1", "unix://Peer:1"),
+        ] {
+            let cluster = initial_cluster("a", &format!("a={url}"), url).unwrap();
+            let id = identity::bootstrap_member_id(&[stored.to_owned()], "etcd-cluster");
+            assert_eq!(cluster.records()[0].peer_urls, [stored]);
+            assert_eq!(cluster.identity().member_id, id, "{url}");
+        }
+        for url in ["unix", "unix:", "unixs://"] {
+            assert!(peer_url(url).is_err(), "{url}");
+        }
     }
 }
