@@ -9,16 +9,14 @@ use reeve_names::authority;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use rustls::pki_types::ServerName;
 use std::io;
-use std::pin::Pin;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
 /// Timeout for connecting to a member, including the TLS handshake.
@@ -90,63 +88,83 @@ pub(super) struct Node {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Address {
+    /// The name that the member's certificate must match, and for TCP the host to connect to.
     host: String,
-    port: u16,
+    /// The HTTP authority of requests.
+    authority: String,
+    transport: Transport,
     is_secure: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Transport {
+    Tcp { port: u16 },
+    Unix(PathBuf),
 }
 
 impl Address {
     fn read(text: &str, is_secure: bool) -> Result<Self, String> {
         let endpoint_error = |reason: &str| format!("endpoint {text:?}: {reason}");
-        let (is_secure, rest) = match text.split_once("://") {
-            Some(("https", rest)) => (true, rest),
-            Some(("http", rest)) => (false, rest),
-            Some(_) => return Err(endpoint_error("only http and https are supported")),
-            None => (is_secure, text),
-        };
-        let uri: Uri = reeve_client::with_default_host(rest.trim_end_matches('/'))
+        let parsed = reeve_client::Address::read(text, is_secure)
+            .map_err(|reason| endpoint_error(&reason))?;
+        if let Some(path) = parsed.socket.clone() {
+            return Ok(Address {
+                host: parsed.host().to_owned(),
+                authority: parsed.authority,
+                transport: Transport::Unix(path),
+                is_secure: parsed.is_secure,
+            });
+        }
+        let uri: Uri = parsed
+            .authority
             .parse()
             .map_err(|error: http::uri::InvalidUri| endpoint_error(&error.to_string()))?;
         let host = uri.host().filter(|host| !host.is_empty());
         let host = host.ok_or_else(|| endpoint_error("missing host"))?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
         let port = uri
             .port_u16()
             .ok_or_else(|| endpoint_error("missing port"))?;
         Ok(Address {
-            host: host
-                .trim_start_matches('[')
-                .trim_end_matches(']')
-                .to_owned(),
-            port,
-            is_secure,
+            host: host.to_owned(),
+            authority: authority(host, port),
+            transport: Transport::Tcp { port },
+            is_secure: parsed.is_secure,
         })
     }
 
-    async fn dial(&self, tls: &Arc<rustls::ClientConfig>) -> io::Result<Stream> {
-        let dial = async {
-            let stream = TcpStream::connect((&*self.host, self.port)).await?;
-            stream.set_nodelay(true)?;
-            // Detect a powered-off host, so that the proxy can fail over.
-            set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
-            if !self.is_secure {
-                return Ok(Stream::Plain(stream));
-            }
-            let name = ServerName::try_from(self.host.clone());
-            let name = name.map_err(|error| io::Error::other(error.to_string()))?;
-            let connector = TlsConnector::from(Arc::clone(tls));
-            let stream = connector.connect(name, stream).await?;
-            Ok::<_, io::Error>(Stream::Secure(Box::new(stream)))
-        };
-        let dial = timeout(DIAL_TIMEOUT, dial).await;
+    async fn dial(&self, tls: &Arc<rustls::ClientConfig>) -> io::Result<Box<dyn Stream>> {
+        let dial = timeout(DIAL_TIMEOUT, self.connect(tls)).await;
         let dial = dial.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         dial.map_err(|error: io::Error| {
-            let text = format!(
-                "dial tcp {}: {}",
-                authority(&self.host, self.port),
-                reeve_tls::describe_io(&error)
-            );
+            let reason = reeve_tls::describe_io(&error);
+            let text = match &self.transport {
+                Transport::Tcp { .. } => format!("dial tcp {}: {reason}", self.authority),
+                Transport::Unix(path) => format!("dial unix {}: {reason}", path.display()),
+            };
             io::Error::new(error.kind(), text)
         })
+    }
+
+    async fn connect(&self, tls: &Arc<rustls::ClientConfig>) -> io::Result<Box<dyn Stream>> {
+        let stream: Box<dyn Stream> = match &self.transport {
+            Transport::Tcp { port } => {
+                let stream = TcpStream::connect((&*self.host, *port)).await?;
+                stream.set_nodelay(true)?;
+                // Detect a powered-off host, so that the proxy can fail over.
+                set_tcp_user_timeout(&stream, TCP_USER_TIMEOUT_MS)?;
+                Box::new(stream)
+            }
+            Transport::Unix(path) => Box::new(UnixStream::connect(path).await?),
+        };
+        if !self.is_secure {
+            return Ok(stream);
+        }
+        let name = ServerName::try_from(self.host.clone());
+        let name = name.map_err(|error| io::Error::other(error.to_string()))?;
+        let connector = TlsConnector::from(Arc::clone(tls));
+        let stream = connector.connect(name, stream).await?;
+        Ok(Box::new(stream))
     }
 }
 
@@ -217,8 +235,8 @@ impl Node {
                 .dial(&dial_options.tls.pages)
                 .await
                 .map_err(|error| error.to_string())?;
-            let host = authority(&self.address.host, self.address.port);
-            let response = reeve_client::http_get(stream, &host, path, MAX_HTTP_BODY_BYTES).await?;
+            let host = &self.address.authority;
+            let response = reeve_client::http_get(stream, host, path, MAX_HTTP_BODY_BYTES).await?;
             match response.status() {
                 StatusCode::OK => Ok(response.into_body()),
                 status => Err(format!("unexpected HTTP status {status}")),
@@ -235,7 +253,7 @@ fn slots_in_use(slots: &StreamSlot) -> usize {
 }
 
 fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel, String> {
-    let authority = authority(&address.host, address.port);
+    let authority = &address.authority;
     let endpoint_error = |error: &dyn std::fmt::Display| format!("endpoint {authority}: {error}");
     let scheme = if address.is_secure { "https" } else { "http" };
     let origin = format!("{scheme}://{authority}").parse::<Uri>();
@@ -267,58 +285,15 @@ fn channel(address: &Address, dial_options: &Arc<DialOptions>) -> Result<Channel
     )
 }
 
-/// A plaintext or TLS connection.
-enum Stream {
-    Plain(TcpStream),
-    Secure(Box<TlsStream<TcpStream>>),
-}
+/// A plaintext or TLS connection over TCP or a Unix socket.
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-macro_rules! either {
-    ($self:ident, $stream:ident => $then:expr) => {
-        match $self.get_mut() {
-            Stream::Plain(stream) => {
-                let $stream = Pin::new(stream);
-                $then
-            }
-            Stream::Secure(stream) => {
-                let $stream = Pin::new(&mut **stream);
-                $then
-            }
-        }
-    };
-}
-
-impl AsyncRead for Stream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        either!(self, stream => stream.poll_read(cx, into))
-    }
-}
-
-impl AsyncWrite for Stream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        either!(self, stream => stream.poll_write(cx, bytes))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, stream => stream.poll_flush(cx))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, stream => stream.poll_shutdown(cx))
-    }
-}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     #[tokio::test]
     async fn many_streams_are_spread_over_connections() {
@@ -338,18 +313,22 @@ mod tests {
     fn addresses_have_a_host_and_a_port() {
         let read = |text, is_secure| {
             Address::read(text, is_secure)
-                .map(|address| (address.host, address.port, address.is_secure))
+                .map(|address| (address.host, address.transport, address.is_secure))
         };
-        assert_eq!(read("a:1", false), Ok(("a".to_owned(), 1, false)));
-        assert_eq!(read("a:1", true), Ok(("a".to_owned(), 1, true)));
-        assert_eq!(read("http://a:1/", true), Ok(("a".to_owned(), 1, false)));
+        let tcp = |port| Transport::Tcp { port };
+        assert_eq!(read("a:1", false), Ok(("a".to_owned(), tcp(1), false)));
+        assert_eq!(read("a:1", true), Ok(("a".to_owned(), tcp(1), true)));
+        assert_eq!(
+            read("http://a:1/", true),
+            Ok(("a".to_owned(), tcp(1), false))
+        );
         assert_eq!(
             read("https://[::1]:2", false),
-            Ok(("::1".to_owned(), 2, true))
+            Ok(("::1".to_owned(), tcp(2), true))
         );
         assert_eq!(
             read("http://:1", true),
-            Ok(("localhost".to_owned(), 1, false))
+            Ok(("localhost".to_owned(), tcp(1), false))
         );
         for text in ["a", "ftp://a:1", "a:b", ""] {
             let endpoint_error = read(text, false).unwrap_err();
@@ -358,5 +337,38 @@ mod tests {
                 "{endpoint_error}"
             );
         }
+    }
+
+    #[test]
+    fn unixs_uses_the_file_name_for_tls() {
+        let expected = Address {
+            host: "member".to_owned(),
+            authority: "member:1".to_owned(),
+            transport: Transport::Unix("/run/member:1".into()),
+            is_secure: true,
+        };
+        assert_eq!(Address::read("unixs:///run/member:1", false), Ok(expected));
+    }
+
+    #[tokio::test]
+    async fn connects_to_a_unix_socket() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("member.sock");
+        let dial_options = Arc::new(DialOptions::for_tests());
+        let node = Node::new(&format!("unix://{}", path.display()), &dial_options).unwrap();
+        let error = node.get("/health", &dial_options).await.unwrap_err();
+        assert!(error.starts_with("dial unix /"), "{error}");
+
+        let listener = tokio::net::UnixListener::bind(&path).unwrap();
+        tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            let mut request: Vec<u8> = Vec::new();
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(socket.read_u8().await.unwrap());
+            }
+            let response = b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
+            socket.write_all(response).await.unwrap();
+        });
+        assert_eq!(node.get("/health", &dial_options).await.unwrap(), "ok");
     }
 }
