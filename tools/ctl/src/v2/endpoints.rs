@@ -30,10 +30,6 @@ impl Endpoints {
             .chain(from_older_variable);
         let list = lists.find(|list| !list.is_empty());
         let urls = list.as_deref().unwrap_or(DEFAULT_ENDPOINTS).split(',');
-        let with_scheme = |url: &str| {
-            let scheme = if url.contains("://") { "" } else { "http://" };
-            format!("{scheme}{}", url.trim().trim_end_matches('/'))
-        };
         Ok(Endpoints {
             client: Client {
                 ca_file: options.ca_file.clone(),
@@ -41,7 +37,7 @@ impl Endpoints {
                 login: login.map(|(name, password)| format!("{name}:{password}")),
                 connect_timeout: options.timeout.0,
             },
-            urls: urls.map(with_scheme).collect(),
+            urls: urls.map(base_url).collect(),
             request_timeout: options.total_timeout.0,
         })
     }
@@ -90,5 +86,30 @@ impl Endpoints {
         let timed_out = |_| ClientError::Transport("--total-timeout exceeded".to_owned());
         let result = tokio::time::timeout(self.request_timeout, request).await;
         result.map_err(timed_out)?
+    }
+}
+
+/// Completes an endpoint with the default scheme and host.
+fn base_url(endpoint: &str) -> String {
+    let endpoint = endpoint.trim();
+    let (scheme, rest) = endpoint.split_once("://").unwrap_or(("http", endpoint));
+    let rest = reeve_client::with_default_host(rest.trim_end_matches('/'));
+    format!("{scheme}://{rest}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endpoint_without_a_host_is_localhost() {
+        for (endpoint, url) in [
+            (":2379", "http://localhost:2379"),
+            (" https://:2379/", "https://localhost:2379"),
+            ("[::1]:2379", "http://[::1]:2379"),
+            ("http://a:1/prefix/", "http://a:1/prefix"),
+        ] {
+            assert_eq!(base_url(endpoint), url);
+        }
     }
 }
