@@ -24,5 +24,6 @@ pub mod rollback;
 pub mod snapshot_file;
 pub mod switch;
 mod version;
+pub mod volume;
 
 pub use version::Version;

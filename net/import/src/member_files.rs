@@ -1,6 +1,7 @@
 //! The names of the files in a data directory, which the server and the tools share, and offline access to those files.
 
 use crate::failure::Failure;
+use crate::volume::Volume;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
 use reeve_engine::disk::{Disk as _, FileDisk};
 use reeve_engine::mvcc::State;
@@ -14,8 +15,6 @@ const MAPPING_BYTES: u64 = 1 << 40;
 
 /// The size of the page cache.
 const CACHE_BYTES: u64 = 256 << 20;
-
-const RESERVE_BYTES: u64 = 32 << 20;
 
 /// The directory below `--data-dir` that holds all files of the member.
 pub const MEMBER: &str = "member";
@@ -31,10 +30,17 @@ pub const WAL_LOCK: &str = "reeve-wal.lock";
 pub const FENCED: &str = "reeve.fenced";
 
 /// The cache and reserve sizes for a store that an offline tool opens.
-pub fn sizes() -> StoreOptions {
+pub fn sizes(pages: &Path) -> StoreOptions {
     StoreOptions {
-        reserve_bytes: RESERVE_BYTES,
+        reserve_bytes: Volume::of(pages).reserve_bytes(),
         cache_bytes: CACHE_BYTES,
+    }
+}
+
+fn wal_options(directory: &Path, identity: Identity) -> WalOptions {
+    WalOptions {
+        segment_bytes: Volume::of(directory).default_segment_bytes(),
+        ..WalOptions::new(identity)
     }
 }
 
@@ -86,7 +92,7 @@ impl MemberFiles {
         let with_path = |error: &dyn std::fmt::Display| Failure::at(&self.log, error);
         let identity = Wal::peek(disk, &self.log).map_err(|error| with_path(&error))?;
         let identity: Identity = identity.ok_or_else(|| with_path(&"no WAL found"))?;
-        let options = WalOptions::new(identity);
+        let options = wal_options(&self.log, identity);
         Wal::open(disk, &self.log, options).map_err(|error| with_path(&error))
     }
 
@@ -97,7 +103,13 @@ impl MemberFiles {
                 && checkpoint.applied_index <= wal.last_index()
         };
         let source = source(&self.pages)?;
-        let opened = Store::open(disk, &self.pages, source, &sizes(), is_covered_by_wal);
+        let opened = Store::open(
+            disk,
+            &self.pages,
+            source,
+            &sizes(&self.pages),
+            is_covered_by_wal,
+        );
         opened.map_err(|error| Failure::at(&self.pages, error))
     }
 }
@@ -125,7 +137,7 @@ pub fn create_wal(
 ) -> Result<(), Failure> {
     let with_path = |error: &dyn std::fmt::Display| Failure::at(path, error);
     let log =
-        Wal::open(disk, path, WalOptions::new(identity)).map_err(|error| with_path(&error))?;
+        Wal::open(disk, path, wal_options(path, identity)).map_err(|error| with_path(&error))?;
     let mut wal = log.wal;
     append(&mut wal).map_err(|error| with_path(&error))?;
     wal.seal();

@@ -61,7 +61,7 @@ impl<'a> NewStore<'a> {
 
     /// Opens a file at its newest checkpoint.
     pub fn open(disk: &'a mut FileDisk, path: &Path) -> Result<Self, Failure> {
-        let opened = Store::open(disk, path, source(path)?, &sizes(), |_| true);
+        let opened = Store::open(disk, path, source(path)?, &sizes(path), |_| true);
         let opened = opened.map_err(|error| Failure::at(path, error))?;
         Ok(NewStore::of(disk, path, opened))
     }

@@ -1,6 +1,6 @@
 //! Why a member cannot start or continue, and whether a restart can help.
 
-use super::open::{REBUILD, StorageError};
+use super::open::{REBUILD, StorageError, intact_file_advice};
 use reeve_engine::wal::{ReadError, WalError};
 use reeve_node::NodeError;
 use std::path::Path;
@@ -57,6 +57,9 @@ impl From<StorageError> for FatalError {
     fn from(error: StorageError) -> Self {
         match &error {
             StorageError::Log(error) => error.into(),
+            StorageError::Open(cause) if intact_file_advice(cause).is_some() => {
+                FatalError::Other(error.to_string())
+            }
             StorageError::Open(_) | StorageError::Damaged { .. } | StorageError::Missing { .. } => {
                 FatalError::NeedsRepair(error.to_string())
             }
@@ -64,6 +67,54 @@ impl From<StorageError> for FatalError {
             | StorageError::Disk(_)
             | StorageError::Unmappable { .. }
             | StorageError::OtherMember { .. } => FatalError::Other(error.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use reeve_engine::disk::{Action, DiskError};
+    use reeve_engine::pages::{MetaError, OpenError};
+
+    #[test]
+    fn only_a_corrupt_page_file_needs_repair() {
+        let path = || "pages".into();
+        let error = MetaError::Unknown {
+            version: 9,
+            features: 0,
+            cipher: 0,
+        };
+        let (first, second) = (MetaError::Checksum, MetaError::Checksum);
+        for (cause, is_corrupt) in [
+            (
+                OpenError::Unknown {
+                    path: path(),
+                    slot: 0,
+                    error,
+                },
+                false,
+            ),
+            (
+                DiskError::NoSpace {
+                    action: Action::Open,
+                    path: path(),
+                }
+                .into(),
+                false,
+            ),
+            (
+                OpenError::NoCheckpoint {
+                    path: path(),
+                    first,
+                    second,
+                },
+                true,
+            ),
+        ] {
+            let error = FatalError::from(StorageError::Open(cause));
+            assert_eq!(error.needs_repair(), is_corrupt, "{error}");
+            assert_eq!(error.to_string().contains(REBUILD), is_corrupt, "{error}");
         }
     }
 }

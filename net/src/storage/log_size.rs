@@ -30,7 +30,7 @@ pub(super) fn spare_segments(wal_directory: &Path) -> usize {
 }
 
 /// The statistics of the file system that contains `path`, or will contain it once it is created.
-pub(super) fn volume(path: &Path) -> Option<rustix::fs::StatVfs> {
+fn volume(path: &Path) -> Option<rustix::fs::StatVfs> {
     #[cfg(feature = "simulation")]
     if crate::simulation::host().is_some() {
         return None;

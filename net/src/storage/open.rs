@@ -3,7 +3,7 @@
 use super::cache_size::{page_cache_bytes, recovered_bytes};
 use super::data_directory::has_wal;
 use super::lock::Locks;
-use super::small_volume::{reserve_bytes, segment_bytes};
+use super::small_volume::volume_of;
 use crate::config::Config;
 use crate::metrics::TimedDisk;
 use reeve_engine::btree::{OpenedStore, Store, StoreOptions};
@@ -41,7 +41,7 @@ pub enum StorageError {
     #[error("write-ahead log: {0}")]
     Log(#[from] WalError),
     /// The page file cannot be opened, or its meta pages or maps are corrupt.
-    #[error("page file: {0}. {REBUILD}. The stored data was not changed")]
+    #[error("page file: {0}. {advice}. The stored data was not changed", advice = intact_file_advice(.0).unwrap_or(REBUILD))]
     Open(#[from] OpenError),
     /// A page is corrupt.
     #[error("{}: {damage}. {REBUILD}. The stored data was not changed", path.display())]
@@ -92,6 +92,20 @@ pub enum StorageError {
 /// The advice for the operator when data is corrupt or lost.
 pub(crate) const REBUILD: &str = "Run `reeve rebuild` with the same flags to rebuild this member from its peers; if it has no peers, restore a backup";
 
+/// The advice for the operator if the error does not mean that the page file is corrupt. Restoring a backup would then lose writes
+/// for no reason.
+pub(super) fn intact_file_advice(error: &OpenError) -> Option<&'static str> {
+    match error {
+        OpenError::Unknown { .. } => {
+            Some("The file was written by a newer release: run that release again")
+        }
+        OpenError::Disk(error) if !error.is_unreadable() => {
+            Some("Fix the cause and start the member again")
+        }
+        _ => None,
+    }
+}
+
 /// The opened storage from which a node is started.
 pub(crate) struct Storage {
     pub(crate) disk: TimedDisk,
@@ -129,7 +143,7 @@ pub(crate) fn open_storage(
         0
     };
     let options = WalOptions {
-        segment_bytes: segment_bytes(wal_directory, config.max_request_bytes),
+        segment_bytes: volume_of(wal_directory).segment_bytes(config.max_request_bytes),
         stock: super::log_size::spare_segments(wal_directory),
         recovered_from: applied,
         cache_bytes: log_cache_bytes,
@@ -174,7 +188,7 @@ fn map(path: &Path) -> io::Result<MappedSource> {
 
 fn sizes(pages: &Path) -> StoreOptions {
     StoreOptions {
-        reserve_bytes: reserve_bytes(pages),
+        reserve_bytes: volume_of(pages).reserve_bytes(),
         // Evicted pages usually remain in the kernel's page cache.
         cache_bytes: page_cache_bytes(),
     }

@@ -30,7 +30,7 @@ fn rewrite(files: &MemberFiles, path: &Path) -> Result<String, Failure> {
     let before = opened.store.file_bytes();
     let state = state(&opened.store, &files.pages)?;
     let options = BuilderOptions {
-        store: sizes(),
+        store: sizes(path),
         identity: opened.checkpoint.identity,
         dirty_bytes: 64 << 20,
         slice_bytes: 8 << 20,

@@ -13,14 +13,16 @@ use crate::history::each_change;
 use crate::member_files::PAGES;
 use crate::new_store::NewStore;
 use crate::origin::Origin;
+use crate::volume::Volume;
 use reeve_engine::btree::TreeId;
 use reeve_engine::command::DOWNGRADE_FORMAT;
 use reeve_engine::members::{AgreedVersion, remove_member, save_version};
 use reeve_engine::mvcc::State;
 use reeve_node::CLUSTER_VERSION;
+use std::path::Path;
 
-/// Free space for the reserve of the page file and for the first WAL segments.
-const SPARE_BYTES: u64 = 64 << 20;
+/// The free space that a page file preallocates beyond its reserve.
+const GROWTH_BYTES: u64 = 16 << 20;
 
 /// The estimated index overhead per revision, in bytes.
 const BYTES_PER_CHANGE: u64 = 128;
@@ -93,7 +95,9 @@ impl Switch {
     #[must_use]
     pub fn has_space_for_snapshot(&self) -> bool {
         let free = files::free_bytes(&self.layout.member);
-        free.is_none_or(|free| free >= self.database_bytes() / 4 * 5 + SPARE_BYTES)
+        let wal_free = self.layout.wal_dir.as_deref().and_then(files::free_bytes);
+        free.is_none_or(|free| free >= self.database_bytes() / 4 * 5 + self.spare_bytes())
+            && wal_free.is_none_or(|free| free >= self.wal_bytes())
     }
 
     fn read_source(&self) -> Result<EtcdMember, Failure> {
@@ -172,25 +176,42 @@ impl Switch {
 
     /// Fails unless there is enough free space for a second copy of etcd's data.
     pub(super) fn check_space(&self, source: &EtcdMember) -> Result<(), Failure> {
+        if let Some(wal_dir) = &self.layout.wal_dir {
+            require_space(wal_dir, self.wal_bytes())?;
+        }
         let Some(free) = files::free_bytes(&self.layout.member) else {
             return Ok(());
         };
-        if free / 3 >= source.file.database.bytes() + SPARE_BYTES {
+        if free / 3 >= source.file.database.bytes() + self.spare_bytes() {
             return Ok(());
         }
         // Much of etcd's file may be free pages, so estimate the space from the actual records.
-        let mut needed = SPARE_BYTES;
+        let mut needed = self.spare_bytes();
         each_change(&source.file, |_, value, _| {
             needed += value.len() as u64 * 5 / 4 + BYTES_PER_CHANGE;
             Ok(())
         })?;
-        if free < needed {
-            let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
-            let what = format!(
-                "not enough disk space: the import needs about {needed} MiB in addition to etcd's files, and {free} MiB are free"
-            );
-            return Err(Failure::at(&self.layout.member, what));
-        }
-        Ok(())
+        require_space(&self.layout.member, needed)
     }
+
+    /// The space that an empty store needs.
+    fn spare_bytes(&self) -> u64 {
+        Volume::of(&self.layout.member).reserve_bytes() + GROWTH_BYTES + self.wal_bytes()
+    }
+
+    /// The space for the WAL's current and next segment.
+    fn wal_bytes(&self) -> u64 {
+        2 * Volume::of(&self.layout.reeve_wal()).default_segment_bytes()
+    }
+}
+
+fn require_space(directory: &Path, needed: u64) -> Result<(), Failure> {
+    let Some(free) = files::free_bytes(directory).filter(|free| *free < needed) else {
+        return Ok(());
+    };
+    let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
+    let what = format!(
+        "not enough disk space: the import needs about {needed} MiB in addition to etcd's files, and {free} MiB are free"
+    );
+    Err(Failure::at(directory, what))
 }

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use super::rolling::{await_serving, replace};
 use super::{as_reeve, ctl, oracle};
 use crate::members::Plan;
-use reeve_testing::server::Launch;
+use reeve_testing::http1::Http;
+use reeve_testing::programs::Oracle;
+use reeve_testing::server::{Launch, Server};
 use reeve_testing::small_disk::SmallDisk;
 use reeve_testing::{programs, scheduler};
 
@@ -114,22 +116,68 @@ fn locked_corrupt_foreign_and_newer_directories_are_refused() {
     );
 }
 
-#[test]
-fn too_little_disk_space_is_refused() {
+/// Runs `check` with a stopped etcd that has one key, and whose data directory or WAL directory is on a volume of this size.
+fn with_etcd_on_volume(
+    megabytes: u64,
+    is_wal_dir: bool,
+    check: impl FnOnce(&Oracle, &Server, &SmallDisk),
+) {
     let _permit = scheduler::shared();
     let test = "switch::disk_space";
-    let (Some(oracle), Some(disk)) = (oracle(test), SmallDisk::mount(test, 200)) else {
+    let (Some(oracle), Some(disk)) = (oracle(test), SmallDisk::mount(test, megabytes)) else {
         return;
     };
-    let mut etcd = Launch::program(oracle.etcd())
-        .data_dir(disk.path().join("data"))
-        .start();
+    let (launch, path) = (Launch::program(oracle.etcd()), disk.path().join("etcd"));
+    let mut etcd = if is_wal_dir {
+        launch
+            .argument(format!("--wal-dir={}", path.display()))
+            .start()
+    } else {
+        launch.data_dir(path).start()
+    };
     ctl(&oracle, &etcd, "put a 1");
     etcd.terminate();
-    disk.fill_until_free(20);
-    assert_refused(as_reeve(&etcd), "not enough disk space");
-    disk.grow();
-    assert_eq!(ctl(&oracle, &as_reeve(&etcd).start(), "get a"), "a\n1\n");
+    check(&oracle, &etcd, &disk);
+}
+
+#[test]
+fn too_little_disk_space_is_refused() {
+    // In the last two cases, the page file fits and the WAL does not.
+    for (megabytes, free, is_wal_dir) in [(200, 20, false), (260, 70, false), (260, 20, true)] {
+        with_etcd_on_volume(megabytes, is_wal_dir, |oracle, etcd, disk| {
+            disk.fill_until_free(free);
+            assert_refused(as_reeve(etcd), "not enough disk space");
+            disk.grow();
+            assert_eq!(ctl(oracle, &as_reeve(etcd).start(), "get a"), "a\n1\n");
+        });
+    }
+}
+
+#[test]
+fn an_import_on_a_small_volume_creates_small_files() {
+    with_etcd_on_volume(200, false, |oracle, etcd, disk| {
+        disk.fill_until_free(50);
+        let mut reeve = as_reeve(etcd).start();
+        ctl(oracle, &reeve, "put b 2");
+        reeve.terminate();
+        // The imported WAL's segment is too small for this request.
+        disk.grow();
+        let mut reeve = reeve
+            .launch()
+            .argument("--max-request-bytes=13000000")
+            .start();
+        let put = format!(r#"{{"key":"Yw==","value":"{}"}}"#, "A".repeat(16_000_000));
+        let mut http = Http::connect(&reeve.endpoint());
+        http.set_timeout(super::TIMEOUT);
+        let response = http.request("POST", "/v3/kv/put", &[], &put);
+        assert_eq!(response.status, 200, "{}", response.body);
+        reeve.kill();
+        reeve.restart();
+        assert_eq!(
+            ctl(oracle, &reeve, "get a z --keys-only"),
+            "a\n\nb\n\nc\n\n"
+        );
+    });
 }
 
 #[test]

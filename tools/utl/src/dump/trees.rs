@@ -50,7 +50,7 @@ fn with_store(
     let in_use = "a running server is using this directory: stop it first";
     let _lock = lock(&member, MEMBER_LOCK, in_use)?;
     let mut disk = disk()?;
-    let opened = Store::open(&mut disk, &path, source(&path)?, &sizes(), |_| true);
+    let opened = Store::open(&mut disk, &path, source(&path)?, &sizes(&path), |_| true);
     let mut opened = opened.map_err(|error| Failure::at(&path, error))?;
     let checkpoint = opened.checkpoint;
     let line = Line::new("checkpoint")
