@@ -78,12 +78,11 @@ pub(super) async fn serve(server: Rc<Server>, arrival: Arrival) {
 
 /// Whether the client begins with a TLS handshake record. A silent client is disconnected after the handshake timeout.
 async fn starts_with_tls(server: &Server, socket: &Rc<Socket>) -> bool {
-    const HANDSHAKE_RECORD: u8 = 22;
     let pending_handshake = Handshake::new(socket, server.limits.handshake_timeout);
     server
         .connections
         .supervise(Handshake::supervised(&pending_handshake));
-    matches!(socket.peek().await, Ok(Some(HANDSHAKE_RECORD)))
+    socket.starts_with_tls().await
 }
 
 async fn tls_handshake(

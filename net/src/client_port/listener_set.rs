@@ -91,20 +91,7 @@ impl ReactorListeners {
     /// Starts accepting and serving connections on the current reactor.
     pub fn start(self, server: &Rc<Server>) -> ListenerTasks {
         let mut tasks = Vec::new();
-        let addresses = self
-            .listeners
-            .iter()
-            .flat_map(|(bound, _)| bound.listener.address());
-        let addresses: Vec<_> = addresses.collect();
-        for (listener, placement) in self.listeners {
-            // An address that is served both with and without TLS has two listeners on one socket.
-            let own = listener.listener.address().ok();
-            let is_shared = addresses
-                .iter()
-                .filter(|address| Some(*address) == own.as_ref())
-                .count()
-                > 1;
-            let acceptor = Acceptor::new(listener, placement).detecting_tls(is_shared);
+        for acceptor in Acceptor::for_listeners(self.listeners) {
             tasks.push(reactor::spawn(acceptor.run()));
         }
         if let Some(arrivals) = self.arrivals {

@@ -149,12 +149,25 @@ impl Acceptor {
         }
     }
 
-    /// Sets whether the port accepts both TLS and plaintext connections.
-    pub(crate) fn detecting_tls(self, detects_tls: bool) -> Acceptor {
-        Acceptor {
-            detects_tls,
-            ..self
-        }
+    /// An acceptor for each listener. An address that is served both with and without TLS has two listeners on one socket, and their
+    /// connections are marked for TLS detection.
+    pub(crate) fn for_listeners(
+        listeners: Vec<(UrlListener, Placement)>,
+    ) -> impl Iterator<Item = Acceptor> {
+        let addresses: Vec<_> = listeners
+            .iter()
+            .flat_map(|(bound, _)| bound.listener.address())
+            .collect();
+        listeners.into_iter().map(move |(bound, placement)| {
+            let own = bound.listener.address().ok();
+            let sharing = addresses
+                .iter()
+                .filter(|address| Some(*address) == own.as_ref());
+            Acceptor {
+                detects_tls: sharing.count() > 1,
+                ..Acceptor::new(bound, placement)
+            }
+        })
     }
 
     /// Accepts connections until the future is dropped, which closes the listener. At the connection limit, new connections wait in

@@ -126,6 +126,17 @@ impl Socket {
         }
     }
 
+    /// Waits for the first byte, and returns whether it starts a TLS handshake. The byte stays unread.
+    pub(crate) async fn starts_with_tls(&self) -> bool {
+        const HANDSHAKE_RECORD: u8 = 22;
+        matches!(self.peek().await, Ok(Some(HANDSHAKE_RECORD)))
+    }
+
+    /// Removes the stream from the executor without closing it.
+    pub(crate) fn into_stream(self) -> Option<Stream> {
+        self.stream.into_inner()
+    }
+
     /// The pending error of a non-blocking connect (`SO_ERROR`); `None` if it succeeded.
     pub(crate) fn error(&self) -> io::Result<Option<io::Error>> {
         match self.stream.get_ref() {

@@ -277,6 +277,13 @@ impl<T> Watched<T> {
         &self.descriptor
     }
 
+    /// Stops watching the descriptor and returns it, unless the executor still refers to it.
+    pub(crate) fn into_inner(self) -> Option<T> {
+        let descriptor = Rc::clone(&self.descriptor);
+        drop(self);
+        Rc::into_inner(descriptor)
+    }
+
     /// Waits until the descriptor is readable.
     pub(crate) fn readable(&self) -> impl Future<Output = io::Result<()>> {
         self.ready(Readiness::Readable)

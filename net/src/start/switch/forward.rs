@@ -2,10 +2,9 @@
 //! the serving member authenticates the client itself.
 
 use crate::config::Url;
-use crate::reactor::{self, Capacity, MailboxReceiver, Task, mailbox};
+use crate::reactor;
 use crate::transport::{
-    Acceptor, Arrival, ListenAddress, Placement, Socket, Stream, Traffic, TransportStream,
-    UrlListener,
+    Arrival, ListenAddress, Socket, Stream, Traffic, TransportStream, UrlListener,
 };
 use std::cell::RefCell;
 use std::io;
@@ -34,25 +33,6 @@ pub(super) struct Upstream {
 pub(super) fn max_clients() -> usize {
     let descriptors = usize::try_from(reactor::raise_descriptor_limit()).unwrap_or(usize::MAX);
     MAX_CLIENTS.min(descriptors / 3)
-}
-
-/// Accepts up to `limit` concurrent connections, for as long as the tasks that this adds to `tasks` exist.
-pub(super) fn accept(
-    listeners: Vec<UrlListener>,
-    limit: usize,
-    tasks: &mut Vec<Task<()>>,
-) -> MailboxReceiver<Arrival> {
-    let (sender, arrivals) = mailbox(Capacity {
-        system: 1,
-        client: limit,
-    });
-    let placement = Placement::new(vec![sender], limit);
-    for listener in listeners {
-        tasks.push(reactor::spawn(
-            Acceptor::new(listener, placement.clone()).run(),
-        ));
-    }
-    arrivals
 }
 
 /// The TCP addresses of these listeners.

@@ -1,6 +1,7 @@
 //! The last step of a migration on a member other than the seed. The member starts as a learner without data, and becomes a voter
 //! again once it has caught up. It forwards its clients to the voters while it waits.
 
+use super::arrivals::Arrivals;
 use super::forward::{self, MAX_CLIENTS, OpenSockets};
 use super::survey::Survey;
 use super::{PEER_TIMEOUT, STANDBY_INTERVAL};
@@ -131,11 +132,11 @@ async fn forward_clients(
     };
     crate::info!("forwarding clients to the voters until this member has the cluster's data");
     let mut acceptors = Vec::new();
-    let mut clients = forward::accept(listeners, forward::max_clients(), &mut acceptors);
+    let mut clients = Arrivals::accept(listeners, forward::max_clients(), &mut acceptors);
     let serve = async {
         let mut turn = 0;
         loop {
-            clients.drain(MAX_CLIENTS, |_, arrival| {
+            clients.drain(MAX_CLIENTS, |arrival| {
                 turn += 1;
                 // Without a matching address the connection is closed, so that the client tries another member.
                 let addresses = forward::choose(&upstreams.borrow(), &arrival, turn);

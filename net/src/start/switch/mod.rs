@@ -6,6 +6,7 @@
 //! member that has already imported its data (`log_transfer`). That member starts as the only voter, and the others are promoted
 //! once they have received a snapshot (`joining`).
 
+mod arrivals;
 mod forward;
 mod importing;
 mod joining;

@@ -2,7 +2,8 @@
 //! the peer port, it serves this member's election status and its Raft log from etcd. While etcd has a quorum, it forwards client
 //! connections to etcd.
 
-use super::forward::{self, MAX_CLIENTS, OpenSockets, Upstream, accept};
+use super::arrivals::Arrivals;
+use super::forward::{self, MAX_CLIENTS, OpenSockets, Upstream};
 use super::log_transfer::{self, CHUNK_TIMEOUT, LogServer};
 use crate::client_port::{MetricsPort, Server, ServerOptions};
 use crate::config::{Config, ETCD_VERSION, Url};
@@ -156,8 +157,8 @@ async fn serve(
 ) {
     let metrics = metrics.open(0, setup.endpoints().for_metrics());
     let (mut acceptors, open) = (Vec::new(), Rc::new(OpenSockets::default()));
-    let mut clients = accept(clients, forward::max_clients(), &mut acceptors);
-    let mut peers = accept(peers, MAX_PEERS, &mut acceptors);
+    let mut clients = Arrivals::accept(clients, forward::max_clients(), &mut acceptors);
+    let mut peers = Arrivals::accept(peers, MAX_PEERS, &mut acceptors);
     let (mut local, connections) = (LocalServer::start(&setup), Connections::new());
     let (mut turn, mut was_forwarding, names) = (0, false, Rc::new(NameResolver::default()));
     while !setup.shared.get().is_stopping {
@@ -168,7 +169,7 @@ async fn serve(
             old.server.stop(POLL_INTERVAL).await;
         }
         was_forwarding = is_forwarding;
-        clients.drain(MAX_CLIENTS, |_, arrival| {
+        clients.drain(MAX_CLIENTS, |arrival| {
             turn += 1;
             let addresses = forward::choose(&setup.shared.get().upstreams, &arrival, turn);
             if addresses.is_empty() {
@@ -177,7 +178,7 @@ async fn serve(
                 reactor::spawn(forward::forward(arrival, addresses, Rc::clone(&open))).detach();
             }
         });
-        peers.drain(MAX_PEERS, |_, arrival| {
+        peers.drain(MAX_PEERS, |arrival| {
             let served = serve_peer(
                 Rc::clone(&setup),
                 arrival,

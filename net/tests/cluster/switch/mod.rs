@@ -6,6 +6,7 @@ mod old_etcd;
 mod pause;
 mod rolling;
 mod secured;
+mod shared_port;
 mod single;
 mod split_brain;
 mod steps;
