@@ -126,3 +126,23 @@ fn v2_keys_are_imported_from_a_snapshot_and_the_wal() {
         import(etcd.argument("--snapshot-count=100"), 100);
     }
 }
+
+#[test]
+fn a_live_migration_warns_that_it_omits_v2_keys() {
+    let (Some(etcd), Some(reeveutl)) = (servers::etcd(), built_program("reeveutl")) else {
+        return;
+    };
+    let (etcd, copy) = (etcd.start(), servers::reeve());
+    Client::new(&etcd).wait_for_cluster_version();
+    let from = format!("--from=http://127.0.0.1:{}", etcd.client_port());
+    let output = Command::new(reeveutl)
+        .args(["migrate", &from, "--cut-over", "--data-dir"])
+        .arg(copy.folder())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("v2 API are not copied"),
+        "{output:?}"
+    );
+}

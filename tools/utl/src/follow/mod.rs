@@ -92,6 +92,10 @@ async fn migrate_live(options: &Migrate, endpoints: Vec<String>) -> Result<Strin
     let staging = Staging::open(options, &source).await?;
     let mut disk = disk()?;
     let mut report = Report::new();
+    if source.may_have_v2_keys().await.unwrap_or(true) {
+        report.info("warning: keys of the v2 API are not copied from a running etcd. If clients use that API, stop etcd and pass its \
+                     data directory as --from");
+    }
     let mut signals = None;
     let verified = loop {
         let mut copy = staging.copy(&mut disk, &source, &mut report).await?;

@@ -104,6 +104,20 @@ impl Source {
         Ok(readable)
     }
 
+    /// Whether etcd is older than 3.6, which removed the v2 API.
+    pub(super) async fn may_have_v2_keys(&self) -> Result<bool, Status> {
+        let request = pb::StatusRequest::default();
+        let status: pb::StatusResponse = self
+            .client
+            .call_decoded(maintenance_methods::STATUS, &request)
+            .await?;
+        let minor = status
+            .version
+            .strip_prefix("3.")
+            .and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
+        Ok(minor.is_some_and(|minor| minor < 6))
+    }
+
     pub(super) async fn members(&self) -> Result<Vec<pb::Member>, Status> {
         let request = pb::MemberListRequest::default();
         let response = self
