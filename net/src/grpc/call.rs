@@ -1,13 +1,16 @@
 //! The handles through which a handler serves a call: a responder for unary calls, and streams for streaming calls.
 
 use super::allowance::Allowance;
+use super::retained::{ServingCharge, UNCHARGED_BYTES, charge_retained};
 use super::slow::{CallOutcome, Timer};
 use super::status::{Code, Status};
+use crate::budget::Charge;
 use crate::metrics::{CallCounts, MethodCounts};
 use crate::reactor::yield_to_requests;
 use bytes::Bytes;
 use reeve_http2::grpc::{PREFIX_BYTES, prefix as message_prefix};
 use std::{
+    cell::Cell,
     future::poll_fn,
     rc::Rc,
     task::{Context, Poll},
@@ -140,6 +143,17 @@ impl Responder {
     pub(crate) fn mark_read_only(&mut self) {
         if let Some(timer) = &mut self.timer {
             timer.mark_read_only();
+        }
+    }
+
+    /// Takes the request's memory charge, so that it can be released before the response.
+    pub(super) fn take_charge(&mut self) -> ServingCharge {
+        if let Some(timer) = &mut self.timer {
+            timer.drop_request_above(UNCHARGED_BYTES);
+        }
+        ServingCharge {
+            transport: self.transport.clone(),
+            bytes: std::mem::take(&mut self.request_bytes),
         }
     }
 
@@ -329,6 +343,8 @@ pub struct RequestStream {
     counts: MethodCounts,
     /// The cost, in bytes, of the messages received since the last yield point.
     bytes_since_yield: usize,
+    /// The charge for the message that [`single`](Self::single) returns. The call's task keeps it until the handler ends.
+    pub(super) charge: Rc<Cell<Option<Charge>>>,
 }
 
 impl RequestStream {
@@ -342,6 +358,7 @@ impl RequestStream {
             call,
             counts,
             bytes_since_yield: 0,
+            charge: Rc::default(),
         }
     }
 
@@ -367,13 +384,15 @@ impl RequestStream {
         message
     }
 
-    /// Reads the only request message of a call that is not client-streaming.
+    /// Reads the only request message of a call that is not client-streaming. The message counts against the memory budget until
+    /// the call ends, and is rejected with [`Code::ResourceExhausted`] if it does not fit.
     pub async fn single(mut self) -> Result<Bytes, Status> {
         let Some(message) = self.next().await? else {
             return Err(Status::internal(
                 "cardinality violation: received no request message from non-client-streaming RPC",
             ));
         };
+        self.charge.set(Some(charge_retained(message.len(), 1)?));
         Ok(message)
     }
 }

@@ -55,6 +55,7 @@ pub(crate) fn start_streaming(
     let counts = context.counts;
     let call_counts = counts.begin();
     let requests = RequestStream::new(Rc::clone(&transport), call, counts);
+    let request_charge = Rc::clone(&requests.charge);
     let responses = ResponseSink::new(Rc::clone(&transport), call, counts);
     let mut future = handler(context, requests, responses);
     reactor::spawn(async move {
@@ -65,7 +66,7 @@ pub(crate) fn start_streaming(
                 .map(|()| Err(Status::canceled())),
         })
         .await;
-        drop(future);
+        drop((future, request_charge));
         call_counts.end(
             outcome
                 .as_ref()

@@ -6,6 +6,7 @@ use super::{
     context::RequestContext,
     decode::decode,
     dispatch,
+    retained::ServingCharge,
     slow::{SlowCalls, Timer},
     status::Status,
 };
@@ -97,6 +98,26 @@ impl Router {
                 let response = handler(context, request).await?;
                 Ok(Bytes::from(response.encode_to_vec()))
             }
+        });
+    }
+
+    /// Like [`unary_message`](Self::unary_message), for a handler that may wait indefinitely. It must drop the request and the
+    /// [`ServingCharge`] before it waits.
+    pub(crate) fn unary_waiting<Q, A, H, F>(&mut self, path: &'static str, handler: H)
+    where
+        Q: prost::Message + Default + 'static,
+        A: prost::Message + 'static,
+        H: Fn(RequestContext, Q, ServingCharge) -> F + 'static,
+        F: Future<Output = Result<A, Status>> + 'static,
+    {
+        let handler = Rc::new(handler);
+        self.unary_deferred(path, move |context, message, mut responder| {
+            let (handler, charge) = (Rc::clone(&handler), responder.take_charge());
+            let future = async move {
+                let response = handler(context, decode(message)?, charge).await?;
+                Ok(Bytes::from(response.encode_to_vec()))
+            };
+            dispatch::run_unary(Box::pin(future), responder);
         });
     }
 

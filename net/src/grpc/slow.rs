@@ -86,6 +86,11 @@ impl Timer {
         }
     }
 
+    /// Drops the request if it is larger than `bytes`.
+    pub(super) fn drop_request_above(&mut self, bytes: usize) {
+        self.request.take_if(|request| request.len() > bytes);
+    }
+
     /// Counts the call as a read-only transaction.
     pub(super) fn mark_read_only(&mut self) {
         self.context.counts = self.context.counts.of_read_only_txn();

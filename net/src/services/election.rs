@@ -1,11 +1,15 @@
 //! The Election service: campaigning for leadership and observing the leader.
 
+mod leaders;
+
 use super::kv::{check_leader, with_leader};
-use super::queues::{LockElectionContext, Queue, is_delete};
+use super::queues::{LockElectionContext, Queue, charge_name, is_delete};
 use super::watch::{InternalWatch, WatchedKeys};
-use crate::grpc::{Code, RequestContext, RequestStream, ResponseSink, Router, Status, decode};
+use crate::grpc::{
+    Code, RequestContext, RequestStream, ResponseSink, Router, ServingCharge, Status, decode,
+};
 use bytes::Bytes;
-use prost::Message as _;
+use leaders::SharedLeaders;
 use reeve_api::mvccpb::KeyValue;
 use reeve_api::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
@@ -17,14 +21,17 @@ use std::rc::Rc;
 /// Registers the service.
 pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
     let for_campaign = Rc::clone(queues);
-    router.unary_message(election_methods::CAMPAIGN, move |context, request| {
-        let queues = Rc::clone(&for_campaign);
-        async move {
-            queues
-                .serve(&context, campaign(&queues, &context, request))
-                .await
-        }
-    });
+    router.unary_waiting(
+        election_methods::CAMPAIGN,
+        move |context, request, serving| {
+            let queues = Rc::clone(&for_campaign);
+            async move {
+                queues
+                    .serve(&context, campaign(&queues, &context, request, serving))
+                    .await
+            }
+        },
+    );
     let for_proclaim = Rc::clone(queues);
     router.unary_message(election_methods::PROCLAIM, move |context, request| {
         let queues = Rc::clone(&for_proclaim);
@@ -53,11 +60,12 @@ pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
         }
     });
     let for_observe = Rc::clone(queues);
+    let leaders = Rc::<SharedLeaders>::default();
     router.streaming(election_methods::OBSERVE, move |context, requests, sink| {
-        let queues = Rc::clone(&for_observe);
+        let (queues, leaders) = (Rc::clone(&for_observe), Rc::clone(&leaders));
         async move {
             let (guard_queues, guard_context) = (Rc::clone(&queues), context.clone());
-            let observed = observe(queues, context, requests, sink);
+            let observed = observe(queues, &leaders, context, requests, sink);
             with_leader(&guard_queues.handle, &guard_context, observed).await
         }
     });
@@ -76,25 +84,29 @@ async fn campaign(
     queues: &LockElectionContext,
     context: &RequestContext,
     request: CampaignRequest,
+    serving: ServingCharge,
 ) -> Result<CampaignResponse, Status> {
+    let _name_charge = charge_name(&request.name)?;
     let lease = queues.lease(context, request.lease).await?;
     let queue = Queue::new(&request.name);
     let mut entry = queues.enter(context, &queue, lease, &request.value).await?;
     let leader = LeaderKey {
-        name: request.name,
+        name: queue.name(),
         key: entry.key.clone(),
         rev: entry.revision,
         lease,
     };
     // If the client is already a candidate, update its value if that has changed.
-    let is_other = |value: &Bytes| *value != request.value;
-    if entry.value_before.as_ref().is_some_and(is_other) {
+    let is_other = |value: Bytes| value != request.value;
+    if entry.value_before.take().is_some_and(is_other) {
         let announced = put_leader_value(queues, context, &leader, &request.value).await;
         if let Err(status) = announced {
             entry.leave();
             return Err(status);
         }
     }
+    // The Resign request that ends the wait may need this memory.
+    drop((request, serving));
     if queues.wait(&queue, &mut entry).await?.is_none() {
         return Err(not_leader());
     }
@@ -171,21 +183,16 @@ async fn leader(
 /// Streams each leader and each value that it proclaims, until the client disconnects.
 async fn observe(
     queues: Rc<LockElectionContext>,
+    leaders: &SharedLeaders,
     context: RequestContext,
     requests: RequestStream,
     sink: ResponseSink,
 ) -> Result<(), Status> {
     check_leader(&queues.handle, &context)?;
     let request: LeaderRequest = decode(requests.single().await?)?;
+    let _name_charge = charge_name(&request.name)?;
     let queue = Queue::new(&request.name);
-    let send = async |revision, leader| {
-        let response = LeaderResponse {
-            header: queues.header(revision),
-            kv: Some(leader),
-        };
-        let sent = sink.send(response.encode_to_vec().into()).await;
-        sent.map_err(|_| Status::canceled())
-    };
+    drop(request);
     loop {
         let (revision, leader) = match queues.first(&context, &queue).await? {
             (revision, Some(leader)) => (revision, leader),
@@ -195,9 +202,12 @@ async fn observe(
             },
         };
         let watch = InternalWatch::new(&queues.hub);
-        let key = WatchedKeys::Key(leader.key.clone());
+        // Copy the key, so that the watcher does not keep a buffer of events in memory.
+        let key = WatchedKeys::Key(Bytes::copy_from_slice(&leader.key));
+        // Give up this observer's copy of the value before waiting for anything.
+        let leader = leaders.encode(leader);
         watch.add(key, revision + 1).await?;
-        send(revision, leader).await?;
+        leader.send(queues.header(revision), &sink).await?;
         'same_leader: while let Some(response) = watch.next().await? {
             let revision = response.header.map_or(0, |header| header.revision);
             for event in response.events {
@@ -205,7 +215,8 @@ async fn observe(
                     break 'same_leader;
                 }
                 if let Some(leader) = event.kv {
-                    send(revision, leader).await?;
+                    let leader = leaders.encode(leader);
+                    leader.send(queues.header(revision), &sink).await?;
                 }
             }
         }

@@ -2,9 +2,9 @@
 
 use super::errors;
 use super::kv::unexpected;
-use super::queues::{LockElectionContext, Queue};
+use super::queues::{LockElectionContext, Queue, charge_name};
 use crate::auth::Proposer;
-use crate::grpc::{Code, RequestContext, Router, Status};
+use crate::grpc::{Code, RequestContext, Router, ServingCharge, Status};
 use crate::reactor::Priority;
 use reeve_api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse, lock_methods};
 use reeve_engine::apply::Applied;
@@ -14,11 +14,11 @@ use std::rc::Rc;
 /// Registers the service.
 pub(super) fn register(router: &mut Router, queues: &Rc<LockElectionContext>) {
     let for_lock = Rc::clone(queues);
-    router.unary_message(lock_methods::LOCK, move |context, request| {
+    router.unary_waiting(lock_methods::LOCK, move |context, request, serving| {
         let queues = Rc::clone(&for_lock);
         async move {
             queues
-                .serve(&context, lock(&queues, &context, request))
+                .serve(&context, lock(&queues, &context, request, serving))
                 .await
         }
     });
@@ -37,10 +37,14 @@ async fn lock(
     queues: &LockElectionContext,
     context: &RequestContext,
     request: LockRequest,
+    serving: ServingCharge,
 ) -> Result<LockResponse, Status> {
+    let _name_charge = charge_name(&request.name)?;
     let lease = queues.lease(context, request.lease).await?;
     let queue = Queue::new(&request.name);
     let mut entry = queues.enter(context, &queue, lease, b"").await?;
+    // The Unlock request that ends the wait may need this memory.
+    drop((request, serving));
     let Some(revision) = queues.wait(&queue, &mut entry).await? else {
         return Err(Status::new(Code::Unknown, "mutex: session is expired"));
     };

@@ -8,7 +8,8 @@ use super::lease::{LeaseIds, grant_lease};
 use super::range::read_key_values;
 use super::watch::{Hub, InternalWatch, WatchedKeys};
 use crate::auth::Proposer;
-use crate::grpc::{Code, RequestContext, Status};
+use crate::budget::Charge;
+use crate::grpc::{Code, RequestContext, Status, charge_retained};
 use crate::planted::{Bug, is_planted};
 use crate::reactor::Priority;
 use crate::sequencer::{Outcome, SequencerHandle, oneshot};
@@ -26,6 +27,11 @@ use std::rc::Rc;
 
 /// The TTL, in seconds, of the lease that is granted to a client that specifies none. It is not kept alive.
 const DEFAULT_LEASE_TTL: i64 = 60;
+
+/// Charges the copies of a name that a waiter or an observer holds: both ends of its [`Queue`], and up to two keys.
+pub(super) fn charge_name(name: &[u8]) -> Result<Charge, Status> {
+    charge_retained(name.len(), 4)
+}
 
 /// The state shared by the Lock and Election services.
 pub(super) struct LockElectionContext {
@@ -50,6 +56,11 @@ impl Queue {
             start: [name, b"/"].concat().into(),
             end: end.into(),
         }
+    }
+
+    /// The name. Unlike the field of a request, it does not keep the whole request in memory.
+    pub(super) fn name(&self) -> Bytes {
+        self.start.slice(..self.start.len() - 1)
     }
 
     /// The key of the client with this lease.
@@ -213,6 +224,7 @@ impl LockElectionContext {
     async fn still_exists(&self, entry: &QueueEntry) -> Result<bool, Status> {
         let own = RangeRequest {
             key: &entry.key,
+            keys_only: true,
             ..RangeRequest::default()
         };
         let (_, pairs) = read_key_values(&self.handle, &entry.context, own).await?;

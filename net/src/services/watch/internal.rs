@@ -17,7 +17,8 @@ use std::rc::Rc;
 /// Messages that a service has not taken yet.
 #[derive(Default)]
 pub(super) struct Inbox {
-    messages: RefCell<VecDeque<Bytes>>,
+    /// The pieces of each message. Pieces with events are shared with other watchers.
+    messages: RefCell<VecDeque<Vec<Bytes>>>,
     bytes: Cell<usize>,
     arrived: Signal,
 }
@@ -27,22 +28,28 @@ impl Inbox {
         self.bytes.get()
     }
 
-    pub(super) fn push(&self, message: Bytes) {
-        self.bytes.set(self.bytes.get() + message.len());
+    /// Queues a message. Each piece must consist of whole fields, so that it can be decoded in place.
+    pub(super) fn push(&self, first: Bytes, rest: &[Bytes]) {
+        let message = [&[first], rest].concat();
+        self.bytes.set(self.bytes.get() + length(&message));
         self.messages.borrow_mut().push_back(message);
         self.arrived.raise();
     }
 
-    async fn next(&self) -> Bytes {
+    async fn next(&self) -> Vec<Bytes> {
         loop {
             let message = self.messages.borrow_mut().pop_front();
             if let Some(message) = message {
-                self.bytes.set(self.bytes.get() - message.len());
+                self.bytes.set(self.bytes.get() - length(&message));
                 return message;
             }
             self.arrived.wait().await;
         }
     }
+}
+
+fn length(pieces: &[Bytes]) -> usize {
+    pieces.iter().map(Bytes::len).sum()
 }
 
 /// A watch stream without a client connection. Dropping it cancels the watch.
@@ -76,7 +83,10 @@ impl InternalWatch {
     /// The next response with events; `None` if the watch was cancelled because its next events are compacted or unreadable.
     pub(crate) async fn next(&self) -> Result<Option<WatchResponse>, Status> {
         loop {
-            let response = WatchResponse::decode(self.inbox.next().await)?;
+            let mut response = WatchResponse::default();
+            for piece in self.inbox.next().await {
+                response.merge(piece)?;
+            }
             if response.canceled {
                 return Ok(None);
             }

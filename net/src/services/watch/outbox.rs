@@ -47,7 +47,7 @@ impl Sink {
         let length: usize = events.iter().map(Bytes::len).sum();
         let is_copied = match self {
             Sink::Client(outbox) => length <= MAX_COPIED_BYTES && outbox.sink.unsent() == 0,
-            Sink::Service(_) => true,
+            Sink::Service(inbox) => length <= MAX_COPIED_BYTES && inbox.bytes() == 0,
         };
         if !is_copied && !is_planted(Bug::EventCopiedPerWatcher) {
             return self.push_pieces(head.encode(watch_id, is_fragment, 0), events);
@@ -70,7 +70,7 @@ impl Sink {
                     outbox.defer(Deferred::Failure(status));
                 }
             }
-            Sink::Service(inbox) => inbox.push(first.into()),
+            Sink::Service(inbox) => inbox.push(first.into(), rest),
         }
     }
 
@@ -80,7 +80,9 @@ impl Sink {
             Sink::Client(outbox) => {
                 outbox.is_busy.get() || exceeds_unsent_limit(outbox.sink.unsent())
             }
-            Sink::Service(inbox) => inbox.bytes() > *UNSENT_BYTES.start(),
+            Sink::Service(inbox) => {
+                inbox.bytes() > *UNSENT_BYTES.start() || exceeds_unsent_limit(inbox.bytes())
+            }
         }
     }
 

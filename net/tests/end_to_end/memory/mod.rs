@@ -9,6 +9,7 @@
 //! | `REEVE_MEMORY_WAIT_MS` | fail if a bystander's put takes this long; otherwise the time is only printed |
 
 mod background_delete;
+mod elections;
 mod fixture;
 mod gateway;
 mod ranges;
