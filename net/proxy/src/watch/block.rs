@@ -43,6 +43,11 @@ impl EncodedEvents {
         }
     }
 
+    /// The encoded size in bytes.
+    pub(super) fn len(&self) -> usize {
+        self.fragments.iter().map(Bytes::len).sum()
+    }
+
     /// Builds the messages for one watcher, taking all fields other than the events from `head`.
     pub(super) fn messages(&self, head: &WatchResponse, accepts_fragments: bool) -> Vec<Message> {
         let encode = |fragment| -> Bytes {

@@ -1,9 +1,10 @@
 //! One client's watch stream: its response queue and its watchers.
 
-use super::group::{Group, Watcher};
+use super::group::{Group, Topic, Watcher};
 use crate::upstream::Message;
 use reeve_api::etcdserverpb::{ResponseHeader, WatchResponse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -11,11 +12,18 @@ use tokio::sync::Notify;
 use tonic::Status;
 
 /// The maximum bytes queued for a client. Beyond this, its watchers become unsynced: they stop getting events, and resume from
-/// their next revision once the queue has drained. A single message is accepted whatever its size.
+/// their next revision once the queue has drained. A single batch is accepted whatever its size.
 const MAX_QUEUED_BYTES: usize = 4 << 20;
 
-/// The maximum messages queued for a client.
-const MAX_QUEUED_MESSAGES: usize = 4096;
+/// The maximum batches queued for a client.
+const MAX_QUEUED_BATCHES: usize = 4096;
+
+/// The approximate memory of a queued message apart from its events: the response header and the list of chunks.
+const MESSAGE_OVERHEAD_BYTES: usize = 160;
+
+/// The maximum topics that resume at a time. Events that do not fit into the queue are fetched again, so resuming all topics after
+/// every drain would make upstream traffic quadratic.
+pub(super) const MAX_RESUMED_TOPICS: usize = 16;
 
 /// A client's watch stream.
 #[derive(Default)]
@@ -29,7 +37,7 @@ pub(super) struct Client {
 /// Responses that wait to be sent.
 #[derive(Default)]
 struct Queue {
-    messages: VecDeque<Result<Message, Status>>,
+    batches: VecDeque<Result<Batch, Status>>,
     bytes: usize,
     waker: Option<Waker>,
     is_disconnected: bool,
@@ -37,17 +45,51 @@ struct Queue {
 
 impl Queue {
     fn is_full(&self) -> bool {
-        self.bytes >= MAX_QUEUED_BYTES || self.messages.len() >= MAX_QUEUED_MESSAGES
+        self.bytes >= MAX_QUEUED_BYTES || self.batches.len() >= MAX_QUEUED_BATCHES
     }
+
+    fn push(&mut self, messages: Vec<Message>, shared_bytes: usize) {
+        let bytes = shared_bytes + messages.len() * MESSAGE_OVERHEAD_BYTES;
+        self.bytes += bytes;
+        self.batches.push_back(Ok(Batch {
+            messages: messages.into(),
+            bytes,
+        }));
+    }
+
+    fn pop(&mut self) -> Option<Result<Message, Status>> {
+        let mut batch = match self.batches.pop_front()? {
+            Ok(batch) => batch,
+            Err(status) => return Some(Err(status)),
+        };
+        let message = batch.messages.pop_front();
+        if batch.messages.is_empty() {
+            self.bytes -= batch.bytes;
+        } else {
+            self.batches.push_front(Ok(batch));
+        }
+        message.map(Ok)
+    }
+}
+
+/// One or more messages that share their contents.
+struct Batch {
+    messages: VecDeque<Message>,
+    /// The memory that the batch holds until its last message is sent.
+    bytes: usize,
 }
 
 /// The stream's watchers.
 #[derive(Default)]
 struct State {
     groups: BTreeMap<i64, Arc<Group>>,
+    /// The number of each watcher's latest feed. It is set only under the lock of the watcher's group.
+    feeds: BTreeMap<i64, u64>,
     next_id: i64,
     /// Watchers that were detached from their feed (upstream watch) because the queue was full.
-    unsynced: Vec<Watcher>,
+    unsynced: BTreeMap<Topic, BTreeMap<i64, Watcher>>,
+    /// Topics resume in round-robin order, so that busy ones cannot starve the others.
+    last_resumed: Option<Topic>,
     progress: Progress,
 }
 
@@ -69,16 +111,13 @@ impl Client {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues all of the messages, or returns false if the queue is full.
-    pub(super) fn offer(&self, messages: Vec<Message>) -> bool {
+    /// Queues one or more messages that share `shared_bytes` of contents, or returns false if the queue is full.
+    pub(super) fn offer(&self, messages: Vec<Message>, shared_bytes: usize) -> bool {
         let mut queue = self.queue();
         if queue.is_full() {
             return false;
         }
-        for message in messages {
-            queue.bytes += message.len();
-            queue.messages.push_back(Ok(message));
-        }
+        queue.push(messages, shared_bytes);
         wake(queue);
         true
     }
@@ -87,15 +126,15 @@ impl Client {
     pub(super) fn send(&self, response: &WatchResponse) {
         let message = Message::encode(response);
         let mut queue = self.queue();
-        queue.bytes += message.len();
-        queue.messages.push_back(Ok(message));
+        let bytes = message.len();
+        queue.push(vec![message], bytes);
         wake(queue);
     }
 
     /// Ends the stream with an error.
     pub(super) fn end(&self, status: Status) {
         let mut queue = self.queue();
-        queue.messages.push_back(Err(status));
+        queue.batches.push_back(Err(status));
         wake(queue);
     }
 
@@ -144,11 +183,26 @@ impl Client {
         self.state().groups.insert(id, group);
     }
 
+    pub(super) fn feed(&self, id: i64) -> Option<u64> {
+        self.state().feeds.get(&id).copied()
+    }
+
+    pub(super) fn set_feed(&self, id: i64, number: u64) {
+        self.state().feeds.insert(id, number);
+    }
+
     /// Removes a watcher.
     pub(super) fn remove(&self, id: i64) {
         let mut state = self.state();
-        state.groups.remove(&id);
-        state.unsynced.retain(|watcher| watcher.id != id);
+        state.feeds.remove(&id);
+        if let Some(group) = state.groups.remove(&id)
+            && let Some(watchers) = state.unsynced.get_mut(&group.topic)
+        {
+            watchers.remove(&id);
+            if watchers.is_empty() {
+                state.unsynced.remove(&group.topic);
+            }
+        }
         let is_last = state.progress.pending.remove(&id) && state.progress.pending.is_empty();
         let lowest = if is_last {
             state.progress.lowest.take()
@@ -160,16 +214,36 @@ impl Client {
     }
 
     /// Parks a watcher until the queue has drained.
-    pub(super) fn mark_unsynced(&self, watcher: Watcher) {
-        self.state().unsynced.push(watcher);
+    pub(super) fn mark_unsynced(&self, topic: &Topic, watcher: Watcher) {
+        let mut state = self.state();
+        let watchers = state.unsynced.entry(topic.clone()).or_default();
+        watchers.insert(watcher.id, watcher);
+        drop(state);
         // The queue may have drained in the meantime.
-        if self.queue().messages.is_empty() {
+        if self.queue().batches.is_empty() {
             self.queue_drained.notify_one();
         }
     }
 
-    pub(super) fn take_unsynced(&self) -> Vec<Watcher> {
-        std::mem::take(&mut self.state().unsynced)
+    pub(super) fn has_unsynced(&self) -> bool {
+        !self.state().unsynced.is_empty()
+    }
+
+    /// Takes the parked watchers of the next [`MAX_RESUMED_TOPICS`] topics.
+    pub(super) fn take_unsynced(&self) -> Vec<(Topic, Vec<Watcher>)> {
+        let mut state = self.state();
+        let topics = std::iter::from_fn(|| {
+            let start = state
+                .last_resumed
+                .as_ref()
+                .map_or(Bound::Unbounded, Bound::Excluded);
+            let later = state.unsynced.range((start, Bound::Unbounded));
+            let topic = later.chain(&state.unsynced).next()?.0.clone();
+            let watchers = state.unsynced.remove(&topic)?;
+            state.last_resumed = Some(topic.clone());
+            Some((topic, watchers.into_values().collect()))
+        });
+        topics.take(MAX_RESUMED_TOPICS).collect()
     }
 
     /// Starts collecting the progress of all watchers.
@@ -226,12 +300,11 @@ impl tokio_stream::Stream for Responses {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut queue = self.0.queue();
-        let Some(message) = queue.messages.pop_front() else {
+        let Some(message) = queue.pop() else {
             queue.waker = Some(cx.waker().clone());
             return Poll::Pending;
         };
-        queue.bytes -= message.as_ref().map_or(0, Message::len);
-        if queue.messages.is_empty() {
+        if queue.batches.is_empty() {
             self.0.queue_drained.notify_one();
         }
         Poll::Ready(Some(message))
@@ -242,7 +315,7 @@ impl Drop for Responses {
     fn drop(&mut self) {
         let mut queue = self.0.queue();
         queue.is_disconnected = true;
-        queue.messages.clear();
+        queue.batches.clear();
         queue.bytes = 0;
         drop(queue);
         self.0.queue_drained.notify_one();

@@ -15,6 +15,7 @@ use reeve_api::etcdserverpb::{
     ResponseHeader, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
     watch_request::RequestUnion,
 };
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -28,7 +29,7 @@ const REQUEST_QUEUE_LENGTH: usize = 16;
 const PROGRESS_SETTLE_TIME: Duration = Duration::from_secs(30);
 
 /// The parameters that identical watchers share, with the namespace applied.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Topic {
     pub(super) key: Bytes,
     pub(super) range_end: Bytes,
@@ -47,7 +48,8 @@ pub(super) struct Watcher {
     pub(super) call: Arc<Call>,
     /// Whether the client has received the `created` response.
     pub(super) is_created: bool,
-    /// Whether its permission has been confirmed. Only the first watcher of a feed can be unconfirmed.
+    /// Whether its permission has been confirmed. Only the watchers for which a feed was started can be unconfirmed, and they
+    /// belong to one client.
     pub(super) is_confirmed: bool,
     /// Whether it requested periodic progress notifications.
     pub(super) progress_notify_enabled: bool,
@@ -57,16 +59,22 @@ pub(super) struct Watcher {
     pub(super) awaits_progress: bool,
 }
 
-impl Watcher {
-    pub(super) fn is(&self, client: &Arc<Client>, id: i64) -> bool {
-        self.id == id && Arc::ptr_eq(&self.client, client)
-    }
+/// The address of a watcher's client, and its ID. The watcher keeps the client alive, so the address is unique.
+type WatcherKey = (usize, i64);
+
+fn watcher_key(client: &Arc<Client>, id: i64) -> WatcherKey {
+    (Arc::as_ptr(client).addr(), id)
 }
+
+/// A group's feeds by number, and so oldest first.
+type Feeds = BTreeMap<u64, Feed>;
 
 /// An upstream watch that serves some of a group's watchers.
 pub(super) struct Feed {
     pub(super) number: u64,
-    pub(super) watchers: Vec<Watcher>,
+    pub(super) watchers: BTreeMap<WatcherKey, Watcher>,
+    /// The credentials of the upstream stream.
+    call: Arc<Call>,
     /// The next revision it delivers; 0 until that is known.
     pub(super) next: i64,
     /// Whether the upstream watch has been created and not cancelled.
@@ -83,6 +91,37 @@ pub(super) struct Feed {
 }
 
 impl Feed {
+    pub(super) fn new(
+        number: u64,
+        call: Arc<Call>,
+        watchers: Vec<Watcher>,
+        task: AbortHandle,
+    ) -> Self {
+        let expected = watchers.iter().map(|watcher| watcher.next).min();
+        let mut feed = Feed {
+            number,
+            watchers: BTreeMap::new(),
+            call,
+            next: expected.unwrap_or_default(),
+            is_live: false,
+            is_synced: false,
+            last_progress: None,
+            header: ResponseHeader::default(),
+            requests: mpsc::channel(1).0,
+            task,
+        };
+        feed.attach(watchers);
+        feed
+    }
+
+    fn attach(&mut self, watchers: impl IntoIterator<Item = Watcher>) {
+        for watcher in watchers {
+            watcher.client.set_feed(watcher.id, self.number);
+            let key = watcher_key(&watcher.client, watcher.id);
+            self.watchers.insert(key, watcher);
+        }
+    }
+
     fn request_progress(&self) {
         // Errors are ignored. Sending fails if the feed has no upstream stream, or if its queue is full and so already holds a
         // progress request.
@@ -114,7 +153,7 @@ fn request(union: RequestUnion) -> Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NextStep {
     Continue,
-    /// Continue, and confirm the first watcher's permission so that the watchers can move to an older feed.
+    /// Continue, and confirm the permission of the feed's credentials so that the watchers can move to an older feed.
     Confirm,
     /// Open a new upstream watch for the remaining watchers.
     Reopen,
@@ -125,7 +164,7 @@ pub(super) enum NextStep {
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) topic: Topic,
-    feeds: Mutex<Vec<Feed>>,
+    feeds: Mutex<Feeds>,
 }
 
 impl Group {
@@ -136,18 +175,21 @@ impl Group {
         }
     }
 
-    pub(super) fn feeds(&self) -> MutexGuard<'_, Vec<Feed>> {
+    pub(super) fn feeds(&self) -> MutexGuard<'_, Feeds> {
         self.feeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Prepares a new upstream stream for a feed. Returns the credentials of its first watcher, and the request queue with the
+    /// Prepares a new upstream stream for a feed. Returns the credentials of one of its watchers, and the request queue with the
     /// create request in it. Returns `None` if the feed is no longer needed.
     pub(super) fn begin(&self, number: u64) -> Option<(Arc<Call>, mpsc::Receiver<Message>)> {
         let mut feeds = self.feeds();
-        let feed = feeds.iter_mut().find(|feed| feed.number == number)?;
-        let call = Arc::clone(&feed.watchers.first()?.call);
+        let feed = feeds.get_mut(&number)?;
+        // An unconfirmed watcher must receive only events that were fetched with its own credentials.
+        let unconfirmed = feed.watchers.values().find(|watcher| !watcher.is_confirmed);
+        let call = Arc::clone(&unconfirmed.or(feed.watchers.values().next())?.call);
+        feed.call = Arc::clone(&call);
         // Skip revisions that all watchers have seen; they may be compacted by now.
-        let expected = feed.watchers.iter().map(|watcher| watcher.next).min()?;
+        let expected = feed.watchers.values().map(|watcher| watcher.next).min()?;
         feed.next = feed.next.max(expected);
         let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_LENGTH);
         let create = WatchCreateRequest {
@@ -169,10 +211,7 @@ impl Group {
     /// response.
     pub(super) fn deliver(&self, number: u64, response: WatchResponse) -> (NextStep, usize) {
         let mut feeds = self.feeds();
-        let Some(index) = feeds.iter().position(|feed| feed.number == number) else {
-            return (NextStep::End, 0);
-        };
-        let Some(feed) = feeds.get_mut(index) else {
+        let Some(feed) = feeds.get_mut(&number) else {
             return (NextStep::End, 0);
         };
         if let Some(header) = response.header {
@@ -192,35 +231,35 @@ impl Group {
             on_progress(feed, &response);
         } else {
             coalesced = feed.watchers.len().saturating_sub(1);
-            on_events(feed, response);
+            on_events(&self.topic, feed, response);
         }
         if feed.watchers.is_empty() {
-            feeds.remove(index);
+            feeds.remove(&number);
             return (NextStep::End, coalesced);
         }
         if !feed.is_live {
             return (NextStep::Reopen, coalesced);
         }
-        (join_older(&mut feeds, index), coalesced)
+        (join_older(&mut feeds, number), coalesced)
     }
 
-    /// Records that the permission of the feed's first watcher has been confirmed.
+    /// Records that the permission of the feed's credentials has been confirmed.
     pub(super) fn confirm(&self, number: u64) -> NextStep {
         let mut feeds = self.feeds();
-        let Some(index) = feeds.iter().position(|feed| feed.number == number) else {
+        let Some(feed) = feeds.get_mut(&number) else {
             return NextStep::End;
         };
-        if let Some(watcher) = feeds[index].watchers.first_mut() {
-            watcher.is_confirmed = true;
+        for watcher in feed.watchers.values_mut() {
+            watcher.is_confirmed |= Arc::ptr_eq(&watcher.call, &feed.call);
         }
-        join_older(&mut feeds, index)
+        join_older(&mut feeds, number)
     }
 
     /// Ends the streams of all clients that have a watcher on this feed.
     pub(super) fn fail(&self, number: u64, status: &Status) {
         let mut feeds = self.feeds();
-        if let Some(index) = feeds.iter().position(|feed| feed.number == number) {
-            for watcher in feeds.remove(index).watchers {
+        if let Some(feed) = feeds.remove(&number) {
+            for watcher in feed.watchers.values() {
                 watcher.client.end(status.clone());
             }
         }
@@ -229,39 +268,21 @@ impl Group {
     /// Removes a watcher. Returns its feed's latest header, and whether the client has received the `created` response.
     pub(super) fn remove(&self, client: &Arc<Client>, id: i64) -> Option<(ResponseHeader, bool)> {
         let mut feeds = self.feeds();
-        let position = feeds.iter().enumerate().find_map(|(index, feed)| {
-            let position = feed
-                .watchers
-                .iter()
-                .position(|watcher| watcher.is(client, id));
-            position.map(|position| (index, position))
-        });
-        let (index, position) = position?;
-        let feed = feeds.get_mut(index)?;
-        let is_created = feed.watchers.swap_remove(position).is_created;
+        let number = client.feed(id)?;
+        let feed = feeds.get_mut(&number)?;
+        let is_created = feed.watchers.remove(&watcher_key(client, id))?.is_created;
         let header = feed.header;
         if feed.watchers.is_empty() {
-            feeds.remove(index).task.abort();
+            feed.task.abort();
+            feeds.remove(&number);
         }
         Some((header, is_created))
-    }
-
-    /// Removes all watchers of a client in one pass.
-    pub(super) fn remove_client(&self, client: &Arc<Client>) {
-        self.feeds().retain_mut(|feed| {
-            feed.watchers
-                .retain(|watcher| !Arc::ptr_eq(&watcher.client, client));
-            if feed.watchers.is_empty() {
-                feed.task.abort();
-            }
-            !feed.watchers.is_empty()
-        });
     }
 
     /// Sends a progress request on a feed.
     pub(super) fn probe(&self, number: u64) {
         let feeds = self.feeds();
-        if let Some(feed) = feeds.iter().find(|feed| feed.number == number) {
+        if let Some(feed) = feeds.get(&number) {
             feed.request_progress();
         }
     }
@@ -269,12 +290,11 @@ impl Group {
     /// Sends a progress request on each feed that serves this client. The cluster ignores progress requests while it sends
     /// historical events, so a repeated request is forwarded even if one is already pending.
     pub(super) fn request_progress(&self, client: &Arc<Client>) {
-        for feed in self.feeds().iter_mut() {
+        for feed in self.feeds().values_mut() {
             let mut is_awaited = false;
-            for watcher in &mut feed.watchers {
-                if Arc::ptr_eq(&watcher.client, client) {
-                    (watcher.awaits_progress, is_awaited) = (true, true);
-                }
+            let keys = watcher_key(client, i64::MIN)..=watcher_key(client, i64::MAX);
+            for (_, watcher) in feed.watchers.range_mut(keys) {
+                (watcher.awaits_progress, is_awaited) = (true, true);
             }
             if is_awaited {
                 feed.request_progress();
@@ -283,21 +303,15 @@ impl Group {
     }
 }
 
-/// The cluster rejected the watch. Cancels the first watcher and all others with the same credentials.
+/// The cluster rejected the watch. Cancels all watchers with the rejected credentials.
 fn on_rejected(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = false;
-    let Some(identity) = feed
-        .watchers
-        .first()
-        .map(|watcher| Identity::of(&watcher.call.metadata))
-    else {
-        return;
-    };
+    let identity = Identity::of(&feed.call.metadata);
     let outdated = ["invalid auth token", "revision of auth store is old"];
     let is_outdated = outdated
         .iter()
         .any(|text| response.cancel_reason.contains(text));
-    feed.watchers.retain(|watcher| {
+    feed.watchers.retain(|_, watcher| {
         if Identity::of(&watcher.call.metadata) != identity {
             return true;
         }
@@ -326,7 +340,7 @@ fn on_cancelled(feed: &mut Feed, response: &WatchResponse) {
     feed.is_live = false;
     let compacted = response.compact_revision;
     let is_behind = feed.next < compacted;
-    feed.watchers.retain(|watcher| {
+    feed.watchers.retain(|_, watcher| {
         if is_behind && watcher.next >= compacted {
             return true;
         }
@@ -347,10 +361,14 @@ fn on_created(feed: &mut Feed, response: &WatchResponse) {
     }
     feed.is_synced = feed.next >= next_revision;
     // Repeat any pending progress request, because it was sent on an earlier stream and is lost.
-    if feed.watchers.iter().any(|watcher| watcher.awaits_progress) {
+    if feed
+        .watchers
+        .values()
+        .any(|watcher| watcher.awaits_progress)
+    {
         feed.request_progress();
     }
-    for watcher in &mut feed.watchers {
+    for watcher in feed.watchers.values_mut() {
         if watcher.next == 0 {
             watcher.next = next_revision;
         }
@@ -375,7 +393,7 @@ fn on_progress(feed: &mut Feed, response: &WatchResponse) {
     };
     feed.next = feed.next.max(delivered_revision + 1);
     feed.is_synced = true;
-    for watcher in &mut feed.watchers {
+    for watcher in feed.watchers.values_mut() {
         let expected_revision = watcher.next;
         watcher.next = expected_revision.max(delivered_revision + 1);
         if is_requested && std::mem::take(&mut watcher.awaits_progress) {
@@ -389,12 +407,12 @@ fn on_progress(feed: &mut Feed, response: &WatchResponse) {
                 watch_id: watcher.id,
                 ..response.clone()
             };
-            watcher.client.offer(vec![Message::encode(&reply)]);
+            watcher.client.offer(vec![Message::encode(&reply)], 0);
         }
     }
 }
 
-fn on_events(feed: &mut Feed, mut response: WatchResponse) {
+fn on_events(topic: &Topic, feed: &mut Feed, mut response: WatchResponse) {
     let events = std::mem::take(&mut response.events);
     let block = EncodedEvents::new(&events);
     let last = block.last;
@@ -404,32 +422,37 @@ fn on_events(feed: &mut Feed, mut response: WatchResponse) {
     feed.is_synced |= response
         .header
         .is_some_and(|header| header.revision == last);
+    // The watchers of a client that expect the same events form one batch, so the events count once against its queue.
+    let batch_of =
+        |watcher: &Watcher| (Arc::as_ptr(&watcher.client), watcher.next.max(block.first));
+    let watchers = feed.watchers.values_mut();
+    let mut watchers: Vec<_> = watchers.filter(|watcher| watcher.next <= last).collect();
+    watchers.sort_by_key(|watcher| batch_of(watcher));
     let mut unsynced = Vec::new();
-    for (index, watcher) in feed.watchers.iter_mut().enumerate() {
-        if watcher.next > last {
-            continue;
-        }
-        let watcher_events = if watcher.next > block.first {
-            &EncodedEvents::new(
-                events
-                    .iter()
-                    .filter(|event| revision_of(event) >= watcher.next),
-            )
+    for batch in watchers.chunk_by_mut(|left, right| batch_of(left) == batch_of(right)) {
+        let (client, next) = (Arc::clone(&batch[0].client), batch[0].next);
+        let batch_events = if next > block.first {
+            &EncodedEvents::new(events.iter().filter(|event| revision_of(event) >= next))
         } else {
             &block
         };
-        response.watch_id = watcher.id;
-        let messages = watcher_events.messages(&response, watcher.accepts_fragments);
-        if watcher.client.offer(messages) {
-            watcher.next = last + 1
-        } else {
-            unsynced.push(index)
+        let mut messages = Vec::with_capacity(batch.len());
+        for watcher in &*batch {
+            response.watch_id = watcher.id;
+            messages.extend(batch_events.messages(&response, watcher.accepts_fragments));
+        }
+        let is_queued = client.offer(messages, batch_events.len());
+        for watcher in batch {
+            if is_queued {
+                watcher.next = last + 1;
+            } else {
+                unsynced.push(watcher_key(&client, watcher.id));
+            }
         }
     }
-    for index in unsynced.into_iter().rev() {
-        let watcher = feed.watchers.swap_remove(index);
+    for watcher in unsynced.iter().filter_map(|key| feed.watchers.remove(key)) {
         let client = Arc::clone(&watcher.client);
-        client.mark_unsynced(watcher);
+        client.mark_unsynced(topic, watcher);
     }
 }
 
@@ -438,25 +461,27 @@ pub(super) fn revision_of(event: &reeve_api::mvccpb::Event) -> i64 {
 }
 
 /// Moves a feed's watchers to an older feed that will deliver every revision they expect.
-fn join_older(feeds: &mut Vec<Feed>, index: usize) -> NextStep {
-    let Some(feed) = feeds.get(index) else {
+fn join_older(feeds: &mut Feeds, number: u64) -> NextStep {
+    let Some(feed) = feeds.get(&number) else {
         return NextStep::End;
     };
-    // Feeds are ordered oldest first.
     let older = feeds
-        .iter()
-        .take(index)
-        .position(|other| other.is_live && other.is_synced && other.next <= feed.next);
-    let Some(older) = older else {
+        .range(..number)
+        .find(|(_, other)| other.is_live && other.is_synced && other.next <= feed.next);
+    let Some((&older, _)) = older else {
         return NextStep::Continue;
     };
-    if feed.watchers.iter().any(|watcher| !watcher.is_confirmed) {
+    if feed.watchers.values().any(|watcher| !watcher.is_confirmed) {
         return NextStep::Confirm;
     }
-    let moved_watchers = feeds.remove(index).watchers;
-    if let Some(feed) = feeds.get_mut(older) {
-        let is_awaited = moved_watchers.iter().any(|watcher| watcher.awaits_progress);
-        feed.watchers.extend(moved_watchers);
+    if let Some(moved) = feeds.remove(&number)
+        && let Some(feed) = feeds.get_mut(&older)
+    {
+        let is_awaited = moved
+            .watchers
+            .values()
+            .any(|watcher| watcher.awaits_progress);
+        feed.attach(moved.watchers.into_values());
         if is_awaited {
             feed.request_progress();
         }
@@ -466,7 +491,7 @@ fn join_older(feeds: &mut Vec<Feed>, index: usize) -> NextStep {
 
 #[cfg(test)]
 mod tests {
-    use super::super::client::Responses;
+    use super::super::client::{MAX_RESUMED_TOPICS, Responses};
     use super::*;
     use prost::Message as _;
     use reeve_api::mvccpb::{Event, KeyValue};
@@ -476,29 +501,33 @@ mod tests {
     fn group(expected: &[i64]) -> (Group, Vec<Responses>) {
         let group = Group::default();
         let clients: Vec<Arc<Client>> = expected.iter().map(|_| Arc::default()).collect();
-        let watchers = clients.iter().zip(expected).map(|(client, next)| Watcher {
+        let watchers = clients
+            .iter()
+            .zip(expected)
+            .map(|(client, next)| watcher(client, 7, *next));
+        add_feed(&group, 0, watchers.collect());
+        (group, clients.into_iter().map(Responses).collect())
+    }
+
+    fn watcher(client: &Arc<Client>, id: i64, next: i64) -> Watcher {
+        Watcher {
             client: Arc::clone(client),
-            id: 7,
-            next: *next,
+            id,
+            next,
             call: Arc::new(Call::internal("")),
             is_created: true,
             is_confirmed: true,
             progress_notify_enabled: false,
             accepts_fragments: false,
             awaits_progress: false,
-        });
-        group.feeds().push(Feed {
-            number: 0,
-            watchers: watchers.collect(),
-            next: expected.iter().copied().min().unwrap_or_default(),
-            is_live: true,
-            is_synced: true,
-            last_progress: None,
-            header: ResponseHeader::default(),
-            requests: mpsc::channel(1).0,
-            task: tokio::spawn(async {}).abort_handle(),
-        });
-        (group, clients.into_iter().map(Responses).collect())
+        }
+    }
+
+    fn add_feed(group: &Group, number: u64, watchers: Vec<Watcher>) {
+        let task = tokio::spawn(async {}).abort_handle();
+        let mut feed = Feed::new(number, Arc::clone(&watchers[0].call), watchers, task);
+        (feed.is_live, feed.is_synced) = (true, true);
+        group.feeds().insert(number, feed);
     }
 
     fn response(revision: i64) -> WatchResponse {
@@ -547,7 +576,7 @@ mod tests {
         );
         // The other watcher resumes at its revision.
         assert!(group.begin(0).is_some());
-        assert_eq!(group.feeds()[0].next, 20);
+        assert_eq!(group.feeds()[&0].next, 20);
         let created = WatchResponse {
             created: true,
             ..response(30)
@@ -586,5 +615,92 @@ mod tests {
         assert_eq!(group.deliver(0, outdated), (NextStep::End, 0));
         let status = clients[0].next().await.unwrap().unwrap_err();
         assert_eq!(status.code(), tonic::Code::Unavailable);
+    }
+
+    #[tokio::test]
+    async fn shared_events_count_once_and_parked_watchers_resume_together() {
+        let (group, client) = (Arc::<Group>::default(), Arc::<Client>::default());
+        (0..5000).for_each(|id| client.add(id, Arc::clone(&group)));
+        add_feed(
+            &group,
+            0,
+            (0..5000).map(|id| watcher(&client, id, 1)).collect(),
+        );
+        for revision in 1..=4 {
+            assert!(!client.has_unsynced());
+            let mut large = events(revision);
+            large.events[0].kv.as_mut().unwrap().value = vec![0; 1 << 20].into();
+            group.deliver(0, large);
+        }
+        client.remove(9);
+        let parked = client.take_unsynced();
+        assert_eq!((parked.len(), parked[0].1.len()), (1, 4999));
+        assert!(
+            parked[0]
+                .1
+                .iter()
+                .all(|watcher| watcher.next == 4 && watcher.id != 9)
+        );
+    }
+
+    #[tokio::test]
+    async fn watchers_of_one_client_keep_their_own_revisions() {
+        let (group, mut client) = (Group::default(), Responses(Arc::default()));
+        let watchers =
+            [(0, 6), (1, 4), (2, 7), (3, 5)].map(|(id, next)| watcher(&client.0, id, next));
+        add_feed(&group, 0, watchers.into());
+        let mut both = events(5);
+        both.events.extend(events(6).events);
+        group.deliver(0, both);
+        group.deliver(0, events(7));
+        let mut received = vec![Vec::new(); 4];
+        for _ in 0..7 {
+            let reply = next(&mut client).await;
+            let id = usize::try_from(reply.watch_id).unwrap();
+            received[id].extend(reply.events.iter().map(revision_of));
+        }
+        assert_eq!(received, [&[6, 7][..], &[5, 6, 7], &[7], &[5, 6, 7]]);
+    }
+
+    #[test]
+    fn a_bounded_number_of_topics_resume_in_round_robin_order() {
+        let client = Arc::<Client>::default();
+        for id in 0..48 {
+            let topic = Topic {
+                key: format!("{id:02}").into(),
+                ..Topic::default()
+            };
+            client.mark_unsynced(&topic, watcher(&client, id, 1));
+        }
+        let mut resumed = Vec::new();
+        while resumed.len() < 96 {
+            let topics = client.take_unsynced();
+            assert_eq!(topics.len(), MAX_RESUMED_TOPICS);
+            for (topic, mut watchers) in topics {
+                resumed.push(watchers[0].id);
+                client.mark_unsynced(&topic, watchers.remove(0));
+            }
+        }
+        assert!(resumed.into_iter().eq((0..48).chain(0..48)));
+    }
+
+    #[tokio::test]
+    async fn a_watcher_moves_only_after_its_own_confirmation_and_can_then_be_removed() {
+        let (group, clients) = group(&[5]);
+        let client = &clients[0].0;
+        let unconfirmed = Watcher {
+            is_confirmed: false,
+            ..watcher(client, 2, 5)
+        };
+        let call = Arc::clone(&unconfirmed.call);
+        add_feed(&group, 1, vec![watcher(client, 1, 5), unconfirmed]);
+        assert_eq!(group.confirm(1), NextStep::Confirm);
+        assert!(Arc::ptr_eq(&group.begin(1).unwrap().0, &call));
+        assert_eq!(group.confirm(1), NextStep::End);
+        for id in [2, 7, 1] {
+            assert!(group.remove(client, id).is_some());
+            assert!(group.remove(client, id).is_none());
+        }
+        assert!(group.feeds().is_empty());
     }
 }

@@ -1,6 +1,8 @@
 //! Watch coalescing: identical watches of many clients share one upstream watch.
 
 mod block;
+#[allow(dead_code, reason = "the router does not use it yet")]
+pub(crate) mod body;
 mod client;
 mod group;
 
@@ -21,7 +23,6 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
@@ -40,6 +41,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The delay before the proxy tries again to confirm a watcher's permission.
 const CONFIRMATION_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The delay before more parked watchers resume, if those that resumed last have not caused the client's queue to drain again.
+const RESUME_DELAY: Duration = Duration::from_secs(1);
 
 /// After this many consecutive non-retryable errors, a feed passes the error to its clients.
 const MAX_REJECTIONS: u32 = 3;
@@ -76,7 +80,7 @@ impl Watches {
         let watchers = groups.values().flat_map(|group| {
             let feeds = group.feeds();
             let coalesced = feeds
-                .iter()
+                .values()
                 .map(|feed| feed.watchers.len().saturating_sub(1));
             coalesced.collect::<Vec<_>>()
         });
@@ -124,21 +128,24 @@ impl Watches {
                         break;
                     }
                 },
-                () = client.queue_drained.notified() => {
-                    for watcher in client.take_unsynced() {
-                        if let Some(group) = client.group(watcher.id) {
-                            self.open(&group.topic, watcher);
-                        }
-                    }
-                }
+                () = client.queue_drained.notified() => self.resume(&client, &call),
+                () = tokio::time::sleep(RESUME_DELAY), if client.has_unsynced() && !client.is_full() => self.resume(&client, &call),
             }
         }
-        for group in distinct_groups(&client) {
-            group.remove_client(&client);
+        for (id, group) in client.groups() {
+            group.remove(&client, id);
+            client.remove(id);
             self.remove_if_empty(&group.topic);
         }
-        for (id, _) in client.groups() {
-            client.remove(id);
+    }
+
+    /// Resumes some of a client's parked watchers, with one feed per topic.
+    fn resume(self: &Arc<Self>, client: &Client, call: &Arc<Call>) {
+        if client.is_disconnected() {
+            return;
+        }
+        for (topic, watchers) in client.take_unsynced() {
+            self.open(&topic, call, watchers);
         }
     }
 
@@ -241,30 +248,23 @@ impl Watches {
             accepts_fragments: request.fragment,
             awaits_progress: false,
         };
-        self.open(&topic, watcher);
+        self.open(&topic, call, vec![watcher]);
     }
 
-    /// Starts a new feed for a watcher.
-    fn open(self: &Arc<Self>, topic: &Topic, watcher: Watcher) {
+    /// Starts a new feed for watchers of one client, whose credentials are in `call`.
+    fn open(self: &Arc<Self>, topic: &Topic, call: &Arc<Call>, watchers: Vec<Watcher>) {
         let mut groups = self.groups();
         let group = groups.entry(topic.clone());
         let group = Arc::clone(group.or_insert_with(|| Arc::new(Group::new(topic.clone()))));
-        watcher.client.add(watcher.id, Arc::clone(&group));
+        for watcher in &watchers {
+            watcher.client.add(watcher.id, Arc::clone(&group));
+        }
         let number = self.next_feed_number.fetch_add(1, Ordering::Relaxed);
         // Hold the lock so that the feed is inserted before its task looks for it.
         let mut feeds = group.feeds();
         let task = tokio::spawn(Arc::clone(self).feed(Arc::clone(&group), number));
-        feeds.push(Feed {
-            number,
-            next: watcher.next,
-            watchers: vec![watcher],
-            is_live: false,
-            is_synced: false,
-            last_progress: None,
-            header: ResponseHeader::default(),
-            requests: mpsc::channel(1).0,
-            task: task.abort_handle(),
-        });
+        let feed = Feed::new(number, Arc::clone(call), watchers, task.abort_handle());
+        feeds.insert(number, feed);
     }
 
     /// Removes the group if it has no watchers.

@@ -325,3 +325,43 @@ fn a_slow_client_loses_no_events_and_blocks_no_other_client() {
         );
     });
 }
+
+#[test]
+fn many_parked_watchers_of_one_stream_get_each_event_once() {
+    let directory = tempfile::tempdir().unwrap();
+    let Some(etcd) = Etcd::start(directory.path(), &[]) else {
+        return;
+    };
+    let (_proxy, address) = grpc_proxy(
+        directory.path(),
+        &[&format!("--endpoints={}", etcd.address)],
+    );
+    run(async {
+        let direct = Client::new(&etcd.address);
+        let (mut slow, _) = WatchStream::begin(&Client::new(&address), all()).await;
+        // There are more topics than resume at a time, and most have two watchers.
+        for id in 1..80 {
+            slow.send(RequestUnion::CreateRequest(WatchCreateRequest {
+                range_end: format!("l{}", id / 2).into(),
+                ..all()
+            }));
+            assert!(slow.next().await.created);
+        }
+        let mut revisions = Vec::new();
+        for _ in 0..8 {
+            revisions.push(put(&direct, "k", 64 << 10).await);
+        }
+        let upstream = || metric(&address, "/metrics", "etcd_debugging_mvcc_watcher_total");
+        wait_until("the watchers must be parked", || upstream() < 20).await;
+        let mut received = vec![Vec::new(); 80];
+        while received.iter().any(|seen| seen.len() < revisions.len()) {
+            let response = slow.next().await;
+            let kvs = response.events.into_iter().filter_map(|event| event.kv);
+            received[usize::try_from(response.watch_id).unwrap()]
+                .extend(kvs.map(|kv| kv.mod_revision));
+        }
+        assert_eq!(received, vec![revisions; 80]);
+        drop(slow);
+        wait_until("no watch in the cluster", || upstream() == 0).await;
+    });
+}
