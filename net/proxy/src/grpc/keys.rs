@@ -3,6 +3,7 @@
 use super::Proxy;
 use super::cache::{Cache, CacheKey, Interval};
 use super::methods::Method;
+use super::txn_size::check_txn_size;
 use crate::upstream::{Call, Identity};
 use bytes::Bytes;
 use prost::Message;
@@ -16,6 +17,9 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
+
+/// A transaction with more ranges than this invalidates all keys instead, which bounds the memory that it holds while in flight.
+const MAX_WRITTEN_RANGES: usize = 512;
 
 /// Decodes only the header, which is the first field of every response.
 #[derive(Clone, PartialEq, Message)]
@@ -179,15 +183,21 @@ impl Proxy {
         metadata: &MetadataMap,
         message: Bytes,
     ) -> Result<Bytes, Status> {
+        check_txn_size(&message, self.max_send_bytes)?;
         let mut request: TxnRequest = read(message.clone())?;
         let mut written = Vec::new();
         collect_written_ranges(&request, &mut written);
+        if written.len() > MAX_WRITTEN_RANGES {
+            written = vec![Interval(Bytes::new(), Bytes::from_static(&[0]))];
+        }
         let message = if self.namespace.is_empty() {
             message
         } else {
             self.namespace.add_to_txn(&mut request)?;
             request.encode_to_vec().into()
         };
+        // The decoded form can be far larger than the message, so do not hold it while waiting for the cluster.
+        drop(request);
         let response = self.write(method, metadata, message, &written).await?;
         if self.namespace.is_empty() {
             return Ok(response);

@@ -3,6 +3,7 @@
 //! It caches serializable reads, coalesces identical watches and lease renewals, and forwards everything else.
 
 mod cache;
+mod decompression;
 mod keys;
 mod leases;
 mod members;
@@ -11,6 +12,7 @@ mod metrics;
 mod pages;
 mod router;
 mod serve;
+mod txn_size;
 
 use crate::discovery::discover;
 use crate::namespace::Namespace;
@@ -20,6 +22,7 @@ use crate::tls::{ClientTls, ServerTls};
 use crate::upstream::{Cluster, DialOptions};
 use crate::watch::Watches;
 use cache::Cache;
+use decompression::DecompressionBudget;
 use leases::Renewals;
 use members::Advertisement;
 use metrics::Metrics;
@@ -48,6 +51,8 @@ pub(crate) struct Proxy {
     cluster: Arc<Cluster>,
     namespace: Namespace,
     cache: Mutex<Cache>,
+    decompression: DecompressionBudget,
+    max_send_bytes: usize,
     watches: Arc<Watches>,
     renewals: Arc<Renewals>,
     metrics: Metrics,
@@ -70,6 +75,8 @@ impl Proxy {
             cluster,
             namespace,
             cache: Mutex::default(),
+            decompression: DecompressionBudget::default(),
+            max_send_bytes: size_limit(options.max_send_bytes, DEFAULT_SIZE_LIMITS.0),
             metrics: Metrics::new(),
             advertisement: Advertisement {
                 url: options.advertise_client_url.clone(),
@@ -155,10 +162,6 @@ async fn connect(options: &GrpcProxy, lookup: Lookup) -> Result<Cluster, String>
         .dial_keepalive_time
         .map_or(DEFAULT_KEEPALIVE_TIME, |time| time.0);
     let keepalive_timeout = options.dial_keepalive_timeout.0;
-    let limit = |flag: i64, unset| {
-        let set = usize::try_from(flag).ok().filter(|bytes| *bytes > 0);
-        set.unwrap_or(unset)
-    };
     let cluster = Cluster::new(
         endpoints,
         DialOptions {
@@ -169,12 +172,18 @@ async fn connect(options: &GrpcProxy, lookup: Lookup) -> Result<Cluster, String>
                 keepalive_timeout.max(Duration::from_secs(1)),
             )),
             keepalive_while_idle: options.permit_without_stream,
-            max_request_bytes: limit(options.max_send_bytes, DEFAULT_SIZE_LIMITS.0),
-            max_response_bytes: limit(options.max_recv_bytes, DEFAULT_SIZE_LIMITS.1),
+            max_request_bytes: size_limit(options.max_send_bytes, DEFAULT_SIZE_LIMITS.0),
+            max_response_bytes: size_limit(options.max_recv_bytes, DEFAULT_SIZE_LIMITS.1),
         },
     )?;
     log::info!("ready to proxy client requests", "endpoints" => endpoints);
     Ok(cluster)
+}
+
+/// The value of a size flag, or `unset` if it is not positive.
+fn size_limit(flag: i64, unset: usize) -> usize {
+    let set = usize::try_from(flag).ok().filter(|bytes| *bytes > 0);
+    set.unwrap_or(unset)
 }
 
 /// Parses `--metrics-addr` into an address and whether it uses TLS.

@@ -3,7 +3,7 @@
 use super::methods::{Kind, Method};
 use super::metrics::MethodCounters;
 use super::{Proxy, pages};
-use crate::upstream::{Call, Message, Raw, client_status};
+use crate::upstream::{Call, Message, client_status};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use reeve_api::etcdserverpb::{cluster_methods, kv_methods, lease_methods};
@@ -42,7 +42,7 @@ pub(super) async fn handle(
         };
         return Status::unimplemented(text).into_http();
     };
-    let mut grpc = tonic::server::Grpc::new(Raw)
+    let mut grpc = tonic::server::Grpc::new(proxy.decompression.codec(request.headers()))
         .accept_compressed(CompressionEncoding::Gzip)
         .max_decoding_message_size(MAX_REQUEST_BYTES)
         .max_encoding_message_size(usize::MAX);

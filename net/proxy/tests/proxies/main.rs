@@ -6,6 +6,7 @@
 mod compare_etcd;
 mod connections;
 mod operation;
+mod request_limits;
 mod support;
 mod watches;
 

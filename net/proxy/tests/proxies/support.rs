@@ -175,7 +175,7 @@ impl Etcd {
 
 /// A codec that passes messages through as bytes.
 #[derive(Clone, Copy)]
-struct BytesCodec;
+pub struct BytesCodec;
 
 impl Codec for BytesCodec {
     type Encode = Bytes;
@@ -240,7 +240,7 @@ impl Client {
         request
     }
 
-    async fn grpc(&self) -> tonic::client::Grpc<Channel> {
+    pub async fn grpc(&self) -> tonic::client::Grpc<Channel> {
         let mut grpc =
             tonic::client::Grpc::new(self.0.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.unwrap();
