@@ -24,7 +24,10 @@ const DATA_ERROR: u8 = 65;
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().collect();
     if reeve_proxy::is_proxy_command(&arguments) {
-        return reeve_proxy::run(&arguments, reeve_names::services);
+        // Each worker has its own heap, like a reactor, so the server's default sizing applies.
+        let workers = reactor_count(&Config::default());
+        fit_into_memory(workers);
+        return reeve_proxy::run_with_workers(&arguments, reeve_names::services, workers);
     }
     let text = |value: std::ffi::OsString| value.to_string_lossy().into_owned();
     let environment: BTreeMap<String, String> = std::env::vars_os()

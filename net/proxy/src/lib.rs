@@ -36,6 +36,13 @@ pub fn is_proxy_command(arguments: &[String]) -> bool {
 /// Runs the selected proxy until it receives a stop signal. `lookup` resolves SRV records.
 #[must_use]
 pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    run_with_workers(arguments, lookup, cores)
+}
+
+/// Like [`run`], but with this many worker threads (at least one) instead of one per core.
+#[must_use]
+pub fn run_with_workers(arguments: &[String], lookup: Lookup, workers: usize) -> ExitCode {
     let options = match options::read(arguments) {
         Ok(options) => options,
         Err(error) => return print_usage(&error),
@@ -44,6 +51,7 @@ pub fn run(arguments: &[String], lookup: Lookup) -> ExitCode {
         log::warn!("failed to raise the open file limit", "error" => error.to_string());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(workers.max(1))
         .enable_all()
         .thread_name("proxy")
         .build();

@@ -18,6 +18,17 @@ impl Drop for Proxy {
     }
 }
 
+/// Asserts that a process has few threads and has disabled transparent huge pages.
+fn assert_sized_for_little_memory(pid: u32) {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
+    let status = status.expect("failed to read the process status");
+    assert!(!status.contains("THP_enabled:\t1"), "{status}");
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"));
+    let threads = threads.expect("failed to list the threads").count();
+    // Two workers, the main thread, and a few threads for blocking calls.
+    assert!(threads <= 8, "{threads} threads");
+}
+
 #[test]
 fn the_binary_has_both_proxies() {
     let _permit = scheduler::shared();
@@ -32,7 +43,11 @@ fn the_binary_has_both_proxies() {
         ("grpc-proxy", "started gRPC proxy"),
     ] {
         let address = format!("127.0.0.1:{}", ports::free());
-        let mut proxy = Command::new(programs::under_test())
+        let mut proxy = Command::new("sh")
+            .args(["-c", r#"ulimit -m 131072 && exec "$0" "$@""#])
+            .arg(programs::under_test())
+            // Makes tokio's default that of a host with many cores.
+            .env("TOKIO_WORKER_THREADS", "32")
             .args([command, "start", "--endpoints", &upstream])
             .args(["--listen-addr", &address])
             .stderr(Stdio::piped())
@@ -42,8 +57,10 @@ fn the_binary_has_both_proxies() {
         let is_ready = log.wait(Duration::from_secs(60), |lines| {
             lines.iter().any(|line| line.contains(ready))
         });
+        let pid = proxy.id();
         proxies.push(Proxy(proxy));
         assert!(is_ready, "{:?}", log.lines_so_far());
+        assert_sized_for_little_memory(pid);
         upstream = address;
     }
     let health = Http::connect(&upstream).request("GET", "/health", &[], "");
