@@ -1,5 +1,6 @@
 //! `make-mirror`: copies the keys under a prefix to another cluster, then replicates each change.
 
+use super::pages::Pages;
 use super::watch::ResumingWatch;
 use super::{Context, prefix_end};
 use crate::client::Client;
@@ -12,9 +13,6 @@ use reeve_api::mvccpb::{Event, KeyValue, event::EventType};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-
-/// Keys per range request.
-const PAGE_KEYS: i64 = 1000;
 
 pub(super) async fn mirror(context: &Context, mirror: Mirror) -> Result<(), Failure> {
     let destination =
@@ -100,28 +98,26 @@ impl Replicator<'_> {
 
     /// Copies all keys and returns the revision at which they were read.
     async fn copy_all(&self, source: &Client, key: &[u8], end: &[u8]) -> Result<i64, Failure> {
-        let (mut from, mut revision) = (key.to_vec(), 0);
+        let range = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(end));
+        // Only the header is needed, so count one key rather than the whole range.
+        let request = pb::RangeRequest {
+            key: range.0.clone(),
+            count_only: true,
+            ..pb::RangeRequest::default()
+        };
+        let response = source.call(kv_methods::RANGE, &request).await?;
+        let found: pb::RangeResponse = response.read()?;
+        let revision = found.header.map_or(0, |header| header.revision);
+        let mut pages = Pages::new(source, range, revision);
         loop {
-            let request = pb::RangeRequest {
-                key: from.clone().into(),
-                range_end: end.to_vec().into(),
-                limit: PAGE_KEYS,
-                revision,
-                ..pb::RangeRequest::default()
-            };
-            let response = source.call(kv_methods::RANGE, &request).await?;
-            let found: pb::RangeResponse = response.read()?;
-            if revision == 0 {
-                revision = found.header.map_or(0, |header| header.revision);
+            let page = pages.next().await?;
+            if page.is_empty() {
+                return Ok(revision);
             }
-            for kv in &found.kvs {
+            for kv in &page {
                 let request = self.put(kv);
                 self.destination.call(kv_methods::PUT, &request).await?;
                 self.total.set(self.total.get() + 1);
-            }
-            match found.kvs.last() {
-                Some(last) if found.more => from = [&last.key[..], &[0]].concat(),
-                _ => return Ok(revision),
             }
         }
     }

@@ -4,6 +4,7 @@
 mod compare_etcdctl;
 mod data;
 mod members;
+mod mirror;
 mod servers;
 mod store;
 mod surface;

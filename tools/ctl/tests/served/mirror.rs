@@ -1,0 +1,26 @@
+//! Tests of `make-mirror`.
+
+use crate::servers::{Background, Server, with_each};
+
+#[test]
+fn the_initial_copy_is_paged_by_size() {
+    with_each(|source, program| {
+        let destination = Server::start(program, &[]);
+        for key in 0..10 {
+            let output = source.run_with_stdin(&["put", &format!("a/{key}")], &vec![b'x'; 100_000]);
+            assert_eq!(output.code, Some(0), "{output:?}");
+        }
+        // The ten values do not fit into one response.
+        let mirror = Background::spawn(source.command(&[
+            "make-mirror",
+            "--max-recv-bytes=500000",
+            "--prefix=a/",
+            "--report-interval=20ms",
+            &destination.client,
+        ]));
+        mirror.find_line(|line| line == "10");
+        source.ctl("put a/later 1");
+        mirror.find_line(|line| line == "11");
+        assert!(source.ctl("get a/ --prefix") == destination.ctl("get a/ --prefix"));
+    });
+}
